@@ -131,7 +131,8 @@ macro_rules! apis {
         }
 
         $(const _: () = {
-            let (key, permissions) = (ApiKey::$api, rule(ApiKey::$api));
+            let key = ApiKey::$api;
+            let permissions = rule(ApiKey::$api);
             let has_implies = !stringify!($($implies)?).is_empty();
             let has_also_needs = !stringify!($($also_needs)?).is_empty();
             assert!(
@@ -600,7 +601,8 @@ mod tests {
     #[tokio::test]
     async fn no_mirroring_request_is_served_while_the_feature_is_disabled() {
         let mut nodes = TestNodes::start(1, "").await;
-        let (node, host) = (Arc::clone(nodes.node(1)), Ipv4Addr::LOCALHOST.into());
+        let node = Arc::clone(nodes.node(1));
+        let host = Ipv4Addr::LOCALHOST.into();
         let of = ListenerPurpose::InterBroker;
         let context = RequestContext::of_client(node, of, Arc::from("PLAINTEXT"), host);
         let list = || Request::from(ListMirrorsRequest::default());
@@ -632,7 +634,8 @@ mod tests {
         let nodes = TestNodes::start(1, "").await;
         let keys = [ApiKey::ReadMirrorStates, ApiKey::WriteMirrorStates, ApiKey::BumpLeaderEpochs];
         let served = |listener| {
-            let (node, host) = (Arc::clone(nodes.node(1)), Ipv4Addr::LOCALHOST.into());
+            let node = Arc::clone(nodes.node(1));
+            let host = Ipv4Addr::LOCALHOST.into();
             let context = RequestContext::of_client(node, listener, Arc::from("PLAINTEXT"), host);
             keys.map(|key| serves(&context, key))
         };
@@ -667,10 +670,12 @@ mod tests {
         ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {
-                let (node, host) = (Arc::clone(nodes.node(1)), Ipv4Addr::LOCALHOST.into());
+                let node = Arc::clone(nodes.node(1));
+                let host = Ipv4Addr::LOCALHOST.into();
                 RequestContext::of_client(node, listener, Arc::from(name), host)
             };
-            let (confined, named) = (of("PLAINTEXT"), of("CONTROLLER"));
+            let confined = of("PLAINTEXT");
+            let named = of("CONTROLLER");
             assert!(reads.iter().all(|key| serves(&confined, *key) && serves(&named, *key)));
             for request in &changes {
                 assert!(serves(&confined, request.api_key()));

@@ -235,14 +235,17 @@ async fn serve_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     route: Arc<RouteSlot>,
     closed: &CancellationToken,
 ) -> Result<Served, Error> {
-    let (broker, traffic) = (writer.broker, writer.traffic);
+    let broker = writer.broker;
+    let traffic = writer.traffic;
     let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
     // Futures are pinned where they are made: one that is moved takes its space twice, for as long
     // as the connection lives.
     let evicted = pin!(until_evicted(broker, context, traffic));
     let login_overdue = pin!(sasl::require_login(context, frames));
     let idle_max = broker.host.config.network.connections_max_idle;
-    let (holding, throttle, pacing) = (Holding::default(), Throttle::default(), Pacing::default());
+    let holding = Holding::default();
+    let throttle = Throttle::default();
+    let pacing = Pacing::default();
     let reads =
         pin!(read_requests(frames, context, route, queue, holding.clone(), &throttle, &pacing));
     let writes = pin!(write_responses(writer, waiting, &pacing));
@@ -279,7 +282,8 @@ fn until_evicted<'a>(
     context: &RequestContext,
     traffic: &Arc<Traffic>,
 ) -> impl Future<Output = ()> + use<'a> {
-    let (name, address) = (Arc::clone(&context.listener_name), context.session.address);
+    let name = Arc::clone(&context.listener_name);
+    let address = context.session.address;
     let is_anonymous = matches!(context.session.owner(), net::Owner::Address(_))
         && !broker.sasl_listeners.contains_key(&*name);
     let traffic = Arc::clone(traffic);
@@ -369,7 +373,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let connected = context.disconnected.get_or_insert_default().as_ref().clone().drop_guard();
     let close_guard = moves::CloseGuard::new(context);
     let mut superseded = CancellationToken::new();
-    let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
+    let mut is_link = false;
+    let mut is_closing = false;
+    let mut unset_route = Some(route);
     let mut admitted = cost::admit_connection(context, pacing, false)?;
     while let Some(frame) = frames.next().await? {
         pacing.yield_if_due().await;
@@ -466,7 +472,8 @@ async fn begin(
     throttle: &Throttle,
     is_queued: bool,
 ) -> Result<InFlight, Error> {
-    let (since, frame_bytes) = (Instant::now(), frame.bytes.len());
+    let since = Instant::now();
+    let frame_bytes = frame.bytes.len();
     let mut grant = frame.grant.sibling();
     let is_frame_charged = !frame.grant.is_none();
     let (bytes, frame_grant) = cost::bind_grant(frame);
@@ -533,7 +540,8 @@ fn report_not_served(
     version: i16,
     client_id: Option<&str>,
 ) -> Error {
-    let (host, error) = (&context.broker.host, Error::NotServed { key, version });
+    let host = &context.broker.host;
+    let error = Error::NotServed { key, version };
     host.log_limits.not_served.admit((key, client_id), host.clock.now(), || {
         tracing::warn!(
             client_id = ?Shortened(client_id.unwrap_or_default()),

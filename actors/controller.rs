@@ -139,7 +139,8 @@ impl ControllerHandle {
     /// Reports this controller's state. Until Raft has started here it reports "not empty", which
     /// delays the first start of the cluster.
     pub(crate) async fn on_quorum_hello(&self) -> QuorumHelloResponse {
-        let (host, own) = (&self.host, self.host.consensus());
+        let host = &self.host;
+        let own = self.host.consensus();
         let is_new = match &own {
             Some(own) => !own.is_initialised().await.unwrap_or(true),
             None => false,
@@ -230,8 +231,8 @@ impl Supervisor for ControllerState {
 
     async fn start(myself: ActorRef<ControllerMsg>, args: Self::Args) -> ActorResult<Self> {
         let ControllerArgs { host, handle, store, progress, directory } = args;
-        let (store_path, progress_path) =
-            (store.directory().display().to_string(), progress.path.clone());
+        let store_path = store.directory().display().to_string();
+        let progress_path = progress.path.clone();
         // The Raft core is not a child: it survives a killed owner, and the successor takes it
         // over.
         let consensus = match host.consensus() {
@@ -241,7 +242,8 @@ impl Supervisor for ControllerState {
         host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
         let follow = AbortOnDrop::new(tokio::spawn(follow(consensus.clone(), myself.clone())));
-        let (actor, changed) = (myself.clone(), Arc::<Notify>::default());
+        let actor = myself.clone();
+        let changed = Arc::<Notify>::default();
         let membership = Membership {
             host: Arc::clone(&host),
             consensus: consensus.clone(),
@@ -281,7 +283,8 @@ impl Supervisor for ControllerState {
             changed,
             _tasks: [follow, AbortOnDrop::new(join), AbortOnDrop::new(warn)],
         };
-        let (publisher, args) = (ControllerChild::Publisher, state.publisher_args());
+        let publisher = ControllerChild::Publisher;
+        let args = state.publisher_args();
         let actor = MetadataPublisher::default();
         state.children.spawn_required(publisher, PUBLISHER, actor, args).await?;
         Ok(state)
@@ -322,7 +325,8 @@ impl Supervisor for ControllerState {
 
     fn on_child_running(&mut self, child: ControllerChild, cell: ActorCell) {
         if child == ControllerChild::Leader {
-            let (node, term) = (self.host.node_id(), self.deciding);
+            let node = self.host.node_id();
+            let term = self.deciding;
             tracing::info!(%node, term, "follower → controller");
             let leader = ControllerLeaderHandle::new(cell.into());
             self.handle.leader.store(Some(Arc::new(leader)));

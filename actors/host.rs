@@ -318,7 +318,8 @@ impl Host {
         next: Published,
     ) {
         let Published { image, mut delta, index } = next;
-        let (_turn, version) = (self.publishing.lock(), u64::try_from(index).unwrap_or(0));
+        let _turn = self.publishing.lock();
+        let version = u64::try_from(index).unwrap_or(0);
         if version < self.image_version() {
             return;
         }
@@ -553,7 +554,8 @@ impl Host {
 
     /// The first advertised address of a listener in `mirror.admin.listeners`.
     pub fn admin_address(&self) -> Option<HostPort> {
-        let (names, advertised) = (&self.config.mirror_admin_listeners, self.advertised());
+        let names = &self.config.mirror_admin_listeners;
+        let advertised = self.advertised();
         let listener = advertised.iter().find(|listener| names.contains(&listener.name))?;
         Some(HostPort::new(&listener.host, listener.port))
     }

@@ -123,7 +123,8 @@ impl Journal {
     pub(crate) fn add_event(&self, mut event: Event, frequency: Frequency) {
         event.text = one_line(&event.text, TEXT_CHARS_MAX);
         shorten([&mut event.topic, &mut event.group, &mut event.transactional_id]);
-        let (event, rings) = (Arc::new(event), &mut *self.rings.lock());
+        let event = Arc::new(event);
+        let rings = &mut *self.rings.lock();
         rings.seen.add([&event.group, &event.transactional_id]);
         rings.last += 1;
         match frequency {
@@ -133,7 +134,8 @@ impl Journal {
     }
 
     pub(crate) fn add_request(&self, request: RequestEntry, frequency: Frequency) {
-        let (request, rings) = (Arc::new(request), &mut *self.rings.lock());
+        let request = Arc::new(request);
+        let rings = &mut *self.rings.lock();
         rings.seen.add([&request.group, &request.transactional_id]);
         rings.last += 1;
         match frequency {

@@ -205,8 +205,8 @@ impl MirrorsState {
         // A leader that was reassigned to another broker ends without stopping its fetches.
         let elsewhere = delta.partitions.iter().filter_map(|id| {
             let topic = image.topics.by_id(id.topic_id)?;
-            let (member, partition) =
-                (topic.mirror.as_ref()?, topic.partitions.get(&id.partition)?);
+            let member = topic.mirror.as_ref()?;
+            let partition = topic.partitions.get(&id.partition)?;
             (!partition.is_replica(self.host.node_id())).then(|| member.mirror.clone())
         });
         let changed: BTreeSet<MirrorName> =

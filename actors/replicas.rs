@@ -229,7 +229,8 @@ impl ReplicasState {
         self.watch_disk_space();
         self.set_strays_aside(&image);
         self.start_everything();
-        let (node, count) = (self.host.node_id(), self.shared.len());
+        let node = self.host.node_id();
+        let count = self.shared.len();
         tracing::info!(%node, count, "starting the replicas");
         standby::on_caught_up(self);
     }
@@ -248,7 +249,8 @@ impl ReplicasState {
     fn start_everything(&mut self) {
         let image = self.host.image();
         for dead in self.partitions.all() {
-            let (id, shared) = (dead.shared().id(), dead.shared());
+            let id = dead.shared().id();
+            let shared = dead.shared();
             shared.fence();
             self.partitions.remove(&id);
             // The topic was deleted while this actor was down.
@@ -271,7 +273,8 @@ impl ReplicasState {
                 && let Ok(log_dir) = self.host.log_dir()
             {
                 let TopicIdPartition { topic_id, partition } = id;
-                let (topic, incarnation) = (topic.name.clone(), Some(topic.log_incarnation));
+                let incarnation = Some(topic.log_incarnation);
+                let topic = topic.name.clone();
                 let log = LogId { topic, topic_id, partition, incarnation };
                 strays::set_aside(&log_dir, log, self.host.clock.wall_time());
             }
@@ -378,7 +381,8 @@ impl ReplicasState {
         } else if !self.shared.contains_key(&id)
             && let Some(topic) = image.topics.by_id(id.topic_id)
         {
-            let (name, incarnation) = (topic.name.clone(), topic.log_incarnation);
+            let name = topic.name.clone();
+            let incarnation = topic.log_incarnation;
             let waiters = self.waiters.get(&id).unwrap_or_default();
             self.waiters.insert(id, Arc::clone(&waiters));
             let mut shared =
@@ -421,7 +425,10 @@ impl ReplicasState {
                 fetcher.unassign(id);
             }
         }
-        let (Some((key, leader_epoch)), Some(shared)) = (wanted, self.shared.get(&id)) else {
+        let Some((key, leader_epoch)) = wanted else {
+            return;
+        };
+        let Some(shared) = self.shared.get(&id) else {
             return;
         };
         self.assigned.insert(id, key);
@@ -490,7 +497,8 @@ impl ReplicasState {
     }
 
     fn spawn_fetcher(&mut self, key: FetcherKey) {
-        let (host, partitions) = (Arc::clone(&self.host), self.partitions.running());
+        let host = Arc::clone(&self.host);
+        let partitions = self.partitions.running();
         let FetcherKey { leader, number } = key;
         let args = ReplicaFetcherArgs { host, partitions, leader, number };
         let child = ReplicasChild::Fetcher(key);

@@ -128,7 +128,8 @@ impl TopicConfig {
         broker: &DynamicConfig,
     ) -> (TopicConfig, Vec<Fault>) {
         let mut values = broker.topic_values.clone();
-        let (mut faults, mut unreadable) = (Vec::new(), Vec::new());
+        let mut faults = Vec::new();
+        let mut unreadable = Vec::new();
         for (name, raw) in overrides.iter().filter(|(name, _)| *name != MIRROR_NAME) {
             match parse(name, raw) {
                 Ok((key, value)) => drop(values.insert(key.name, value)),

@@ -152,14 +152,16 @@ impl Consensus {
             );
         }
         // Unlike the log, these do not keep the store open.
-        let (lost, accepted) = (log.lost_entry(), log.accepted());
+        let lost = log.lost_entry();
+        let accepted = log.accepted();
         // Check this before the start, which may complete the store by purging its log up to a
         // snapshot.
         let was_outdated = log.is_outdated();
         config.enable_elect = !was_outdated;
         let publisher = Arc::new(Publisher::new());
         let state_machine = StateMachine::new(Arc::clone(&publisher), store);
-        let (feed, snapshot_due) = (state_machine.feed(), state_machine.snapshot_due());
+        let feed = state_machine.feed();
+        let snapshot_due = state_machine.snapshot_due();
         let network =
             Network { own: options.raft_id, transport, call_timeout: options.timing.call_timeout };
         let config = Arc::new(config);
@@ -177,11 +179,13 @@ impl Consensus {
             tokio::spawn(elect_when_complete(raft.clone(), lost.clone(), stop.subscribe()));
         }
         tokio::spawn(build_snapshots(raft.clone(), snapshot_due, stop.subscribe()));
-        let (timing, first) = (options.timing, options.first_heartbeat);
+        let timing = options.timing;
+        let first = options.first_heartbeat;
         tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, timing, first));
         tokio::spawn(proposer::serve(raft.clone(), queue, timing));
         let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
-        let (raft_id, node_id) = (options.raft_id, options.node_id);
+        let raft_id = options.raft_id;
+        let node_id = options.node_id;
         let shared = Shared {
             followers: followers::track(&raft),
             raft_id,

@@ -195,7 +195,8 @@ fn open(kind: Kind, version: u16, bytes: &[u8], limit: usize) -> Result<&[u8], E
     if bytes.len() != expected {
         return Err(Error::Length { actual: bytes.len(), expected });
     }
-    let (stored, actual) = (be_u32(bytes, CRC), checksum(bytes));
+    let stored = be_u32(bytes, CRC);
+    let actual = checksum(bytes);
     if stored != actual {
         return Err(Error::Checksum { kind, actual, stored });
     }

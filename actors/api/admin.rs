@@ -61,7 +61,8 @@ fn refuse<T>(context: &RequestContext, request: &Request, error: &Error) -> T
 where
     T: TryFrom<Response, Error = protocol::Error>,
 {
-    let (code, message) = (error.code().code(), &error.to_string());
+    let code = error.code().code();
+    let message = &error.to_string();
     let refusal = ItemRefusal { code, message, version: context.version, by_item: false };
     T::try_from(request.refused(refusal)).expect("a refusal has the type of its request")
 }

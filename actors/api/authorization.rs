@@ -184,7 +184,8 @@ pub(crate) async fn authorize(
     if context.access().awaits_acls() {
         controller::load_acls(&context.broker).await;
     }
-    let (access, rule) = (context.access(), super::rule(request.api_key()));
+    let access = context.access();
+    let rule = super::rule(request.api_key());
     if let Err(denial) = check_whole(&access, context, rule, &request) {
         let refusal = refuse_whole(&access, &request, context.version, denial);
         return (None, Refusals(Vec::from_iter(refusal)));
@@ -270,7 +271,8 @@ fn refuse_whole(
     version: i16,
     denial: Denial,
 ) -> Option<Response> {
-    let (mut code, mut message) = (denial.code().code(), denial.to_string());
+    let mut code = denial.code().code();
+    let mut message = denial.to_string();
     // Only requests about mirrors fail as a whole for a mirror or a topic.
     let name = match denial.resource_type {
         ResourceType::ClusterMirror => {
@@ -298,7 +300,8 @@ fn split(
     operation: Operation,
     request: Request,
 ) -> (Option<Request>, Refusals) {
-    let (request, version) = (super::spelled_out(context, request), context.version);
+    let request = super::spelled_out(context, request);
+    let version = context.version;
     let image = access.image();
     let check = |item: Item<'_>| check_item(access, &image, rule, operation, item);
     let errors = RefCell::new(BTreeSet::new());

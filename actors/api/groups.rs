@@ -123,7 +123,8 @@ fn client_identity(context: &RequestContext) -> ClientIdentity {
 
 /// Handles a JoinGroup request.
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
-    let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
+    let group_id = request.group_id.clone();
+    let member_id = request.member_id.clone();
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let rebalance_timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;

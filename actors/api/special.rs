@@ -43,7 +43,8 @@ pub(crate) struct Split {
 
 /// The topics that the client has permission to describe.
 fn visible_topics(context: &RequestContext) -> Vec<String> {
-    let (image, access) = (context.broker.host.image(), context.access());
+    let image = context.broker.host.image();
+    let access = context.access();
     let names = image.topics.names().map(ToString::to_string);
     names.filter(|name| access.allows(Operation::Describe, ResourceType::Topic, name)).collect()
 }

@@ -26,7 +26,8 @@ pub(super) fn apply(
     let rules = &host.peers.injected().rules;
     let mut hit = rules.candidates(response.api_key(), host.node_id(), &request.client_id);
     hit.retain(|rule| {
-        let (spec, claim) = (&rule.spec, || rules.claim(rule, &host.entropy));
+        let spec = &rule.spec;
+        let claim = || rules.claim(rule, &host.entropy);
         let Action::Edit(edit) = rule.action else { return false };
         if spec.group.is_some() && spec.group != request.group
             || spec.transactional_id.is_some() && spec.transactional_id != request.transactional_id

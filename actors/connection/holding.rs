@@ -86,7 +86,8 @@ impl Holding {
     }
 
     fn held_too_long(&self, short: Duration) -> Option<Duration> {
-        let (mut longest, mut byte_seconds) = (Duration::ZERO, 0.0);
+        let mut longest = Duration::ZERO;
+        let mut byte_seconds = 0.0;
         for (bytes, since, _) in self.0.granted.lock().values() {
             let held = since.elapsed().min(short);
             longest = longest.max(held);

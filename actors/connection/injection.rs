@@ -57,7 +57,8 @@ pub(super) async fn identify(
     if context.is_broker() {
         context.claimed_node = header.client_id.as_deref().and_then(node_of_client_id);
     }
-    let (faults, node) = (context.broker.host.peers.injected(), context.broker.host.node_id());
+    let faults = context.broker.host.peers.injected();
+    let node = context.broker.host.node_id();
     let route = match context.claimed_node {
         Some(peer) => faults.socket_route(node, peer),
         None => faults.route(Party::Node(node), Party::Clients),
@@ -90,7 +91,8 @@ pub(super) async fn begin(context: RequestContext, request: Request) -> StartedR
 }
 
 fn candidates(context: &RequestContext, request: &Request) -> Vec<Arc<ActiveRule>> {
-    let (host, client_id) = (&context.broker.host, context.client_id.as_deref());
+    let host = &context.broker.host;
+    let client_id = context.client_id.as_deref();
     let rules = &host.peers.injected().rules;
     rules.candidates(request.api_key(), host.node_id(), client_id.unwrap_or_default())
 }
@@ -106,8 +108,8 @@ async fn begin_with_rules(
     if !context.held_requests.any() && !rules.iter().any(|rule| rule.hold.is_some()) {
         return apply_rules(context, request, rules, observation).await;
     }
-    let (mut place, runtimes) =
-        (context.held_requests.add(), context.broker.host.runtimes.clone());
+    let mut place = context.held_requests.add();
+    let runtimes = context.broker.host.runtimes.clone();
     let disconnected = context.disconnected.as_deref().cloned().unwrap_or_default();
     let (give_turn, turn) = oneshot::channel();
     // In a task, because a request that is released must take effect even if its client has gone,
@@ -197,7 +199,8 @@ impl Faults {
 
     /// The items that are left, and that the filters of a rule `match` or do not match.
     fn select(&self, rule: &Rule, matching: bool) -> Option<Request> {
-        let (image, scope) = (self.context.broker.host.image(), self.whole.scope());
+        let image = self.context.broker.host.image();
+        let scope = self.whole.scope();
         let is_hit = |item: Item<'_>| {
             let by_id = image.topics.name_of(TopicId(item.topic_id)).map(|name| name.as_str());
             let transaction = item.transaction.or(scope.transaction);
@@ -213,7 +216,8 @@ impl Faults {
         if self.split.rest.is_none() {
             return Next::Handler;
         }
-        let (spec, host) = (&rule.spec, Arc::clone(&self.context.broker.host));
+        let spec = &rule.spec;
+        let host = Arc::clone(&self.context.broker.host);
         let part = self.select(spec, true);
         // A response without items may have no place for an error.
         let needs_part = has_filter(spec) || matches!(rule.action, Action::Error(..));
@@ -369,7 +373,8 @@ async fn hold(
     rule: &ActiveRule,
     observation: &mut Option<Box<Observation>>,
 ) -> Option<DropGuard> {
-    let (host, hold) = (&context.broker.host, rule.hold.as_ref().expect("the rule is a hold"));
+    let host = &context.broker.host;
+    let hold = rule.hold.as_ref().expect("the rule is a hold");
     let client_id = short_name(context.client_id.as_deref().unwrap_or_default());
     let finished = CancellationToken::new();
     let guard = finished.clone().drop_guard();

@@ -32,13 +32,15 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
     mut requests: mpsc::Receiver<Box<InFlight>>,
 ) -> Result<(), Error> {
-    let (traffic, broker) = (writer.traffic, writer.broker);
+    let traffic = writer.traffic;
+    let broker = writer.broker;
     let account = broker.budgets.response_bytes.account(Owner::Process);
     let responses = async {
         // Most links have one request at a time. It stays out of the set, which would wake its own
         // task whenever that request waits.
         let mut first = pin!(Fuse::terminated());
-        let (mut others, mut ticks) = (FuturesUnordered::new(), keepalive::ticks());
+        let mut others = FuturesUnordered::new();
+        let mut ticks = keepalive::ticks();
         loop {
             let has_room = others.len() + usize::from(!first.is_terminated()) < LINK_REQUESTS_MAX;
             let finished = tokio::select! {
@@ -81,7 +83,8 @@ pub(super) async fn serve_stream(context: RequestContext, stream: BoxedStream) {
 }
 
 async fn until_silent(traffic: &Traffic) {
-    let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
+    let mut ticks = keepalive::ticks();
+    let mut silence = Silence::default();
     while silence.on_tick(traffic.read()) < SILENCE_MAX {
         ticks.tick().await;
     }

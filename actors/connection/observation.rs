@@ -76,11 +76,14 @@ impl Observation {
     pub(crate) fn begin(context: &RequestContext, request: &Request) -> Option<Box<Observation>> {
         let host = &context.broker.host;
         host.peers.neighbours().journal()?;
-        let (api, scope) = (request.api_key(), request.scope());
+        let api = request.api_key();
+        let scope = request.scope();
         let client_id = short_name(context.client_id.as_deref().unwrap_or_default());
         let entry =
             RequestEntry::new(now_ms(), host.node_id().0, client_id, api.name(), context.version);
-        let (host, entry, frequency) = (Arc::clone(host), Some(entry), Frequency::Ordinary);
+        let host = Arc::clone(host);
+        let entry = Some(entry);
+        let frequency = Frequency::Ordinary;
         let mut observation = Box::new(Observation { host, api, entry, frequency });
         observation.note_names(scope);
         observation.note_request(request, context.version);
@@ -304,7 +307,9 @@ impl Observation {
             Value::Struct(fields) => fields,
             _ => return,
         };
-        let (mut code, mut offset, mut inner) = (None, None, Vec::new());
+        let mut code = None;
+        let mut offset = None;
+        let mut inner = Vec::new();
         for (name, field) in fields {
             match (name, field.inspect()) {
                 ("name" | "topic" | "topic_name", Value::Text(name)) => place.topic = name,
@@ -349,7 +354,8 @@ impl Observation {
         if !place.topic.is_empty() {
             return with(place.topic);
         }
-        let (image, id) = (host.image(), TopicId(place.topic_id));
+        let image = host.image();
+        let id = TopicId(place.topic_id);
         match image.topics.name_of(id) {
             Some(name) => with(name),
             None => with(&id.to_string()),
@@ -366,8 +372,8 @@ impl Observation {
             // Most requests have one partition, and a vector would begin with room for four.
             entry.partitions.reserve_exact(1);
         }
-        let (topic, partition) =
-            (Self::with_topic(&self.host, place, short_name), place.partition);
+        let topic = Self::with_topic(&self.host, place, short_name);
+        let partition = place.partition;
         entry.partitions.push(PartitionEntry { topic, partition, ..PartitionEntry::default() });
         entry.partitions.last_mut()
     }

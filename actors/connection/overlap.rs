@@ -17,7 +17,8 @@ pub(super) async fn run(
     requests: &mut mpsc::Receiver<Box<InFlight>>,
     broker: &Broker,
 ) -> (Vec<InFlight<Reply>>, Option<Box<InFlight>>) {
-    let (mut running, mut next) = (Vec::new(), Some(first));
+    let mut running = Vec::new();
+    let mut next = Some(first);
     while let Some(delivered) = next.as_mut().and_then(|request| request.delivered.take()) {
         running.extend(next.map(|request| (delivered, Box::pin(request.finish(broker)))));
         next = requests.try_recv().ok();
@@ -27,7 +28,8 @@ pub(super) async fn run(
 
 /// Begins each request when the previous one has cancelled its token, or has ended.
 async fn in_order<F: Future>(requests: Vec<(CancellationToken, F)>) -> Vec<F::Output> {
-    let (mut chained, mut last) = (Vec::new(), None);
+    let mut chained = Vec::new();
+    let mut last = None;
     for (delivered, request) in requests {
         let previous = last.replace(delivered.clone());
         chained.push(async move {

@@ -101,7 +101,8 @@ async fn respond(
     holding: &Holding,
 ) -> Result<Option<InFlight>, Error> {
     use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
-    let (stage, unthrottled) = (login.stage(), Throttle::default());
+    let stage = login.stage();
+    let unthrottled = Throttle::default();
     let is_bare = matches!(stage, Stage::Exchange { is_bare: true, .. });
     match (stage, key) {
         _ if is_bare => {

@@ -26,7 +26,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 pub async fn run(host: &Host, consensus: &Consensus) {
     let founders = ids(host.founders());
     let is_first = founders.first() == Some(&host.node_id().0);
-    let (mut pauses, mut next_warning) = (retry_pauses(), Instant::now() + WARNING_INTERVAL);
+    let mut pauses = retry_pauses();
+    let mut next_warning = Instant::now() + WARNING_INTERVAL;
     while founders.contains(&host.node_id().0)
         && host.image().cluster.id().is_none()
         && let Ok(false) = consensus.is_initialised().await
@@ -69,7 +70,8 @@ async fn finds_cluster(host: &Host) -> bool {
     if host.config.discovery.sole_voter.is_some() {
         return false;
     }
-    let (until, mut pauses) = (Instant::now() + host.config.timing.broker_session, retry_pauses());
+    let until = Instant::now() + host.config.timing.broker_session;
+    let mut pauses = retry_pauses();
     loop {
         let states = scan_bootstrap_servers(host).await;
         if states.iter().any(|(_, state)| {
@@ -99,7 +101,8 @@ async fn finds_cluster(host: &Host) -> bool {
 
 /// Why no new cluster may be created with this founder.
 fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
-    let (voter, own_founders) = (state.node_id, ids(host.founders()));
+    let voter = state.node_id;
+    let own_founders = ids(host.founders());
     if state.founders != own_founders {
         let source = match host.config.voters.is_empty() {
             true => "--initial-controllers",
@@ -132,7 +135,8 @@ async fn initialise(host: &Host, consensus: &Consensus, states: &[&QuorumHelloRe
     let mut members = BTreeMap::new();
     for Voter { node_id, address } in host.founders() {
         let Some(state) = states.iter().find(|state| state.node_id == *node_id) else { return };
-        let (node_id, directory_id) = (NodeId(*node_id), DirectoryId(state.directory_id));
+        let node_id = NodeId(*node_id);
+        let directory_id = DirectoryId(state.directory_id);
         let member = match node_id == host.node_id() {
             true => own_member(host, Some(address)).await,
             false => QuorumMember { node_id, directory_id, address: address.clone() },

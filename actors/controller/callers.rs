@@ -53,7 +53,8 @@ pub async fn lead_while_reachable(
     let mut checked_at = Instant::now();
     loop {
         sleep_until(checked_at + interval).await;
-        let (started, mut others) = (Instant::now(), host.voters());
+        let started = Instant::now();
+        let mut others = host.voters();
         let needed = others.len() / 2;
         others.retain(|voter| *voter != node);
         let called_at = callers.called_since(&others, needed).filter(|at| *at > checked_at);
@@ -80,7 +81,8 @@ mod tests {
 
     #[test]
     fn heartbeats_vouch_only_for_the_time_since_which_enough_voters_have_called() {
-        let (callers, start) = (Callers::default(), Instant::now());
+        let callers = Callers::default();
+        let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         for (node, ms) in [(2, 10), (3, 20), (2, 30), (9, 40)] {
             callers.on_heartbeat(NodeId(node), at(ms));

@@ -230,7 +230,8 @@ fn decide_request(
             to_response(whole, image.decide_update_features(request, own_min_isr(&inputs.config)))
         }
         Decidable::CreateMirror(request) => {
-            let (topic, seed) = (mirror_state_topic(&inputs.config, forward), inputs.seed);
+            let topic = mirror_state_topic(&inputs.config, forward);
+            let seed = inputs.seed;
             let topic_id = inputs.topic_ids.first().copied().unwrap_or(TopicId::ZERO);
             to_response(whole, image.decide_create_mirror(request, topic, topic_id, seed))
         }
@@ -360,7 +361,8 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
     // number of dedicated controllers says too little about how many will follow.
     let brokers_min =
         if config.roles.broker { brokers_expected(config, forward) } else { i16::MAX };
-    let (groups, transactions) = (&config.groups, &config.transactions);
+    let groups = &config.groups;
+    let transactions = &config.transactions;
     let min_isr = explicit_size(config, forward, "transaction.state.log.min.isr");
     let share_min_isr = explicit_size(config, forward, "share.coordinator.state.topic.min.isr");
     [

@@ -206,7 +206,8 @@ impl Worker for ControllerLeaderState {
         let sessions = Sessions::new(session, brokers, now);
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         let ticks = send_ticks(Arc::clone(&host), myself.clone());
-        let (callers, leader) = (Callers::default(), myself.clone());
+        let callers = Callers::default();
+        let leader = myself.clone();
         let report = move |at: Instant| leader.cast(ControllerLeaderMsg::Reachable(at)).is_ok();
         let probes =
             lead_while_reachable(Arc::clone(&host), consensus.clone(), callers.clone(), report);
@@ -330,7 +331,8 @@ impl ControllerLeaderState {
 
     /// Has other threads work on a request's patterns, for as long as its sender waits.
     fn prepare(&self, mut work: Box<PatternWork>, inputs: Inputs, reply: Reply) {
-        let (threads, myself) = (Arc::clone(&self.pattern_threads), self.myself.clone());
+        let threads = Arc::clone(&self.pattern_threads);
+        let myself = self.myself.clone();
         let image = self.working.image().clone();
         tokio::spawn(async move {
             while !work.is_prepared && !reply.is_closed() {
@@ -342,8 +344,8 @@ impl ControllerLeaderState {
 
     fn record_heartbeat(&mut self, request: &Request) {
         if let Request::BrokerHeartbeat(heartbeat) = request {
-            let (broker, epoch) =
-                (NodeId(heartbeat.broker_id), BrokerEpoch(heartbeat.broker_epoch));
+            let broker = NodeId(heartbeat.broker_id);
+            let epoch = BrokerEpoch(heartbeat.broker_epoch);
             let now = Instant::now();
             self.sessions.on_heartbeat(broker, epoch, now);
             if self.host.voters().contains(&broker) {
@@ -472,7 +474,8 @@ impl ControllerLeaderState {
     }
 
     fn on_tick(&mut self) -> ActorResult {
-        let (session, now) = (self.host.config.timing.broker_session, Instant::now());
+        let session = self.host.config.timing.broker_session;
+        let now = Instant::now();
         // Heartbeats arrive just after a tick, so a session would outlast its end by a whole tick.
         if let Some(left) = self.sessions.until_next_expiry(now)
             && left < session / TICKS_PER_SESSION

@@ -53,7 +53,8 @@ impl Membership {
     /// # Errors
     /// The node cannot follow the cluster that it has found, and has to end for the reason given.
     pub async fn run(&self) -> Result<Infallible, String> {
-        let (host, interval) = (&*self.host, self.host.config.timing.raft_election_max);
+        let host = &*self.host;
+        let interval = self.host.config.timing.raft_election_max;
         // A controller that an operator has removed does not return until it is restarted.
         let mut has_voted = false;
         let mut checked = Vec::new();
@@ -126,7 +127,8 @@ impl Membership {
 
     /// Does what a voter has to after a change. False if it has to try again.
     async fn on_voting(&self) -> bool {
-        let (host, own) = (&*self.host, &self.consensus);
+        let host = &*self.host;
+        let own = &self.consensus;
         let leadership = own.leadership().borrow().clone();
         if host.quorum_role() != QuorumRole::Voter {
             tracing::info!(node = %host.node_id(), "observer → voter");
@@ -151,7 +153,8 @@ impl Membership {
 
     /// Follows the metadata as an observer until this node votes.
     async fn observe(&self, leader: &QuorumHelloResponse, may_add: bool) -> Result<(), String> {
-        let (host, node) = (&*self.host, self.host.node_id());
+        let host = &*self.host;
+        let node = self.host.node_id();
         let predecessor = leader.voters.iter().find(|voter| voter.node_id == node.0);
         let joins = may_add || predecessor.is_some() && host.is_static_voter(node);
         let role = match predecessor {
@@ -178,7 +181,8 @@ impl Membership {
 
     /// Requests to become a voter until the leader agrees, or has no place for this node.
     async fn join(&self, own: QuorumMember, may_add: bool) {
-        let (host, mut next_warning) = (&*self.host, Instant::now() + WARNING_INTERVAL);
+        let host = &*self.host;
+        let mut next_warning = Instant::now() + WARNING_INTERVAL;
         loop {
             host.wait_for_quorum_leader(|leader| leader.is_some()).await;
             let Some(leader) = host.quorum_leader() else { continue };
@@ -203,7 +207,8 @@ impl Membership {
         may_add: bool,
     ) -> Result<bool, String> {
         let QuorumMember { node_id, directory_id, address: HostPort { host, port } } = own;
-        let (node_id, directory_id) = (node_id.0, directory_id.0);
+        let node_id = node_id.0;
+        let directory_id = directory_id.0;
         let request = JoinQuorumRequest { node_id, directory_id, host, port, may_add };
         let link = self.host.peers.link(leader, Plane::Control);
         match link.call(request.into(), JOIN_TIMEOUT).await.map_err(|error| error.to_string())? {
@@ -226,8 +231,10 @@ fn adds_itself(host: &Host, leader: &QuorumHelloResponse) -> bool {
 
 /// Warns if the settings would mislead this node after the loss of its disk.
 fn warn_of_outdated_settings(host: &Host) {
-    let (config, node) = (&host.config, host.node_id());
-    let (listed, voters) = (ids(&config.voters), ids(&host.voter_addresses()));
+    let config = &host.config;
+    let node = host.node_id();
+    let listed = ids(&config.voters);
+    let voters = ids(&host.voter_addresses());
     let is_growing = generation::of(host.instance_id()) > 0
         && voters.iter().all(|voter| listed.contains(voter));
     if !listed.is_empty() && listed != voters && !is_growing {
@@ -264,7 +271,8 @@ pub fn publish_voters(host: &Host, consensus: &Consensus) {
 /// What the quorum should record about this node. If its listener does not say under which name it
 /// is reached, that of the `listed` address is kept.
 pub async fn own_member(host: &Host, listed: Option<&HostPort>) -> QuorumMember {
-    let (config, node_id) = (&host.config, host.node_id());
+    let config = &host.config;
+    let node_id = host.node_id();
     let fixed = config.voters.iter().find(|voter| voter.node_id == node_id.0);
     let listener = config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
     let own = fixed.map(|voter| &voter.address).or(listener.map(|at| &at.advertised));

@@ -41,7 +41,8 @@ pub async fn follow(host: &Host, directory: &NodeDirectory) -> Result<Infallible
 /// With `controller.quorum.voters`, the settings have been checked for this. A broker that has
 /// joined the cluster already cannot change its id.
 fn check_node_id(host: &Host, leader: &QuorumHelloResponse) -> Result<(), String> {
-    let (config, node) = (&host.config, host.node_id());
+    let config = &host.config;
+    let node = host.node_id();
     let is_taken = leader.voters.iter().any(|voter| voter.node_id == node.0);
     if is_taken
         && !config.roles.controller
@@ -63,10 +64,13 @@ async fn fetch_from(
     source: &mut ImageSource,
     found: &QuorumHelloResponse,
 ) -> Result<(), String> {
-    let (node, timing, leader) = (host.node_id(), &host.config.timing, NodeId(found.node_id));
+    let node = host.node_id();
+    let timing = &host.config.timing;
+    let leader = NodeId(found.node_id);
     let link = host.peers.link(leader, Plane::Control);
     // The node's calls to the controller wait for the first response.
-    let (mut wait, mut voters_index) = (Duration::ZERO, found.voters_index);
+    let mut wait = Duration::ZERO;
+    let mut voters_index = found.voters_index;
     loop {
         let request = observer.request(node, host.identity.metadata_directory_id, wait);
         let timeout = wait + timing.raft_election_max.max(RESPONSE_TIMEOUT_MIN);

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_session_lasts_from_the_last_heartbeat_of_its_epoch() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A, B], start);
         for at in (100..1_000).step_by(100) {
             sessions.on_heartbeat(A.0, A.1, start + ms(at));
@@ -139,7 +140,8 @@ mod tests {
 
     #[test]
     fn next_expiry_is_that_of_the_oldest_session_that_still_lasts() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A, B], start);
         sessions.on_heartbeat(A.0, A.1, start + ms(30));
         let left = [990, 1_000, 1_030].map(|at| sessions.until_next_expiry(start + ms(at)));
@@ -148,7 +150,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_controller_ends_no_session() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A], start);
         assert_eq!(sessions.expired(start + ms(3_000)), []);
         assert_eq!(sessions.expired(start + ms(3_001)), []);
@@ -161,7 +164,8 @@ mod tests {
 
     #[test]
     fn no_session_ends_until_the_controller_is_known_to_be_reachable() {
-        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let start = Instant::now();
+        let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A], start);
         sessions.on_reachable(start + ms(100));
         for at in (100..3_000).step_by(100) {

@@ -100,7 +100,8 @@ impl VoterChanges {
     /// There is no such voter, or no other (127); too few of the others are up (42); the request
     /// is for another cluster (104); this node does not lead, or no longer (41).
     pub async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), Error> {
-        let (host, node) = (&*self.host, NodeId(request.voter_id));
+        let host = &*self.host;
+        let node = NodeId(request.voter_id);
         self.in_turn(CHANGE_TIMEOUT, |own| async move {
             check_cluster_id(&own, request.cluster_id.as_deref())?;
             let id = removable(host, &own, node, DirectoryId(request.voter_directory_id))?;
@@ -170,7 +171,8 @@ async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(),
     }
     let _trial = AddressTrial::begin(host, &member);
     let state = contact(host, own, &member).await?;
-    let (id, image) = (raft_id(state.raft_id), own.image());
+    let id = raft_id(state.raft_id);
+    let image = own.image();
     let is_other =
         |broker: &Arc<BrokerRegistration>| broker.directory_id.0 != state.log_directory_id;
     if predecessor.is_none() && image.cluster.broker(node).is_some_and(is_other) {
@@ -185,7 +187,8 @@ async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(),
     }
     let directory = member.directory_id;
     own.add_learner(id, member).await?;
-    let (target, mut pauses) = (own.metrics().last, retry_pauses());
+    let target = own.metrics().last;
+    let mut pauses = retry_pauses();
     while own.metrics().matched.get(&id).is_none_or(|matched| *matched < target) {
         if !own.leadership().borrow().am_leader {
             return Err(ActorRefusal::NotController.into());
@@ -243,9 +246,11 @@ async fn contact(
     own: &Consensus,
     member: &QuorumMember,
 ) -> Result<QuorumHelloResponse, Error> {
-    let (node, expected) = (member.node_id, member.directory_id);
+    let node = member.node_id;
+    let expected = member.directory_id;
     let address = host.peers.controller_address(node).unwrap_or_else(|| member.address.clone());
-    let (end, mut pauses) = (Instant::now() + CONTACT_TIMEOUT, retry_pauses());
+    let end = Instant::now() + CONTACT_TIMEOUT;
+    let mut pauses = retry_pauses();
     loop {
         let obstacle = match hello(host, node).await {
             Ok(state) if state.directory_id != expected.0 => {
@@ -325,8 +330,8 @@ async fn live_majority(
     voters: &BTreeSet<RaftId>,
 ) -> Result<BTreeSet<RaftId>, Error> {
     // A new leader has not reached every voter yet.
-    let (end, mut pauses) =
-        (Instant::now() + host.config.timing.raft_election_max, retry_pauses());
+    let end = Instant::now() + host.config.timing.raft_election_max;
+    let mut pauses = retry_pauses();
     loop {
         let live = &own.live_voters() & voters;
         if live.len() * 2 > voters.len() {

@@ -65,7 +65,8 @@ pub async fn find_leader(host: &Host) -> QuorumHelloResponse {
     let known = host.peers.controllers().into_iter().map(Target::Node);
     let servers = host.config.discovery.bootstrap_servers.iter().cloned().map(Target::Address);
     let mut targets: Vec<Target> = known.chain(servers).collect();
-    let (mut requested, mut queries) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut requested = BTreeSet::new();
+    let mut queries = FuturesUnordered::new();
     let mut pauses = retry_pauses();
     loop {
         for target in targets.drain(..) {
@@ -139,7 +140,8 @@ async fn own_cluster_remains(host: &Host) -> bool {
     if host.consensus().is_some_and(|own| own.metrics().voters.contains(&own.raft_id())) {
         return true;
     }
-    let (states, me) = (scan(host).await, host.node_id().0);
+    let states = scan(host).await;
+    let me = host.node_id().0;
     states
         .values()
         .flatten()
@@ -149,7 +151,8 @@ async fn own_cluster_remains(host: &Host) -> bool {
 /// Uses the address at which a voter has responded, if it does not at the one that is known for
 /// it: it may have moved, or know itself as localhost.
 async fn correct_address(host: &Host, state: &QuorumHelloResponse, address: &HostPort) {
-    let (node, id) = (NodeId(state.node_id), raft_id(state.raft_id));
+    let node = NodeId(state.node_id);
+    let id = raft_id(state.raft_id);
     let is_member = || host.consensus().is_some_and(|own| own.metrics().members.contains_key(&id));
     if (state.leads || is_member())
         && host.peers.controller_address(node).as_ref() != Some(address)

@@ -258,7 +258,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let Phase::Serving(serving) = &mut self.phase else {
             return respond(reply, Err(ActorRefusal::CoordinatorLoading.into()));
         };
-        let (now, mut effects) = (self.host.clock.wall_time(), Vec::new());
+        let now = self.host.clock.wall_time();
+        let mut effects = Vec::new();
         for command in M::prerequisite(&self.source, &command).into_iter().chain([command]) {
             self.last_request += 1;
             effects.extend(serving.machine.handle(now, RequestId(self.last_request), command));
@@ -317,7 +318,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         if self.next_removal.is_some() {
             return;
         }
-        let (myself, pause) = (self.myself.clone(), self.removal_retries.next_pause());
+        let myself = self.myself.clone();
+        let pause = self.removal_retries.next_pause();
         self.next_removal = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(async move {
             tokio::time::sleep(pause).await;
             if myself.cast(CoordinatorShardMsg::RemovalDue).is_err() {
@@ -484,7 +486,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let appending = partitions.get(partition).map(|found| found.append(append));
         let to_sync = partitions.get(partition).filter(|_| serving.machine.needs_sync(token));
         let host = Arc::clone(&self.host);
-        let (myself, generation) = (self.myself.clone(), self.generation);
+        let myself = self.myself.clone();
+        let generation = self.generation;
         self.host.runtimes.spawn_data(async move {
             let result = match appending {
                 Some(appending) => appending.await,
@@ -506,8 +509,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
-        let (sender, coordinator_epoch) = (self.markers.clone(), self.source.leader_epoch);
-        let (myself, generation) = (self.myself.clone(), self.generation);
+        let sender = self.markers.clone();
+        let coordinator_epoch = self.source.leader_epoch;
+        let myself = self.myself.clone();
+        let generation = self.generation;
         let task = self.host.runtimes.spawn_data(async move {
             sender.write(markers, coordinator_epoch).await;
             if myself.cast(CoordinatorShardMsg::MarkersWritten { generation, token }).is_err() {
@@ -559,7 +564,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
         let left = at.0.saturating_sub(self.host.clock.now().0);
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-        let (myself, generation) = (self.myself.clone(), self.generation);
+        let myself = self.myself.clone();
+        let generation = self.generation;
         let task = self.host.runtimes.spawn_data(async move {
             tokio::time::sleep(left).await;
             if myself.cast(CoordinatorShardMsg::TimerTimeout { generation }).is_err() {

@@ -50,7 +50,8 @@ const DAMAGE_TIMEOUT: Duration = Duration::from_secs(60);
 pub async fn load<M: ShardMachine>(source: &LoadSource) -> Box<M> {
     let mut retries = RETRIES;
     let began = Instant::now();
-    let (mut quiet_since, mut skips_damage) = (began, false);
+    let mut quiet_since = began;
+    let mut skips_damage = false;
     loop {
         let error = match try_load(source, skips_damage).await {
             Ok(machine) => return machine,
@@ -108,7 +109,8 @@ async fn try_load<M: ShardMachine>(
     let bytes = if skips_damage { 1 } else { CHUNK_BYTES };
     source.in_flight.drained().await;
     let (shared, view) = wait_until_leader(source).await;
-    let (incarnation, serving) = (view.incarnation(), view.serving());
+    let incarnation = view.incarnation();
+    let serving = view.serving();
     let end = view.log_end();
     wait_until_committed::<M>(&source.host, &shared, &view, end, serving).await;
     let started = Instant::now();
@@ -130,7 +132,8 @@ async fn try_load<M: ShardMachine>(
             if view.incarnation() != incarnation || view.serving() != serving {
                 return Err(LoadError::Changed);
             }
-            let (high_watermark, end) = (view.high_watermark(), view.log_end());
+            let high_watermark = view.high_watermark();
+            let end = view.log_end();
             return Err(LoadError::NotReadable { offset, high_watermark, end });
         }
         offset = read.next_offset;

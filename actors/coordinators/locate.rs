@@ -172,7 +172,8 @@ pub async fn ensure_topic(
 /// take precedence over the controller's, whose file may not have them.
 pub(crate) fn automatic_topic(config: &config::BrokerConfig, name: &str) -> CreatableTopic {
     let if_set = |setting, value| if config.is_set(setting) { value } else { -1 };
-    let (groups, transactions) = (&config.groups, &config.transactions);
+    let groups = &config.groups;
+    let transactions = &config.transactions;
     let (num_partitions, replicas) = match name {
         raft::CONSUMER_OFFSETS => (
             if_set("offsets.topic.num.partitions", groups.offsets_topic_num_partitions),

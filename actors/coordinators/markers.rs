@@ -79,7 +79,8 @@ impl MarkerSender {
 
     async fn write_one(&self, marker: &WritableTxnMarker, at: &TopicPartition) {
         let producer_id = ProducerId(marker.producer_id);
-        let (mut retries, mut warn_at) = (Retries::BETWEEN_NODES, Instant::now() + WARN_EVERY);
+        let mut retries = Retries::BETWEEN_NODES;
+        let mut warn_at = Instant::now() + WARN_EVERY;
         loop {
             let destination = Destination::of(&self.host.image(), at);
             let code = match destination {

@@ -287,7 +287,8 @@ async fn send<O: Operation>(
     node: NodeId,
     mut batch: Batch<O::Row, Result<O::Output, ErrorCode>>,
 ) {
-    let (image, rows) = (shards.host.image(), batch.items());
+    let image = shards.host.image();
+    let rows = batch.items();
     let request = O::request(&mirror, &image, &rows);
     let response = if node == shards.host.node_id() {
         O::serve(&shards, request).await

@@ -627,7 +627,8 @@ async fn each_state_has_one_coordinator(
         assert_eq!(response.coordinators[0].error_code, 0, "{response:?}");
         coordinators.push(NodeId(response.coordinators[0].node_id));
     }
-    let (served, elsewhere) = ((stored.state.as_i8(), 0), (16, 16));
+    let served = (stored.state.as_i8(), 0);
+    let elsewhere = (16, 16);
     for (id, broker) in cluster.brokers() {
         let mut expected: Vec<(i8, i16)> = coordinators
             .iter()

@@ -319,7 +319,8 @@ impl NodeDirectory {
             return Ok(());
         }
         let stored = self.stored.lock().clone();
-        let (path, cluster_id) = (self.file.display().to_string(), cluster_id.to_owned());
+        let path = self.file.display().to_string();
+        let cluster_id = cluster_id.to_owned();
         if let Some(found) = stored.cluster_id.filter(|found| *found != cluster_id) {
             return Err(Error::OtherCluster { path, found, expected: cluster_id });
         }
@@ -335,7 +336,8 @@ impl NodeDirectory {
             }
         }
         check_cluster_id(self.given_cluster_id.as_deref(), &cluster_id)?;
-        let (cluster_id, instance_id) = (Some(cluster_id), Some(instance_id));
+        let cluster_id = Some(cluster_id);
+        let instance_id = Some(instance_id);
         self.update(move |stored| MetaProperties { cluster_id, instance_id, ..stored }).await
     }
 
@@ -430,7 +432,8 @@ fn escaped(value: &str) -> String {
 
 fn read(disk: &Disk, path: &Path, node_id: i32) -> Result<Option<MetaProperties>, Error> {
     let file = path.join(FILE);
-    let (shown, failed) = (file.display().to_string(), |source| io_error(&file, source));
+    let shown = file.display().to_string();
+    let failed = |source| io_error(&file, source);
     if disk.exists(&file).map_err(failed)? {
         return parse(&shown, &disk.read(&file).map_err(failed)?, node_id).map(Some);
     }

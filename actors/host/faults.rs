@@ -82,7 +82,8 @@ pub struct InjectedFaults {
 impl InjectedFaults {
     /// What `from` sends to `to`.
     pub(crate) fn direction(&self, from: Party, to: Party) -> Arc<Direction> {
-        let (key, mut directions) = ((from, to), self.directions.lock());
+        let key = (from, to);
+        let mut directions = self.directions.lock();
         if !directions.contains_key(&key) {
             // Names and ids come from the network, so unused entries must not pile up.
             directions.retain(|_, known| Arc::strong_count(known) > 1 || known.is_faulty());
@@ -143,7 +144,8 @@ impl InjectedFaults {
                 Some(Fault::Failing) => format!("disk {node} failing"),
                 None => continue,
             };
-            let (node, fault) = (NodeRef::Id(node.0), DiskFault::Ok);
+            let node = NodeRef::Id(node.0);
+            let fault = DiskFault::Ok;
             let undo = Command::Disk { node, fault, delay_ms: None };
             faults.push(ActiveFault { description, undo });
         }

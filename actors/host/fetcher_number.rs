@@ -38,7 +38,8 @@ impl FetcherNumber {
 
     /// Marks a request as one of this fetcher.
     pub(crate) fn mark(self, request: FetchRequest) -> FetchRequest {
-        let (fetcher_index, fetcher_count) = (self.index.into(), self.count.into());
+        let fetcher_index = self.index.into();
+        let fetcher_count = self.count.into();
         FetchRequest { fetcher_index, fetcher_count, ..request }
     }
 }
@@ -69,8 +70,8 @@ mod tests {
 
     #[test]
     fn request_names_its_fetcher_and_is_by_default_from_the_only_one() {
-        let (only, third) =
-            (FetcherNumber { index: 0, count: 1 }, FetcherNumber { index: 2, count: 4 });
+        let only = FetcherNumber { index: 0, count: 1 };
+        let third = FetcherNumber { index: 2, count: 4 };
         assert_eq!(FetcherNumber::of_request(&FetchRequest::default()), only);
         assert_eq!(FetcherNumber::of_request(&third.mark(FetchRequest::default())), third);
         let invalid = FetchRequest { fetcher_index: -1, fetcher_count: 0, ..Default::default() };

@@ -34,7 +34,8 @@ impl Ports {
         node: NodeId,
         listener: &ListenerConfig,
     ) -> Result<BoundSocket, net::Error> {
-        let (key, HostPort { host, port }) = ((node, listener.name.clone()), &listener.bind);
+        let key = (node, listener.name.clone());
+        let HostPort { host, port } = &listener.bind;
         let port = self.chosen.lock().get(&key).map_or(*port, |chosen| chosen.port);
         let socket = BoundSocket::bind(host, port).await?;
         if port == 0 {

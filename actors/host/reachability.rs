@@ -65,7 +65,8 @@ pub async fn failures(
         async move { (peer, link.call(request.into(), 2 * timeout(host)).await) }
     };
     let mut probes: FuturesUnordered<_> = peers.iter().map(probe).collect();
-    let (mut reached, mut failures) = (0, Vec::new());
+    let mut reached = 0;
+    let mut failures = Vec::new();
     while reached < needed {
         match probes.next().await {
             Some((peer, Ok(Response::Probe(ProbeResponse { error_code: 0, failure })))) => {
@@ -106,7 +107,9 @@ pub async fn lost_quorum(host: &Host, suspects: bool) -> Option<Problem> {
 
 /// Warns for as long as no other node can reach this node's listener for `plane`. Never returns.
 pub async fn warn_while_unreachable(host: Arc<Host>, plane: Plane) {
-    let (node, mut has_failed, mut next_warning) = (host.node_id(), false, Instant::now());
+    let node = host.node_id();
+    let mut has_failed = false;
+    let mut next_warning = Instant::now();
     let (role, settings) = match plane {
         Plane::Control => ("controller", "'controller.quorum.voters' or 'advertised.listeners'"),
         Plane::Data => ("broker", "'advertised.listeners'"),

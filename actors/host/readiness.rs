@@ -77,7 +77,8 @@ impl Host {
     pub fn why_not_ready(&self) -> Option<String> {
         self.why_unavailable().or_else(|| {
             let backlog = self.backlog()?;
-            let (awaited, replicas) = (backlog.awaited(), backlog.replicas);
+            let awaited = backlog.awaited();
+            let replicas = backlog.replicas;
             Some(format!("not ready: waiting for {awaited}. Replicas left: {replicas}"))
         })
     }

@@ -67,7 +67,8 @@ fn listed(
     follower: NodeId,
     list: fn(&config::TopicConfig) -> &config::ThrottledReplicas,
 ) -> Option<bool> {
-    let (image, settings) = (host.image(), host.settings());
+    let image = host.image();
+    let settings = host.settings();
     let topic = settings.topic(image.topics.by_id(id.topic_id)?.live_name());
     let partition = image.topics.partition(id)?;
     list(topic).contains(id.partition.0, host.node_id().0).then(|| partition.is_in_sync(follower))

@@ -109,7 +109,8 @@ impl Settings {
         let own = image.configs.settings(resource.kind, &resource.name);
         for key in keys.iter().filter(|key| key.function == Function::Stored) {
             if own.contains_key(key.name) && self.reported.lock().insert(key.name) {
-                let (setting, of) = (key.name, resource.to_string());
+                let setting = key.name;
+                let of = resource.to_string();
                 tracing::info!(%node, setting, of, "this setting is stored, but has no effect");
             }
         }

@@ -41,13 +41,17 @@ fn of_partition(
     after: &MetadataImage,
     id: TopicIdPartition,
 ) -> Option<Vec<Event>> {
-    let (old, new) = (before.topics.partition(id)?, after.topics.partition(id)?);
-    let (topic, index) = (after.topics.name_of(id.topic_id)?, id.partition.0);
+    let old = before.topics.partition(id)?;
+    let new = after.topics.partition(id)?;
+    let topic = after.topics.name_of(id.topic_id)?;
+    let index = id.partition.0;
     let event = |kind, from: &[NodeId], to: &[NodeId], epoch: i32| {
-        let (from, to) = (list(from), list(to));
+        let from = list(from);
+        let to = list(to);
         (from != to).then(|| {
             let text = format!("{topic}-{index}: {from} -> {to} (epoch {epoch})");
-            let (topic, partition) = (Some(topic.to_string()), Some(index));
+            let topic = Some(topic.to_string());
+            let partition = Some(index);
             Event { topic, partition, ..Event::new(now_ms(), kind, text) }
         })
     };

@@ -198,7 +198,9 @@ mod tests {
 
     #[test]
     fn flood_displaces_only_its_own_oldest_connections() {
-        let (logins, listener, clock) = (PendingLogins::new(3), Arc::from("L"), Clock::System);
+        let logins = PendingLogins::new(3);
+        let listener = Arc::from("L");
+        let clock = Clock::System;
         let mut pending = [1, 2, 2, 2].map(|host| {
             Box::pin(logins.until_evicted(&listener, [10, 0, 0, host].into(), &clock))
         });

@@ -100,7 +100,8 @@ impl QuotaUsage {
     ) -> T {
         let mut id = self.hasher.hash_one((quota.key, quota.group));
         let mut buckets = self.buckets.lock();
-        let (now, rate) = (Instant::now(), quota.value);
+        let now = Instant::now();
+        let rate = quota.value;
         let initial_seconds = self.windows.single.as_secs_f64();
         let mut grant = None;
         if !buckets.by_group.contains_key(&id) {

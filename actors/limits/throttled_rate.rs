@@ -142,7 +142,8 @@ mod tests {
     /// one, and as many as were requested. Each takes `latency`.
     fn fetched(rate: u64, batch: usize, latency: Duration, time: Duration) -> usize {
         let mut budget = Budget::new(rate, BURST);
-        let (mut now, mut bytes) = (BURST, 0);
+        let mut now = BURST;
+        let mut bytes = 0;
         while now < BURST + time {
             if let Some(allowance) = budget.allowance(now) {
                 now += latency;

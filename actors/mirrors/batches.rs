@@ -26,7 +26,8 @@ pub struct Inspection {
 /// last one may be truncated. Both are left out. A batch that spans `from` is kept whole, and the
 /// log decides whether it may begin there.
 pub fn inspect(records: &Bytes, from: Offset, own: LeaderEpoch) -> Inspection {
-    let (mut begin, mut at) = (0, 0);
+    let mut begin = 0;
+    let mut at = 0;
     let mut next = None;
     let mut epoch = LeaderEpoch::NONE;
     let mut halt = None;

@@ -114,7 +114,8 @@ async fn call_leaders(
                 let mut topics = ids.filter_map(|id| image.topics.by_id(id));
                 topics.any(|topic| topic.led_by(leader).next().is_some())
             };
-            let (host, request) = (&context.host, Request::from(request));
+            let host = &context.host;
+            let request = Request::from(request);
             let response = leader_client::call(host, leader, request, CALL_TIMEOUT, leads).await;
             expect(response).map(|response: LocateOffsetsResponse| (requested, response))
         }
@@ -136,8 +137,8 @@ async fn call_leaders(
                 located.with_lost_records.extend(found.has_lost_records.then_some(topic_id));
                 located.may_have_lost_records |= found.may_have_lost_records;
                 if found.error_code == 0 {
-                    let (is_mirroring, last_stable) =
-                        (found.is_mirroring, Offset(found.last_stable_offset));
+                    let is_mirroring = found.is_mirroring;
+                    let last_stable = Offset(found.last_stable_offset);
                     located.copies.insert(id, CopyState { is_mirroring, last_stable });
                 }
                 let offsets = partition.offsets.into_iter().zip(found.offsets);

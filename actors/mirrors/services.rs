@@ -90,7 +90,8 @@ impl MirrorServices for NodeMirrorServices {
         mirror: &MirrorName,
         partition: TopicIdPartition,
     ) -> BoxFuture<'static, Result<Option<StoredState>, StoreError>> {
-        let (shards, mirror) = (self.shards.clone(), mirror.clone());
+        let shards = self.shards.clone();
+        let mirror = mirror.clone();
         Box::pin(async move {
             let read = mirror_states::read(&shards, &mirror, [partition], STORE_TIMEOUT).await;
             let row = read.into_values().next().and_then(Result::ok);
@@ -105,7 +106,8 @@ impl MirrorServices for NodeMirrorServices {
         partition: TopicIdPartition,
         state: StoredState,
     ) -> BoxFuture<'static, Result<(), StoreError>> {
-        let (shards, mirror) = (self.shards.clone(), mirror.clone());
+        let shards = self.shards.clone();
+        let mirror = mirror.clone();
         Box::pin(async move {
             let rows = [(partition, state)];
             let written = mirror_states::write(&shards, &mirror, rows, STORE_TIMEOUT).await;
@@ -182,7 +184,8 @@ impl MirrorServices for NodeMirrorServices {
         partition: SourcePartition,
         leader_epoch: LeaderEpoch,
     ) -> BoxFuture<'static, ()> {
-        let (mirrors, mirror) = (self.mirrors.clone(), mirror.clone());
+        let mirrors = self.mirrors.clone();
+        let mirror = mirror.clone();
         Box::pin(async move {
             loop {
                 if let Some(mirror) = mirrors.get(&mirror) {
@@ -240,7 +243,8 @@ impl MirrorServices for NodeMirrorServices {
         let copied_end = Offset(stopped.last_mirrored_offset + 1);
         let lag = self.mirrors.get(mirror).map(|mirror| mirror.lag(partition, copied_end));
         stopped.source_end = lag.map_or(-1, |lag| lag.source_offset);
-        let (stops, mirror) = (self.stops.clone(), mirror.clone());
+        let stops = self.stops.clone();
+        let mirror = mirror.clone();
         Box::pin(async move {
             let send = move |mirror, batch| send_stops(Arc::clone(&host), mirror, batch);
             stops.submit(mirror, partition, stopped, send).await.ok_or(Error::ControllerSilent)?
@@ -274,7 +278,8 @@ async fn send_stops(
     mirror: MirrorName,
     batch: ControllerBatch<StoppedPartition>,
 ) {
-    let (mirror, broker_id) = (mirror.to_string(), host.node_id().0);
+    let mirror = mirror.to_string();
+    let broker_id = host.node_id().0;
     send_to_controller(&host, batch, |topics| {
         let topics =
             topics.into_iter().map(|(topic_id, partitions)| StoppedTopic { topic_id, partitions });

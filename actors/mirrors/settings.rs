@@ -50,7 +50,8 @@ pub(super) async fn sync(
     let client = context.client.clone();
     let found =
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
-    let (mut resources, mut errors) = (Vec::new(), Vec::new());
+    let mut resources = Vec::new();
+    let mut errors = Vec::new();
     let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
     let has_changed = context.shared.syncs.standby.settings_cache.lock().replace(&image, &found);
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
@@ -181,7 +182,9 @@ pub fn differences(
     let differing =
         pairs.filter(|(_, at_source, at_destination)| differs(at_source, at_destination));
     let items = differing.map(|(key, original, local)| {
-        let (key, original, local) = (key.clone(), original.clone(), local.clone());
+        let key = key.clone();
+        let original = original.clone();
+        let local = local.clone();
         match is_copy && key.starts_with("retention.") {
             true => Item::SuspendedRetention { key, local, original },
             false => Item::DifferentSetting { key, local, original },

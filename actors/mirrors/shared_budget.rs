@@ -91,7 +91,8 @@ mod tests {
     #[test]
     fn busy_fetchers_reach_equal_shares_within_the_budget() {
         let budget = SharedBudget::new(128 * MIB);
-        let (mut seats, mut sizes) = (Vec::new(), [0; 8]);
+        let mut seats = Vec::new();
+        let mut sizes = [0; 8];
         for fetchers in 1..=8 {
             seats.push(budget.take_seat());
             for at in (0..fetchers).rev().cycle().take(4 * fetchers) {
@@ -110,7 +111,8 @@ mod tests {
     #[test]
     fn busy_fetcher_gets_what_a_quiet_one_does_not_want() {
         let budget = SharedBudget::new(128 * MIB);
-        let (mut quiet, mut busy) = (budget.take_seat(), budget.take_seat());
+        let mut quiet = budget.take_seat();
+        let mut busy = budget.take_seat();
         assert_eq!(quiet.reserve(2 * MIB, 0), 2 * MIB);
         assert_eq!(busy.reserve(usize::MAX, 0), 62 * MIB);
     }

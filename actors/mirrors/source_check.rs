@@ -131,7 +131,8 @@ impl SourceChecker<'_> {
 
     /// The source's topics that match the patterns and are not in the mirror.
     fn unmirrored(&self, listing: &TopicListing, patterns: &PatternSet) -> Vec<UnmirroredTopic> {
-        let (image, mirror) = (self.host.image(), &self.shared.name);
+        let image = self.host.image();
+        let mirror = &self.shared.name;
         let discovery = image.topic_patterns(mirror);
         let new = discovery
             .iter()

@@ -267,7 +267,8 @@ mod tests {
 
     #[test]
     fn offset_age_of_an_idle_partition_follows_its_fetch_session() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         assert_eq!(offsets.lag(AT, Offset(5), TimestampMs(1)).source_offset, -1);
         offsets.observe(AT, Offset(10), Offset(10), TimestampMs(1_000), &session);
         session.set(TimestampMs(9_000));
@@ -281,7 +282,8 @@ mod tests {
 
     #[test]
     fn a_lag_from_before_a_stop_is_not_shown_after_the_next_start() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         offsets.observe(AT, Offset(0), Offset(0), TimestampMs(1_000), &session);
         offsets.release(AT, &session);
         offsets.begin(AT, TimestampMs(1_100));
@@ -300,7 +302,8 @@ mod tests {
 
     #[test]
     fn end_from_before_a_start_is_shown_only_if_the_source_has_been_down_since() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         offsets.observe(AT, Offset(19), Offset(2), TimestampMs(1_000), &session);
         offsets.end(AT);
         offsets.begin(AT, TimestampMs(60_000));
@@ -315,7 +318,8 @@ mod tests {
     #[test]
     fn offset_age_of_a_moved_partition_follows_its_new_fetch_session() {
         let offsets = SourceOffsets::default();
-        let (old, new) = (SharedMoment::default(), SharedMoment::default());
+        let old = SharedMoment::default();
+        let new = SharedMoment::default();
         offsets.observe(AT, Offset(10), Offset(10), TimestampMs(1_000), &old);
         offsets.observe(AT, Offset(10), Offset(10), TimestampMs(2_000), &new);
         offsets.release(AT, &old);
@@ -326,7 +330,8 @@ mod tests {
 
     #[test]
     fn offset_age_of_a_lagging_partition_follows_its_fetch_session() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         offsets.observe(AT, Offset(10), Offset(4), TimestampMs(1_000), &session);
         // During a large first copy other partitions fill the responses.
         session.set(TimestampMs(9_000));
@@ -338,7 +343,8 @@ mod tests {
 
     #[test]
     fn lag_at_a_stop_after_a_pause_uses_a_fresh_source_offset() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         let at = |now| TimestampMs(now);
         let lag = |now| offsets.lag(AT, Offset(100), at(now)).lag;
         offsets.observe(AT, Offset(100), Offset(100), at(1_000), &session);
@@ -357,7 +363,8 @@ mod tests {
 
     #[test]
     fn last_end_offset_stays_valid_if_the_source_went_down_right_after() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         offsets.observe(AT, Offset(100), Offset(60), TimestampMs(1_000), &session);
         // It was fetched until then, even if that was noticed later, and failed because of it.
         offsets.set_down_since(Some(TimestampMs(50_000)));
@@ -382,7 +389,8 @@ mod tests {
 
     #[test]
     fn only_responses_update_the_last_contact_time() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         offsets.observe(AT, Offset(1), Offset(1), TimestampMs(1_000), &session);
         session.set(TimestampMs(2_000));
         offsets.set_down_since(Some(TimestampMs(50_000)));
@@ -393,7 +401,8 @@ mod tests {
 
     #[test]
     fn an_obstacle_lasts_until_the_leader_responds() {
-        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        let offsets = SourceOffsets::default();
+        let session = SharedMoment::default();
         let is_obstructed = || offsets.obstacle(AT).is_some();
         for responds in [true, false] {
             offsets.obstruct([AT].into_iter(), Problem::other("no such host"));

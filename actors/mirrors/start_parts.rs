@@ -15,7 +15,8 @@ pub fn parts(
 ) -> Vec<StartMirroringRequest> {
     let topics = std::mem::take(&mut request.topics);
     let mut parts = Vec::new();
-    let (mut part, mut partitions) = (request.clone(), 0);
+    let mut part = request.clone();
+    let mut partitions = 0;
     for mut topic in topics {
         let current = image.topics.by_name(&topic.topic_name).map_or(0, |t| t.partition_count());
         topic.num_partitions =

@@ -268,8 +268,8 @@ async fn wait_until_copied(
     })
     .await;
     for partition in 0..count {
-        let (ours, theirs) =
-            (bytes_of(destination, topic, partition), bytes_of(source, topic, partition));
+        let ours = bytes_of(destination, topic, partition);
+        let theirs = bytes_of(source, topic, partition);
         assert!(ours == theirs, "{topic}-{partition}: {} and {} bytes", ours.len(), theirs.len());
     }
 }

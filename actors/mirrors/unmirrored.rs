@@ -81,7 +81,8 @@ fn taken(
     mirror: &str,
     patterns: &TopicPatterns,
 ) -> (Vec<String>, Vec<Item>) {
-    let (mut ordinary, mut mirrored) = (Vec::new(), Vec::new());
+    let mut ordinary = Vec::new();
+    let mut mirrored = Vec::new();
     for (name, listed) in &source.topics {
         let Some(destination) = image.topics.by_name(name) else { continue };
         // With the same id, the source's is a copy of the one here.

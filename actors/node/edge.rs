@@ -157,8 +157,8 @@ impl EdgeState {
     fn spawn_port(&mut self, mirror: MirrorName) {
         // A node without sockets is stopping.
         let Some(sockets) = self.sockets.get() else { return };
-        let (child, name) =
-            (EdgeChild::BootstrapPort(mirror.clone()), bootstrap_port::name(&mirror));
+        let child = EdgeChild::BootstrapPort(mirror.clone());
+        let name = bootstrap_port::name(&mirror);
         let args = BootstrapPortArgs { broker: Arc::clone(&self.broker), sockets, mirror };
         self.children.spawn(child, &name, BootstrapPort::default(), args);
     }

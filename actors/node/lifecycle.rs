@@ -176,7 +176,8 @@ impl LifecycleState {
 
     /// Takes the next step after a pause, or as soon as a replica has something to report.
     fn step_after(&mut self, pause: Duration) {
-        let (host, myself) = (Arc::clone(&self.host), self.myself.clone());
+        let host = Arc::clone(&self.host);
+        let myself = self.myself.clone();
         let timer = self.host.runtimes.spawn_control(async move {
             let _ = tokio::time::timeout(pause, host.replica_reports.added()).await;
             if myself.cast(LifecycleMsg::StepTimeout).is_err() {

@@ -166,7 +166,8 @@ pub(crate) fn cleanup(host: &Host) -> CleanupConfig {
 
 impl LogManagerState {
     fn on_tick(&self) {
-        let (now, node) = (self.host.clock.wall_time(), self.host.node_id());
+        let now = self.host.clock.wall_time();
+        let node = self.host.node_id();
         self.log_dir.tick(
             now,
             cleanup(&self.host),

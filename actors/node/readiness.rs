@@ -46,13 +46,18 @@ struct Pending {
 pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
     let local: Vec<NodeId> = brokers.iter().map(|broker| broker.host.node_id()).collect();
     brokers.iter().for_each(|broker| warn_of_missing_disk(&broker.host));
-    let (mut fewest, mut give_up, mut pauses) = (usize::MAX, Instant::now(), retry_pauses());
+    let mut fewest = usize::MAX;
+    let mut give_up = Instant::now();
+    let mut pauses = retry_pauses();
     loop {
         let mut pending = Pending::default();
         for broker in brokers {
             pending.scan(broker, &local).await;
         }
-        let (Some(example), Some(broker)) = (pending.steps.first(), brokers.first()) else {
+        let Some(example) = pending.steps.first() else {
+            return;
+        };
+        let Some(broker) = brokers.first() else {
             return;
         };
         if pending.steps.len() < fewest {
@@ -92,7 +97,8 @@ async fn wait_for_each(starting: Vec<(Arc<Broker>, TopicIdPartition)>) {
 
 /// Says why partitions stay offline although a broker with one of their replicas has started.
 fn warn_of_missing_disk(host: &Host) {
-    let (image, node) = (host.image(), host.node_id());
+    let image = host.image();
+    let node = host.node_id();
     let mut offline = image.topics.partitions().filter(|(_, partition)| {
         partition.leader.is_none() && partition.eligibility.emptied.contains(&node)
     });
@@ -111,7 +117,8 @@ fn warn_of_missing_disk(host: &Host) {
 
 impl Pending {
     async fn scan(&mut self, broker: &Arc<Broker>, local: &[NodeId]) {
-        let (host, image) = (&broker.host, broker.host.image());
+        let host = &broker.host;
+        let image = broker.host.image();
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 let id = TopicIdPartition { topic_id: topic.id, partition: *index };
@@ -137,7 +144,8 @@ impl Pending {
                     self.steps.push(id);
                     let has_room = self.elections.len() < raft::ELECTIONS_MAX;
                     if is_full && preferred == Some(host.node_id()) && has_room {
-                        let (topic, partitions) = (topic.name.to_string(), vec![index.0]);
+                        let topic = topic.name.to_string();
+                        let partitions = vec![index.0];
                         self.elections.push(TopicPartitions { topic, partitions });
                     }
                 }

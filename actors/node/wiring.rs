@@ -96,7 +96,8 @@ pub(super) async fn spawn(
     node: ActorRef<NodeMsg>,
 ) -> Result<ActorCell, SpawnErr> {
     let broker = Arc::clone(&wiring.broker);
-    let (host, partitions) = (Arc::clone(&broker.host), broker.partitions.clone());
+    let host = Arc::clone(&broker.host);
+    let partitions = broker.partitions.clone();
     match part {
         Part::LogManager => {
             let on_failed = Arc::new(move |why: &str| {
@@ -105,7 +106,8 @@ pub(super) async fn spawn(
                 }
             });
             let writers = args.log_writers(host.memory);
-            let (path, NodeArgs { disk, driver, .. }) = (host.config.log_dir.clone(), args);
+            let path = host.config.log_dir.clone();
+            let NodeArgs { disk, driver, .. } = args;
             let args = LogManagerArgs { host, path, disk, driver, writers, on_failed };
             spawner.spawn(LogManager::default(), args).await
         }
@@ -116,7 +118,8 @@ pub(super) async fn spawn(
         Part::Controller => {
             let path = directory::path_of(&host.config).join(PROGRESS_FILE);
             let progress = ProgressPath { disk: args.disk, path };
-            let (handle, store) = (broker.controller.clone(), args.store);
+            let handle = broker.controller.clone();
+            let store = args.store;
             let args = ControllerArgs { host, handle, store, progress, directory };
             spawner.spawn(Controller::default(), args).await
         }
@@ -128,8 +131,8 @@ pub(super) async fn spawn(
             spawner.spawn(Coordinators::default(), args).await
         }
         Part::Shares => {
-            let (shards, shares) =
-                (broker.shards.clone(), broker.share_sessions.partitions.clone());
+            let shards = broker.shards.clone();
+            let shares = broker.share_sessions.partitions.clone();
             spawner.spawn(Shares::default(), SharesArgs { shards, partitions, shares }).await
         }
         Part::Mirrors => {

@@ -35,7 +35,8 @@ impl PartitionState {
         if reported != Some(ReplicaFault::Damaged) || self.is_damaged() {
             return;
         }
-        let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
+        let view = Arc::clone(&self.lease.view);
+        let myself = self.myself.clone();
         let task = self.host.runtimes.spawn_data(async move {
             if let Err(error) = read_all(&view).await {
                 tracing::info!(log = %view.id(), %error, "the check of the log ended early");
@@ -84,7 +85,8 @@ impl PartitionState {
 
 /// Reads what the log has now, which marks the first damaged segment.
 async fn read_all(view: &Arc<ReadView>) -> Result<(), storage::Error> {
-    let (mut offset, end) = (view.log_start(), view.log_end());
+    let mut offset = view.log_start();
+    let end = view.log_end();
     while offset < end {
         let read = read_cached_first(view, move |view, mode| {
             view.read(offset.max(view.log_start()), CHUNK_BYTES, ReadUpTo::LogEnd, true, mode)

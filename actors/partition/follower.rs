@@ -104,7 +104,8 @@ impl PartitionState {
     /// reports the leader, provided that this replica can take over without a loss.
     fn check_append(&mut self, append: &ReplicaAppend) -> Result<(), Error> {
         self.check_following(append.leader_epoch)?;
-        let (view, log_end) = (&self.lease.view, append.fetched_from);
+        let view = &self.lease.view;
+        let log_end = append.fetched_from;
         // The log itself refuses an append for another end, and may begin inside its first batch.
         if view.log_end() != log_end
             || view.log_start() == log_end
@@ -113,7 +114,9 @@ impl PartitionState {
         {
             return Ok(());
         }
-        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let image = self.host.image();
+        let id = self.shared.id();
+        let me = self.host.node_id();
         let partition = image.topics.partition(id);
         let partition = partition.ok_or(ActorRefusal::NotFollower(append.leader_epoch))?;
         let takes_over = partition.is_in_sync(me)
@@ -245,7 +248,8 @@ impl PartitionState {
     /// have moved the high watermark. If it is still above that, there is no need to retry: the
     /// leader repeats its log start when it sends a high watermark that allows it.
     fn raise_log_start(&self, log_dir: &LogDir, to: Offset, reply: SharedReply) {
-        let (id, view) = (self.shared.id(), Arc::clone(&self.lease.view));
+        let id = self.shared.id();
+        let view = Arc::clone(&self.lease.view);
         let raised = move |result: Result<Offset, storage::Error>| {
             if let Err(error) = result {
                 tracing::debug!(partition = %id, %to, %error, "the log start was not raised yet");
@@ -261,7 +265,8 @@ impl PartitionState {
         let allowed = self
             .check_following(divergence.leader_epoch)
             .and_then(|()| self.check_truncation(to, divergence));
-        let (image, me) = (self.host.image(), self.host.node_id());
+        let image = self.host.image();
+        let me = self.host.node_id();
         let partition = image.topics.partition(self.shared.id());
         let is_from_before_rebuild = partition
             .is_some_and(|partition| partition.eligibility.from_before_rebuild.contains(&me));
@@ -283,7 +288,8 @@ impl PartitionState {
     /// Notes that the records from `from` on are about to be set aside, or fails if that has
     /// happened too recently.
     fn check_repetition(&mut self, from: Offset) -> Result<(), Error> {
-        let (view, last) = (&self.lease.view, self.set_aside_backoff.as_deref());
+        let view = &self.lease.view;
+        let last = self.set_aside_backoff.as_deref();
         let next =
             SetAsideBackoff::after(last, from..view.log_end(), view.truncations(), Instant::now());
         let next = next.map_err(|pause| {
@@ -307,7 +313,9 @@ impl PartitionState {
             return Ok(Follows::Leader);
         }
         let Divergence { leader_epoch, common, committed } = divergence;
-        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let image = self.host.image();
+        let id = self.shared.id();
+        let me = self.host.node_id();
         let partition =
             image.topics.partition(id).filter(|partition| partition.leader_epoch == leader_epoch);
         let partition = partition.ok_or(ActorRefusal::NotFollower(leader_epoch))?;
@@ -316,7 +324,8 @@ impl PartitionState {
         }
         let takes_over =
             partition.may_replace_leader(me) && committed <= to.min(common.end_offset);
-        let (reports, now) = (&self.host.replica_reports, Instant::now());
+        let reports = &self.host.replica_reports;
+        let now = Instant::now();
         reports.set_incomplete_leader(id, takes_over.then_some(leader_epoch));
         let reported = self.reported_leader.filter(|(epoch, _)| *epoch == leader_epoch);
         if takes_over {
@@ -345,7 +354,8 @@ impl PartitionState {
         if let Err(error) = self.check_following(leader_epoch) {
             return respond(reply, Err(error));
         }
-        let (log_start, log_end) = (self.lease.view.log_start(), self.lease.view.log_end());
+        let log_start = self.lease.view.log_start();
+        let log_end = self.lease.view.log_end();
         if !may_start_over(log_start, log_end, leader_log_start) {
             // Records within the leader's log are compared with it by epoch, and truncated where
             // the two diverge. This response never drops them.
@@ -406,8 +416,10 @@ impl PartitionState {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };
-        let (id, topic) = (self.shared.id(), self.shared.topic.clone());
-        let (set_aside, now) = (Arc::clone(&self.host.set_aside), self.host.clock.now());
+        let id = self.shared.id();
+        let topic = self.shared.topic.clone();
+        let set_aside = Arc::clone(&self.host.set_aside);
+        let now = self.host.clock.now();
         let done = self.after_truncation(reply);
         let truncated = move |result: Result<Truncated, storage::Error>| {
             let records = result.as_ref().map(|truncated| truncated.records_truncated);
@@ -440,7 +452,8 @@ impl PartitionState {
     /// truncation may leave it without a record.
     fn after_truncation(&self, reply: PositionCallback) -> Reply<Truncated> {
         assert!(self.leading_epoch().is_none(), "a leader never truncates to match a replica");
-        let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
+        let view = Arc::clone(&self.lease.view);
+        let myself = self.myself.clone();
         let in_progress = Arc::clone(&self.running_truncations);
         Box::new(move |result| {
             let position = result.map(|_| FollowerPosition::of(&view));

@@ -59,7 +59,9 @@ impl PartitionState {
     /// partition depends on it, and if it can catch up that way.
     pub(super) fn check_space_to_follow(&self, append: &ReplicaAppend) -> Result<(), Error> {
         let Err(error) = self.check_own_space() else { return Ok(()) };
-        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let image = self.host.image();
+        let id = self.shared.id();
+        let me = self.host.node_id();
         let uses_reserve =
             if image.topics.partition(id).is_some_and(|partition| partition.is_in_sync(me)) {
                 !has_stopped_copying(&image, id, me)

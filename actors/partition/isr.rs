@@ -401,7 +401,8 @@ mod tests {
     fn an_earlier_incarnation_of_a_follower_is_ignored() {
         let mut replicas = set(&[ME, A]);
         fetch(&mut replicas, A, 7, 1);
-        let (earlier, session) = (BrokerEpoch(EPOCH.0 - 1), FollowerSession::default());
+        let earlier = BrokerEpoch(EPOCH.0 - 1);
+        let session = FollowerSession::default();
         assert!(!replicas.on_fetch(A, earlier, Offset(10), &session, TimestampMs(2)));
         assert_eq!(replicas.committed_end(), Some(Offset(7)));
     }
@@ -443,7 +444,8 @@ mod tests {
     #[test]
     fn a_session_that_removed_the_partition_says_nothing_about_it() {
         let mut replicas = set(&[ME, A]);
-        let (moment, membership) = (SharedMoment::default(), Arc::new(()));
+        let moment = SharedMoment::default();
+        let membership = Arc::new(());
         let session = FollowerSession::new(&moment, &membership);
         moment.set(TimestampMs(0));
         replicas.on_fetch(A, EPOCH, Offset(10), &session, TimestampMs(0));
@@ -458,7 +460,8 @@ mod tests {
 
     /// A leader whose log ends at 10, with one follower in the ISR.
     fn leader_at_ten() -> (ReplicaSet, NodeId) {
-        let (me, follower) = (NodeId(1), NodeId(2));
+        let me = NodeId(1);
+        let follower = NodeId(2);
         let mut set = ReplicaSet::new(me, [me, follower], [me, follower].into(), TimestampMs(0));
         set.on_leader_end(Offset(10));
         (set, follower)
@@ -479,7 +482,8 @@ mod tests {
 
     #[test]
     fn last_message_of_a_stream_counts_after_its_close_but_not_for_a_partition_that_left_it() {
-        let (open, closed) = (Arc::new(()), Arc::new(()));
+        let open = Arc::new(());
+        let closed = Arc::new(());
         let last_message = SharedMoment::default();
         let left = FollowerSession::new(&last_message, &Arc::default());
         let sessions = [left.clone().on_stream(&closed), left.on_stream(&open)];

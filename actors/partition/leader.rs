@@ -275,7 +275,8 @@ impl PartitionState {
     /// Called before each message: whatever is appended after a truncation comes with a later one.
     pub(super) fn notice_log_end(&mut self) {
         let view = &self.lease.view;
-        let (truncations, log_end) = (view.truncations(), view.log_end());
+        let truncations = view.truncations();
+        let log_end = view.log_end();
         if let Role::Leader(leader) = &mut self.role {
             leader.replicas.on_leader_end(log_end);
             if leader.truncations != truncations {

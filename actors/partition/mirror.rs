@@ -206,7 +206,8 @@ impl MirrorRunner {
     ) -> Option<Box<Self>> {
         let Demands { mirror, desired, record } =
             Demands::of(&partition.host, role, &partition.lease.view)?;
-        let (image, id) = (partition.host.image(), partition.shared.id());
+        let image = partition.host.image();
+        let id = partition.shared.id();
         Some(Box::new(MirrorRunner {
             source: SourcePartition::of(&image, image.topics.by_id(id.topic_id)?, id.partition),
             host: Arc::clone(&partition.host),
@@ -394,7 +395,8 @@ impl MirrorRunner {
                 if self.follows_truncation() {
                     self.feed(partition, LeadershipEvent::DiscardAllowed);
                 }
-                let (desired, record) = (self.desired, self.record);
+                let desired = self.desired;
+                let record = self.record;
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }
             MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
@@ -498,7 +500,8 @@ impl PartitionState {
         }
         if let Some(mut runner) = MirrorRunner::new(self, role, incarnation, leader_epoch) {
             self.standby.on_mirror_started(role);
-            let (desired, record) = (runner.desired, runner.record);
+            let desired = runner.desired;
+            let record = runner.record;
             let jitter_seed = runner.generation;
             let retries = retries(&self.host.config.mirror);
             let lead = Lead { leader_epoch, desired, record, jitter_seed, retries };

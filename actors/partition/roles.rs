@@ -150,7 +150,8 @@ impl PartitionState {
     /// Only a replica that has copied from another leader logs at INFO. The start of a node would
     /// otherwise write a line for each of its partitions.
     fn log_leadership(&self, epoch: LeaderEpoch) {
-        let (partition, topic) = (self.shared.id(), &self.shared.topic);
+        let partition = self.shared.id();
+        let topic = &self.shared.topic;
         let log_end = self.lease.view.log_end();
         if self.last_committed.is_some() {
             tracing::info!(%partition, %topic, %epoch, %log_end, "leading");
@@ -256,7 +257,8 @@ impl PartitionState {
     /// Controllers that were restored from older copies hand out epochs that the log has passed,
     /// and in which it accepts no write.
     fn bump_outdated_epoch(&self, epoch: LeaderEpoch) {
-        let (id, last_epoch) = (self.shared.id(), self.lease.view.last_epoch());
+        let id = self.shared.id();
+        let last_epoch = self.lease.view.last_epoch();
         if last_epoch <= epoch {
             return;
         }

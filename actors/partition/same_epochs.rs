@@ -32,7 +32,8 @@ pub fn offsets_of(view: &ReadView, epoch: EpochEnd) -> Option<Range<Offset>> {
 /// Splits fetched records at the end of the log that they are for: the batches that begin below
 /// it, and those that end above it. One that spans the end is in both.
 pub fn split_at(records: &Bytes, log_end: Offset) -> (Bytes, Bytes) {
-    let (mut known, mut new) = (0, 0);
+    let mut known = 0;
+    let mut new = 0;
     while let Ok(header) = BatchHeader::parse(&records[known..]) {
         if header.base_offset >= log_end {
             break;

@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn only_a_repetition_waits_and_each_one_twice_as_long() {
-        let (start, mut last) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut last = None;
         let mut wait = |offsets: Range<i64>, truncations, seconds| {
             let offsets = Offset(offsets.start)..Offset(offsets.end);
             let now = start + Duration::from_secs(seconds);

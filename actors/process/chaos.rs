@@ -141,8 +141,8 @@ impl Chaos {
 
     /// The commands for groups, which a server accepts too, and then the controls.
     async fn carry_out_for_tests(&self, command: Command) -> Result<Report, Error> {
-        let (client, deadline) =
-            (TestClient::new(&self.cluster), Deadline::after(command.timeout_ms()));
+        let client = TestClient::new(&self.cluster);
+        let deadline = Deadline::after(command.timeout_ms());
         let tested = |id| TestedGroup::new(&client, id);
         match &command {
             Command::Rebalance { group, .. } => Box::pin(tested(group).rebalance(deadline)).await,

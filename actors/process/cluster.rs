@@ -236,7 +236,8 @@ impl ClusterHandle {
     }
 
     fn describe_node(&self, args: NodeArgs) {
-        let (id, config) = (NodeId(args.config.node_id), Arc::clone(&args.config));
+        let id = NodeId(args.config.node_id);
+        let config = Arc::clone(&args.config);
         self.neighbours.host(id);
         if config.chaos.enable {
             self.neighbours.keep_journal();
@@ -437,7 +438,8 @@ impl ClusterState {
         // In the background, so that nodes start concurrently.
         tokio::spawn(async move {
             let (ready, broker) = oneshot::channel();
-            let (actor, args) = (Node::default(), (args, ready));
+            let actor = Node::default();
+            let args = (args, ready);
             let started = Actor::spawn_linked(None, actor, args, myself.get_cell()).await;
             let result = match started {
                 Ok((actor, _join)) => match broker.await {

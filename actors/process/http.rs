@@ -95,7 +95,8 @@ impl HttpPorts {
     ) -> BoxFuture<'_, Result<HttpPorts, cluster::Error>> {
         // Boxed, or each crate that awaits it would compile the HTTP server.
         Box::pin(async move {
-            let (cluster, mut ports) = (chaos.cluster(), HttpPorts::default());
+            let cluster = chaos.cluster();
+            let mut ports = HttpPorts::default();
             for node in cluster.members().values() {
                 let Some(address) = &node.config.http_listener else { continue };
                 match open_port(chaos.clone(), console.clone(), &node.config, address).await {
@@ -119,7 +120,8 @@ pub(super) async fn open_port(
 ) -> Result<DropGuard, Box<dyn std::error::Error + Send + Sync>> {
     let tls = http_tls(config).await?;
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let (node, config) = (NodeId(config.node_id), Arc::clone(config));
+    let node = NodeId(config.node_id);
+    let config = Arc::clone(config);
     let socket = BoundSocket::bind(&address.host, address.port).await?;
     let listener = socket.listen(config.network.listen_backlog)?;
     chaos.cluster().neighbours().ports.set_http(node, scheme, socket.local_addr());
@@ -171,8 +173,10 @@ impl Port {
     /// Until a connection has passed an access check, it may be closed to make room for others.
     async fn serve(self: Arc<Self>, accepted: Accepted, router: Router) {
         let Accepted { stream, peer, permit: _permit } = accepted;
-        let (address, admitted) = (peer.ip().to_canonical(), CancellationToken::new());
-        let (name, clock) = (Arc::from("HTTP"), Clock::System);
+        let address = peer.ip().to_canonical();
+        let admitted = CancellationToken::new();
+        let name = Arc::from("HTTP");
+        let clock = Clock::System;
         let evicted = self.pending.until_evicted(&name, address, &clock);
         let caller = Caller { address, admitted: admitted.clone() };
         tokio::select! {

@@ -105,7 +105,8 @@ impl Connector for InternalConnector {
         Box::pin(async move {
             let target = self.target(address).map_err(io::Error::other)?;
             let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-            let (host, dropped) = (Arc::clone(&target.local.host), self.dropped.clone());
+            let host = Arc::clone(&target.local.host);
+            let dropped = self.dropped.clone();
             let stopped = host.stopped.clone();
             host.runtimes.spawn_data(async move {
                 tokio::select! {
@@ -150,7 +151,8 @@ impl Target {
             let link = host.peers.link(self.node, Plane::Data);
             return Ok(link.call(request, LINK_TIMEOUT).await?);
         }
-        let (broker, name) = (Arc::clone(&self.local), listener_name(&self.local).into());
+        let broker = Arc::clone(&self.local);
+        let name = listener_name(&self.local).into();
         let address = Ipv4Addr::LOCALHOST.into();
         let mut context =
             RequestContext::of_client(broker, ListenerPurpose::Client, name, address)

@@ -144,7 +144,8 @@ impl Survivor {
     /// The node runs, or its directory has no usable metadata. [`Error::AlreadyRebuilt`] if it has
     /// reached that generation or, by default, if the node has not run since it was rebuilt.
     pub async fn plan(self, wanted: Option<u8>) -> Result<Rebuild, Error> {
-        let (survivor, node) = (self.clone(), NodeId(self.config.node_id));
+        let survivor = self.clone();
+        let node = NodeId(self.config.node_id);
         let meta = run_blocking(move || survivor.read_meta()).await??;
         let finished = meta.instance_id.map_or(0, generation::of);
         if wanted.is_some_and(|wanted| wanted <= finished) {
@@ -178,7 +179,8 @@ impl Survivor {
         if !plan.is_resumed {
             let voters = store.members.iter().map(|member| member.node_id);
             plan.lost_voters = voters.filter(|voter| *voter != node).collect();
-            let (survivor, known) = (self.clone(), image.clone());
+            let survivor = self.clone();
+            let known = image.clone();
             let decision = image.decide_rebuild(&RebuildArgs {
                 survivor: node,
                 logs: run_blocking(move || survivor.find_logs(&known)).await??,
@@ -219,11 +221,13 @@ impl Survivor {
 
     /// The partitions that have a log here which is not known to have lost records.
     fn find_logs(&self, image: &MetadataImage) -> Result<BTreeSet<TopicIdPartition>, Error> {
-        let (root, mut found) = (directory::path_of(&self.config), BTreeSet::new());
+        let root = directory::path_of(&self.config);
+        let mut found = BTreeSet::new();
         let incomplete = read_offsets(&self.disk, &root.join(LOST_RECORDS_FILE))?;
         for topic in image.topics.iter() {
             for &partition in topic.partitions.keys() {
-                let (topic_id, topic) = (topic.id, topic.name.clone());
+                let topic_id = topic.id;
+                let topic = topic.name.clone();
                 let log = LogId { topic: topic.clone(), topic_id, partition, incarnation: None };
                 let exists =
                     match read_partition_metadata(&self.disk, &root.join(log.directory_name())) {

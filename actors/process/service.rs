@@ -67,7 +67,8 @@ impl<S: Service> ServiceHandle<S> {
     /// has handled the request, the request is dropped.
     pub async fn send(&self, request: S::Request) {
         let Ok(_permit) = Arc::clone(&self.permits).acquire_owned().await else { return };
-        let (mut message, mut latest) = (ServiceMsg { request, _permit }, self.latest.clone());
+        let mut message = ServiceMsg { request, _permit };
+        let mut latest = self.latest.clone();
         loop {
             if let Some(actor) = &*latest.borrow_and_update() {
                 let Err(ractor::MessagingErr::SendErr(refused)) = actor.cast(message) else {

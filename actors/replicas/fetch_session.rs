@@ -163,7 +163,8 @@ impl FetchSession {
             self.sent.clear();
             self.changed = self.positions.keys().copied().collect();
         }
-        let (mut added, mut forgotten) = (Vec::new(), Vec::new());
+        let mut added = Vec::new();
+        let mut forgotten = Vec::new();
         let resized = std::mem::take(&mut self.resized);
         for id in std::mem::take(&mut self.changed) {
             match self.positions.get(&id).filter(|_| !self.held.contains(&id)) {

@@ -103,7 +103,8 @@ impl Repair {
     /// Drops the damaged part once the leader has served all of it. Ends early, with nothing
     /// dropped, if the leader changes or reports a fault.
     async fn run(&self) -> Result<(), Error> {
-        let (topic, (leader, leader_epoch)) = (&self.partition.shared().topic, self.leader);
+        let topic = &self.partition.shared().topic;
+        let (leader, leader_epoch) = self.leader;
         let Some(Range { start: from, end }) = self.damaged_part().await else { return Ok(()) };
         tracing::info!(
             partition = %self.id, %topic, %leader, %from, %end,

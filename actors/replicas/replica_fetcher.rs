@@ -280,7 +280,8 @@ impl ReplicaFetcherState {
             return;
         };
         self.stop_copying(id);
-        let (partition, myself) = (self.partitions.get(&id), self.myself.clone());
+        let partition = self.partitions.get(&id);
+        let myself = self.myself.clone();
         self.host.runtimes.spawn_data(async move {
             let position = match partition {
                 Some(partition) => partition.position(APPEND_TIMEOUT).await,
@@ -397,7 +398,8 @@ impl ReplicaFetcherState {
         let request = FetchRequest { replica_state, ..self.session.next_request(limits) };
         let request = Request::from(self.number.mark(request));
         let link = self.host.peers.fetcher_link(self.leader, self.number.index);
-        let (host, leader) = (Arc::clone(&self.host), self.leader);
+        let host = Arc::clone(&self.host);
+        let leader = self.leader;
         // A broker that has only handed over its partitions responds, so the session goes on.
         let leads = move |image: &MetadataImage| {
             image.cluster.broker(leader).is_none_or(|broker| !broker.fenced)

@@ -12,7 +12,8 @@ impl ReplicasState {
     /// were deleted or reassigned while this node was away, but lost metadata looks the same, so
     /// nothing is deleted yet.
     pub(super) fn set_strays_aside(&self, image: &MetadataImage) {
-        let (me, Ok(log_dir)) = (self.host.node_id(), self.host.log_dir()) else {
+        let me = self.host.node_id();
+        let Ok(log_dir) = self.host.log_dir() else {
             return;
         };
         if self.host.consensus().is_some_and(|own| own.is_outdated()) {
@@ -27,8 +28,10 @@ impl ReplicasState {
             let topic = image.topics.by_name(&gone.topic);
             let known = topic.and_then(|topic| topic.partitions.get(&gone.partition));
             if known.is_none_or(|partition| !partition.is_replica(me)) {
-                let (topic, partition) = (gone.topic.clone(), gone.partition);
-                let (topic_id, incarnation) = (TopicId::ZERO, None);
+                let topic = gone.topic.clone();
+                let partition = gone.partition;
+                let topic_id = TopicId::ZERO;
+                let incarnation = None;
                 delete_log(&log_dir, LogId { topic, topic_id, partition, incarnation });
             }
         }

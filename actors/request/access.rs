@@ -94,7 +94,8 @@ impl RequestContext {
     }
 
     fn policy(&self) -> Policy {
-        let (host, session) = (&self.broker.host, &self.session);
+        let host = &self.broker.host;
+        let session = &self.session;
         let Some(config) = &host.config.authorizer else { return Policy::Unrestricted };
         if session.internal || config.super_users.contains(&*session.principal) {
             return Policy::Unrestricted;
@@ -190,7 +191,8 @@ impl Access<'_> {
         if self.allows(operation, resource_type, name) {
             return Ok(());
         }
-        let (host, Caller { principal, address }) = (&self.context.broker.host, self.caller());
+        let host = &self.context.broker.host;
+        let Caller { principal, address } = self.caller();
         let now = host.clock.now();
         let start = &name[..name.floor_char_boundary(HASHED_BYTES_MAX)];
         let cause = (principal, operation, resource_type, start, now.0 / LOG_PERIOD_MS);
@@ -229,13 +231,15 @@ impl Access<'_> {
 
     fn cached(&self, topic: &TopicName) -> Option<Operations> {
         let Policy::Acls { image, .. } = &self.policy else { return None };
-        let (acls, session) = (&image.acls, &self.context.session);
+        let acls = &image.acls;
+        let session = &self.context.session;
         let mut cache = self.context.access_cache.as_ref()?.lock();
         // A weak pointer keeps its address from being reused.
         if cache.acls.as_ptr() != Arc::as_ptr(acls)
             || cache.session.as_ptr() != Arc::as_ptr(session)
         {
-            let (acls, session) = (Arc::downgrade(acls), Arc::downgrade(session));
+            let acls = Arc::downgrade(acls);
+            let session = Arc::downgrade(session);
             *cache = AccessCache { acls, session, topics: BTreeMap::new() };
         }
         if let Some(allowed) = cache.topics.get(topic) {
@@ -296,7 +300,8 @@ mod tests {
     async fn cached_permissions_replace_the_lookup_and_survive_other_metadata_changes() {
         let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
         let mut nodes = TestNodes::start(1, on).await;
-        let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
+        let node = Arc::clone(nodes.node(1));
+        let host = [127, 0, 0, 1].into();
         let context = RequestContext::of_client(node, ListenerPurpose::Client, "L".into(), host);
         let may_write = |topic: &str| {
             let request = context.with_request(0, None);

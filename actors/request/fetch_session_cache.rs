@@ -188,7 +188,8 @@ impl Session {
         self.weight += partition.partition.weight();
         self.last_number += 1;
         self.last_turn += 1;
-        let (number, turn) = (self.last_number, self.last_turn);
+        let number = self.last_number;
+        let turn = self.last_turn;
         self.numbers.insert(partition.partition.clone(), number);
         self.due.insert(turn, number);
         let entry = Entry {
@@ -235,7 +236,8 @@ impl Session {
     fn due_partition(&self, number: u64) -> Option<DuePartition> {
         let entry = self.entries.get(&number)?;
         let session = FollowerSession::new(&self.last_request, &entry.membership);
-        let (turn, partition) = (entry.turn, entry.partition.clone());
+        let turn = entry.turn;
+        let partition = entry.partition.clone();
         let position_sent_to = entry.position_sent_to;
         Some(DuePartition { number, turn, partition, session, position_sent_to })
     }

@@ -188,6 +188,7 @@ impl Login {
 }
 
 pub(crate) fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {
-    let (error_code, error_message) = (code.code(), Some(why.to_owned()));
+    let error_code = code.code();
+    let error_message = Some(why.to_owned());
     SaslAuthenticateResponse { error_code, error_message, ..Default::default() }
 }

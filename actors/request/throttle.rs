@@ -108,7 +108,8 @@ impl Throttle {
         if self.0.lock().busy.is_none()
             && let Some(wait) = spend_time(context, Duration::ZERO)
         {
-            let (uncounted, since) = (Duration::ZERO, Some(Instant::now()));
+            let uncounted = Duration::ZERO;
+            let since = Some(Instant::now());
             self.0.lock().busy =
                 Some(Box::new(BusyTime { context: context.clone(), uncounted, since }));
             self.mute(context, api, wait);
@@ -199,7 +200,9 @@ impl MeteredRequest {
     }
 
     fn on_response(&self, response: &mut Response) {
-        let (throttle, context, api) = (&self.throttle, &self.context, response.api_key());
+        let throttle = &self.throttle;
+        let context = &self.context;
+        let api = response.api_key();
         throttle.mute(context, api, self.count_busy_time());
         if let Some(field) = response.throttle_time_ms(context.version) {
             // Fetches and the controller have applied their quotas themselves.

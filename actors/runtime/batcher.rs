@@ -91,7 +91,8 @@ where
     fn next_batch(&self, destination: &K) -> Option<Batch<T, R, I>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(destination)?;
-        let (mut items, mut repeated) = (BTreeMap::new(), Vec::new());
+        let mut items = BTreeMap::new();
+        let mut repeated = Vec::new();
         while items.len() < ITEMS_MAX
             && let Some((id, item, reply)) = queue.pop_front()
         {

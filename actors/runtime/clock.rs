@@ -126,7 +126,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn aligned_pause_ends_at_a_multiple_of_its_period() {
-        let (clock, ms) = (Clock::simulated(TimestampMs(7)), Duration::from_millis);
+        let clock = Clock::simulated(TimestampMs(7));
+        let ms = Duration::from_millis;
         assert_eq!(clock.until_next(ms(100)), ms(100));
         tokio::time::sleep(ms(250)).await;
         assert_eq!(clock.until_next(ms(100)), ms(50));

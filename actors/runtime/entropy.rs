@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn same_seed_gives_the_same_sequence() {
-        let (left, right) = (Entropy::seeded(7), Entropy::seeded(7));
+        let left = Entropy::seeded(7);
+        let right = Entropy::seeded(7);
         for _ in 0..10 {
             assert_eq!(left.next_uuid(), right.next_uuid());
         }

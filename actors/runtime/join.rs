@@ -44,7 +44,8 @@ mod tests {
     async fn futures_that_become_ready_together_are_polled_twice_and_keep_their_order() {
         const COUNT: usize = 5_000;
         let polls = &Cell::new(0_usize);
-        let (mut senders, mut futures) = (Vec::new(), Vec::new());
+        let mut senders = Vec::new();
+        let mut futures = Vec::new();
         for _ in 0..COUNT {
             let (sender, mut receiver) = oneshot::channel::<usize>();
             senders.push(sender);

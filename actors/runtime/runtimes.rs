@@ -123,7 +123,8 @@ pub async fn run_blocking<T: Send + 'static>(
 
 /// Runs `work` in place, after another thread has taken over the other tasks of this one.
 pub(crate) fn run_slow<T>(work: impl FnOnce() -> T) -> T {
-    let (mut work, mut result) = (Some(work), None);
+    let mut work = Some(work);
+    let mut result = None;
     SLOW_WORK_HOOK.get()(&mut || result = work.take().map(|work| work()));
     result.expect("the hook calls its function once")
 }

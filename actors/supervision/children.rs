@@ -67,7 +67,8 @@ impl<K: Debug> Ended<K> {
     pub fn escalate(&self) -> Result<(), ActorProcessingErr> {
         match self.verdict {
             Verdict::Escalate => {
-                let (child, why) = (&self.key, self.ending.why());
+                let child = &self.key;
+                let why = self.ending.why();
                 Err(format!("{child:?} ended too often, most recently because {why}").into())
             }
             Verdict::Restart(_) | Verdict::Stop | Verdict::GiveUp => Ok(()),
@@ -141,7 +142,8 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         policy_of: fn(&K) -> RestartPolicy,
         wrap: fn(ChildMsg<K>) -> M,
     ) -> Children<K> {
-        let (cell, mailbox) = (supervisor.get_cell(), supervisor.clone());
+        let cell = supervisor.get_cell();
+        let mailbox = supervisor.clone();
         let send = Box::new(move |message| mailbox.cast(wrap(message)).is_ok());
         Children {
             supervisor: Arc::new(SupervisorMailbox { cell, send }),
@@ -262,8 +264,8 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
                 Some(why) => {
                     tracing::debug!(child = ?key, why, "the child cannot start yet");
                     self.pause(key.clone(), start, NOT_NOW_PAUSE);
-                    let (ending, verdict) =
-                        (Ending::StartFailed(why), Verdict::Restart(NOT_NOW_PAUSE));
+                    let ending = Ending::StartFailed(why);
+                    let verdict = Verdict::Restart(NOT_NOW_PAUSE);
                     Some(Change::Ended(Ended { key, ending, verdict }))
                 }
                 None => self.on_ended(key, Ending::StartFailed(why_not_started(&error))),
@@ -382,7 +384,8 @@ impl Spawner {
         actor: A,
         args: A::Arguments,
     ) -> Result<ActorCell, SpawnErr> {
-        let (actor, args) = (Supervised(actor), (self.incarnation, args));
+        let actor = Supervised(actor);
+        let args = (self.incarnation, args);
         let (actor, _join) = Actor::spawn_linked(None, actor, args, self.supervisor).await?;
         Ok(actor.get_cell())
     }

@@ -25,8 +25,8 @@ pub struct ChaosConfig {
 }
 
 pub(super) fn read(values: &Resolved, profile: Profile, faults: &mut Vec<Fault>) -> ChaosConfig {
-    let (enable, token) =
-        (values.boolean("chaos.enable"), read_token(values, "chaos.token", faults));
+    let enable = values.boolean("chaos.enable");
+    let token = read_token(values, "chaos.token", faults);
     if token.is_none() && enable && profile == Profile::Server {
         let why = "with 'chaos.enable' alone, anyone could crash this node";
         faults.push(Fault::missing("chaos.token", why));

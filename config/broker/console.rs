@@ -44,7 +44,8 @@ pub(super) fn read(
     chaos: &ChaosConfig,
     faults: &mut Vec<Fault>,
 ) -> ConsoleConfig {
-    let (own, is_dev) = (read_token(values, "console.token", faults), profile != Profile::Server);
+    let own = read_token(values, "console.token", faults);
+    let is_dev = profile != Profile::Server;
     let of_chaos = chaos.token.clone().filter(|_| is_dev);
     let readonly_token = read_token(values, READONLY_TOKEN, faults);
     if readonly_token.is_some() {

@@ -69,7 +69,8 @@ impl DynamicConfig {
         mut cluster: Properties,
         mut own: Properties,
     ) -> (DynamicConfig, Vec<Fault>) {
-        let (mut faults, mut keeps_records) = (Vec::new(), false);
+        let mut faults = Vec::new();
+        let mut keeps_records = false;
         let mut is_readable = |scope, name: &String, raw: &mut String| {
             let Err(fault) = validate_broker_change(scope, name, raw) else { return true };
             faults.push(fault);

@@ -146,7 +146,8 @@ fn static_settings_cannot_change_at_run_time() {
 fn startup_setting_gets_a_warning_if_another_value_is_stored() {
     let name = "min.insync.replicas";
     let warnings = |stored| {
-        let (broker, cluster) = (broker(&[(name, "2")]), settings(&[(name, stored)]));
+        let broker = broker(&[(name, "2")]);
+        let cluster = settings(&[(name, stored)]);
         DynamicConfig::with_changes(&broker, cluster, settings(&[])).unwrap().overridden_warnings()
     };
     assert!(warnings("2").is_empty());

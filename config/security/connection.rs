@@ -237,7 +237,8 @@ impl SourceSecurity {
         let given = Given { settings, has_users: false };
         let protocol = given.text("security.protocol").unwrap_or("PLAINTEXT");
         let mechanism = given.text("sasl.mechanism").unwrap_or("PLAIN");
-        let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
+        let has_tls = protocol.ends_with("SSL");
+        let has_sasl = protocol.starts_with("SASL");
         let has_oauth = has_sasl && mechanism == "OAUTHBEARER";
         given.refuse_idle(&format!("security.protocol={protocol}"), |name| {
             let has_use = has_tls || has_oauth && name.starts_with("ssl.truststore.");
@@ -354,7 +355,8 @@ impl Given<'_> {
     }
 
     fn keystore(&self) -> Result<Option<KeyStore>, Fault> {
-        let (key, chain) = ("ssl.keystore.key", "ssl.keystore.certificate.chain");
+        let key = "ssl.keystore.key";
+        let chain = "ssl.keystore.certificate.chain";
         let inline = match (self.text(key), self.text(chain)) {
             (Some(key), Some(chain)) => Some(Secret::new(format!("{key}\n{chain}"))),
             (None, None) => None,

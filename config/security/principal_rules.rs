@@ -30,7 +30,8 @@ impl PrincipalRules {
     /// # Errors
     /// A rule is malformed, or its pattern needs look-around or back references.
     pub fn parse(text: &str) -> Result<PrincipalRules, Fault> {
-        let (mut rules, mut rest) = (Vec::new(), if text.is_empty() { "DEFAULT" } else { text });
+        let mut rules = Vec::new();
+        let mut rest = if text.is_empty() { "DEFAULT" } else { text };
         while !rest.is_empty() {
             let (rule, after) = parse_rule(rest)
                 .map_err(|reason| Fault::invalid("ssl.principal.mapping.rules", text, reason))?;
@@ -99,7 +100,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 /// Rewrites Java's replacement for the regex crate. In Java, `$1a` is group 1 and a letter; in
 /// Kafka, a reference to a group that does not exist is plain text.
 fn translate(java: &str, groups: usize) -> String {
-    let (mut translated, mut chars) = (String::new(), java.chars());
+    let mut translated = String::new();
+    let mut chars = java.chars();
     while let Some(c) = chars.next() {
         let rest = chars.as_str();
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();

@@ -217,7 +217,8 @@ fn from_options(
     mut options: BTreeMap<&str, &str>,
     random_salt: Vec<u8>,
 ) -> Result<SaltedPassword, String> {
-    let (min, max) = (SCRAM_ITERATIONS_MIN, SCRAM_ITERATIONS_MAX);
+    let min = SCRAM_ITERATIONS_MIN;
+    let max = SCRAM_ITERATIONS_MAX;
     let iterations = match options.remove("iterations").map(str::parse::<i32>) {
         None | Some(Ok(-1)) => min,
         Some(Ok(count)) if (min..=max).contains(&count) => count,
@@ -227,7 +228,8 @@ fn from_options(
         let decoded = options.remove(name).map(|text| BASE64_STANDARD.decode(text));
         decoded.transpose().map_err(|_| format!("{name} must be in base64"))
     };
-    let (salt, hash) = (bytes("salt")?, bytes("saltedpassword")?);
+    let salt = bytes("salt")?;
+    let hash = bytes("saltedpassword")?;
     let password = options.remove("password");
     if !options.is_empty() {
         return Err("a password's options are iterations, password, salt, saltedpassword".into());

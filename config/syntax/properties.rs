@@ -15,7 +15,8 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
     let mut faults = Vec::new();
     for (line, logical) in logical_lines(text) {
         let (key, value) = split_entry(&logical);
-        let (key, value) = (unescape(key), unescape(value));
+        let key = unescape(key);
+        let value = unescape(value);
         if key.is_empty() {
             faults.push(Fault::Syntax { line, reason: "it has a value but no key".to_owned() });
         } else if value.matches("-----END").count() > value.matches("-----BEGIN").count()

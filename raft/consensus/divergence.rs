@@ -30,7 +30,8 @@ impl Accepted {
             && own.leader_id != leader.leader_id;
         // In one log, terms never fall as indexes rise.
         let conflicts = |committed: LogId, entry: LogId| {
-            let (ours, theirs) = (committed.leader_id.term, entry.leader_id.term);
+            let ours = committed.leader_id.term;
+            let theirs = entry.leader_id.term;
             (entry.index <= committed.index && theirs > ours)
                 || (entry.index >= committed.index && theirs < ours)
         };

@@ -243,7 +243,8 @@ impl State {
         if must_be_known && self.first_after(from).is_none() {
             return Err(FetchError::OtherCluster);
         }
-        let (node_id, now) = (NodeId(request.node_id), Instant::now());
+        let node_id = NodeId(request.node_id);
+        let now = Instant::now();
         let earlier = self.observers.remove(&node_id).and_then(|one| one.last_caught_up);
         let progress = ObserverProgress {
             node_id,

@@ -166,7 +166,8 @@ impl LogStorage {
     async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (from, to) = {
             let state = self.state.lock();
-            let (from, to) = (from.max(next_index(state.purged)), to.min(next_index(state.last)));
+            let from = from.max(next_index(state.purged));
+            let to = to.min(next_index(state.last));
             if from >= to {
                 return Ok(Vec::new());
             }
@@ -290,7 +291,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let (from, to, progress) = {
             let mut state = self.state.lock();
-            let (from, to) = (next_index(last_log_id), next_index(state.last));
+            let from = next_index(last_log_id);
+            let to = next_index(state.last);
             if from >= to {
                 return Ok(());
             }

@@ -74,7 +74,8 @@ impl Consensus {
     }
 
     async fn change(&self, change: ChangeMembers<RaftId, QuorumMember>) -> Result<(), Error> {
-        let (raft, timing) = (&self.shared.raft, self.shared.timing);
+        let raft = &self.shared.raft;
+        let timing = self.shared.timing;
         let changed = self.unless_crashed(async move {
             let outcome = Box::pin(raft.change_membership(change.clone(), false)).await;
             if let Err(RaftError::APIError(refusal)) = &outcome

@@ -39,7 +39,8 @@ impl Observer {
             Some(_) => Position { term: UNKNOWN_TERM, index: signed(index) },
             None => Position::START,
         };
-        let (unpublished, chunks) = (None, Vec::new());
+        let unpublished = None;
+        let chunks = Vec::new();
         Observer { last, published: image, unpublished, snapshot_index: -1, chunks, in_place }
     }
 
@@ -141,7 +142,8 @@ mod tests {
 
     impl Leader {
         fn new(instance: u128) -> Leader {
-            let (feed, image) = (Feed::new(true), MetadataImage::default());
+            let feed = Feed::new(true);
+            let image = MetadataImage::default();
             let mut leader = Leader { feed, image, term: 1, index: -1 };
             leader.commit(crate::bootstrap_records("same", Uuid::from_u128(instance)));
             leader
@@ -183,7 +185,8 @@ mod tests {
 
     #[tokio::test]
     async fn image_never_goes_back_to_that_of_a_deposed_leader() {
-        let (deposed, mut leader) = (Leader::new(1), Leader::new(1));
+        let deposed = Leader::new(1);
+        let mut leader = Leader::new(1);
         leader.term = 2;
         leader.commit(vec![record("later", 1)]);
         let restarted = Observer::new(Arc::new(leader.image.clone()), 1, true);
@@ -194,7 +197,8 @@ mod tests {
 
     #[tokio::test]
     async fn quorum_restored_from_a_backup_refuses_the_observer() {
-        let (mut restored, mut leader) = (Leader::new(1), Leader::new(1));
+        let mut restored = Leader::new(1);
+        let mut leader = Leader::new(1);
         (1..=3).for_each(|level| leader.commit(vec![record("lost", level)]));
         let mut observer = caught_up(&leader).await;
         restored.term = 2;

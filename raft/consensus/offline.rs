@@ -50,9 +50,12 @@ impl OfflineStore {
     pub async fn open(store: &Store, progress: &ProgressPath) -> Result<OfflineStore, Error> {
         let dir = store.directory();
         let opened = StoreHandle::open(store, Some(progress)).await?;
-        let (store, guard) = (opened.handle, opened.guard);
-        let (mut image, mut members) = (MetadataImage::default(), Vec::new());
-        let (mut last, mut is_unused) = (None, false);
+        let store = opened.handle;
+        let guard = opened.guard;
+        let mut image = MetadataImage::default();
+        let mut members = Vec::new();
+        let mut last = None;
+        let mut is_unused = false;
         if let Some(found) = snapshot::current(&store).await.map_err(|why| corrupt(&dir, why))? {
             let decoded = snapshot::decode(&store, &found.meta, found.snapshot).await;
             image = decoded.map_err(|why| corrupt(&dir, why))?;

@@ -239,7 +239,8 @@ mod tests {
             let woken = Arc::new(Mutex::new(Vec::new()));
             let tasks: Vec<_> = (0..16)
                 .map(|number| {
-                    let (mut receiver, woken) = (sender.subscribe(), Arc::clone(&woken));
+                    let mut receiver = sender.subscribe();
+                    let woken = Arc::clone(&woken);
                     tokio::spawn(async move {
                         receiver.changed().await.unwrap();
                         woken.lock().unwrap().push(number);

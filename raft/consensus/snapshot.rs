@@ -70,7 +70,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let (image, meta) = (Arc::clone(&self.image), self.meta.clone());
+        let image = Arc::clone(&self.image);
+        let meta = self.meta.clone();
         let encode = move || {
             let file = FileRef { meta: Frozen(meta), image: &image };
             envelope::encode(Kind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
@@ -138,7 +139,8 @@ pub(crate) async fn current(store: &StoreHandle) -> io::Result<Option<Snapshot>>
     let Some((index, bytes)) = store.call(read).await.map_err(io::Error::other)? else {
         return Ok(None);
     };
-    let (actual_bytes, actual_crc) = (bytes.len(), checksum(&bytes));
+    let actual_bytes = bytes.len();
+    let actual_crc = checksum(&bytes);
     if u64::try_from(actual_bytes) != Ok(index.bytes) || actual_crc != index.crc32c {
         return Err(io::Error::other(format!(
             "the snapshot {} is damaged: {actual_bytes} bytes with checksum {actual_crc:#010x}, \

@@ -34,7 +34,8 @@ impl Transport for Link {
         target: NodeId,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let (links, from) = (Arc::clone(&self.links), self.from);
+        let links = Arc::clone(&self.links);
+        let from = self.from;
         Box::pin(async move {
             let refused = |reason: &str| TransportError { target, reason: reason.to_owned() };
             let peer = links.reach(from, target).ok_or_else(|| refused("down"))?;

@@ -86,7 +86,8 @@ impl MetadataImage {
         let broker = NodeId(request.broker_id);
         let own = self.cluster.id().unwrap_or_default();
         if request.cluster_id != own {
-            let (expected, actual) = (own.to_owned(), request.cluster_id.clone());
+            let expected = own.to_owned();
+            let actual = request.cluster_id.clone();
             return Err(Error::InconsistentClusterId { expected, actual });
         }
         self.check_broker_features(request)?;
@@ -143,7 +144,8 @@ impl MetadataImage {
         let epoch = BrokerEpoch(request.broker_epoch);
         self.check_broker_epoch(id, epoch)?;
         // Each step may change the same partition, so it decides on the result of the last.
-        let (mut image, mut records) = (Cow::Borrowed(self), Vec::new());
+        let mut image = Cow::Borrowed(self);
+        let mut records = Vec::new();
         let mut apply = |image: &mut Cow<'_, Self>, changes: Vec<MetadataRecord>| {
             if !changes.is_empty() {
                 image.to_mut().replay_batch(&changes).expect("a decided change replays");

@@ -311,7 +311,8 @@ fn check_min_isr(
     before: &ExplicitSettings,
     after: &ExplicitSettings,
 ) -> Result<(), Error> {
-    let (was_set, is_set) = (before.contains_key(MIN_ISR), after.contains_key(MIN_ISR));
+    let was_set = before.contains_key(MIN_ISR);
+    let is_set = after.contains_key(MIN_ISR);
     let refusal = match broker {
         "" if was_set && !is_set => "its default cannot be removed: set another value",
         "" => return Ok(()),
@@ -473,7 +474,8 @@ fn edited_list(
         return Err(Error::InvalidConfig { reason });
     };
     let current = settings.get(name).map(String::as_str).or(key.default).unwrap_or_default();
-    let (mut entries, given) = (split_list(current), split_list(given));
+    let mut entries = split_list(current);
+    let given = split_list(given);
     if operation == Operation::Subtract {
         let given: BTreeSet<String> = given.into_iter().collect();
         entries.retain(|known| !given.contains(known));

@@ -209,7 +209,8 @@ impl MetadataDelta {
             }
         }
         for id in differing(before.topics.map(), after.topics.map()) {
-            let (old, new) = (before.topics.by_id(id), after.topics.by_id(id));
+            let old = before.topics.by_id(id);
+            let new = after.topics.by_id(id);
             delta.compare_topic(id, old, new);
             if let Some(topic) = old.or(new)
                 && old.map(|topic| &topic.staging) != new.map(|topic| &topic.staging)

@@ -145,7 +145,8 @@ impl MetadataImage {
                 (feature.min_supported_version, feature.max_supported_version)
             });
             if !(lowest..=highest).contains(&level) {
-                let (broker, feature) = (NodeId(request.broker_id), name.to_string());
+                let broker = NodeId(request.broker_id);
+                let feature = name.to_string();
                 return Err(Error::UnsupportedFeature { broker, feature, level, lowest, highest });
             }
         }
@@ -242,7 +243,8 @@ impl MetadataImage {
                 && settings.contains_key(MIN_ISR)
         });
         let removals = of_brokers.map(|(resource, _)| {
-            let (name, key) = (resource.name.to_string(), MIN_ISR.to_owned());
+            let name = resource.name.to_string();
+            let key = MIN_ISR.to_owned();
             MetadataRecord::Config(ConfigRecord {
                 resource: resource.kind,
                 name,
@@ -256,7 +258,8 @@ impl MetadataImage {
 
     /// Whether an update changes the feature's level. The error says why it cannot.
     fn changes_feature(&self, update: &FeatureUpdateKey) -> Result<bool, String> {
-        let (name, level) = (update.feature.as_str(), update.max_version_level);
+        let name = update.feature.as_str();
+        let level = update.max_version_level;
         let current = self.feature_level(name);
         check_supported(name, level)?;
         match update.upgrade_type {

@@ -221,14 +221,16 @@ fn check_leader(
     broker: NodeId,
     requested: &alter_partition_request::PartitionData,
 ) -> Result<(), Error> {
-    let (leader_epoch, current) = (LeaderEpoch(requested.leader_epoch), image.leader_epoch);
-    let (partition_epoch, current_partition) =
-        (PartitionEpoch(requested.partition_epoch), image.partition_epoch);
+    let leader_epoch = LeaderEpoch(requested.leader_epoch);
+    let current = image.leader_epoch;
+    let partition_epoch = PartitionEpoch(requested.partition_epoch);
+    let current_partition = image.partition_epoch;
     if leader_epoch > current {
         return Err(Error::AheadOfController { request: leader_epoch.0, current: current.0 });
     }
     if partition_epoch > current_partition {
-        let (request, current) = (partition_epoch.0, current_partition.0);
+        let request = partition_epoch.0;
+        let current = current_partition.0;
         return Err(Error::AheadOfController { request, current });
     }
     if leader_epoch < current {
@@ -240,7 +242,8 @@ fn check_leader(
         return Err(Error::InvalidRequest { reason });
     }
     if partition_epoch < current_partition {
-        let (request, current) = (partition_epoch, current_partition);
+        let request = partition_epoch;
+        let current = current_partition;
         return Err(Error::InvalidUpdateVersion { request, current });
     }
     Ok(())

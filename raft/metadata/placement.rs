@@ -128,7 +128,8 @@ mod tests {
     fn cluster(unfenced: i32, fenced: i32) -> ClusterImage {
         let mut cluster = ClusterImage::default();
         for id in 0..unfenced + fenced {
-            let (id, fenced) = (NodeId(id), id >= unfenced);
+            let fenced = id >= unfenced;
+            let id = NodeId(id);
             let broker = BrokerRegistration { id, fenced, ..registration() };
             cluster.brokers.insert(id, Arc::new(broker));
         }
@@ -176,7 +177,8 @@ mod tests {
                 prop_assert!(first_fenced.is_none_or(|at| at == expected));
                 *led.entry(replicas[0]).or_default() += 1;
             }
-            let (least, most) = (led.values().min().unwrap(), led.values().max().unwrap());
+            let least = led.values().min().unwrap();
+            let most = led.values().max().unwrap();
             prop_assert!(most - least <= 1, "{:?}", led);
         }
     }

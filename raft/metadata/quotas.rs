@@ -163,7 +163,8 @@ impl QuotasImage {
             let exact = EntityName::Exact(Arc::from(name));
             [(exact, Some(name)), (EntityName::Default, Some(name)), (EntityName::Absent, None)]
         };
-        let (mut entity, client_ids) = (QuotaEntity::default(), candidates(client_id));
+        let mut entity = QuotaEntity::default();
+        let client_ids = candidates(client_id);
         for (name, user) in candidates(user) {
             entity.user = name;
             for (name, client_id) in client_ids.clone() {

@@ -75,7 +75,8 @@ impl ScramImage {
     /// The records whose replay gives these credentials.
     pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.0.iter().map(|((user, mechanism), credential)| {
-            let (user, credential) = (user.clone(), Some(credential.clone()));
+            let user = user.clone();
+            let credential = Some(credential.clone());
             MetadataRecord::Scram(ScramRecord { user, mechanism: *mechanism, credential })
         })
     }
@@ -101,7 +102,8 @@ impl ScramImage {
                 1 => (infos.is_empty().then_some(Error::NotFound), infos),
                 _ => (Some(Error::Duplicate), Vec::new()),
             };
-            let (user, (error_code, error_message)) = (user.to_owned(), outcome(error));
+            let user = user.to_owned();
+            let (error_code, error_message) = outcome(error);
             DescribeUserScramCredentialsResult {
                 user,
                 error_code,
@@ -136,7 +138,8 @@ impl ScramImage {
         for (user, change) in changes {
             let error =
                 change.map(|record| decision.records.push(MetadataRecord::Scram(record))).err();
-            let (user, (error_code, error_message)) = (user.clone(), outcome(error));
+            let user = user.clone();
+            let (error_code, error_message) = outcome(error);
             let result = AlterUserScramCredentialsResult { user, error_code, error_message };
             decision.response.results.push(result);
         }
@@ -158,7 +161,8 @@ fn upsertion(upsertion: &ScramCredentialUpsertion) -> Result<ScramRecord, Error>
     }
     check_length("salt", &upsertion.salt)?;
     check_length("salted password", &upsertion.salted_password)?;
-    let (salt, hash) = (upsertion.salt.to_vec(), upsertion.salted_password.to_vec());
+    let salt = upsertion.salt.to_vec();
+    let hash = upsertion.salted_password.to_vec();
     let credential = Some(SaltedPassword { mechanism, iterations, salt, hash }.credential());
     Ok(ScramRecord { user: upsertion.name.clone(), mechanism, credential })
 }
@@ -190,10 +194,13 @@ mod tests {
             mechanism,
         });
         let upsertions = set.iter().map(|&(name, mechanism, iterations)| {
-            let (name, salt, salted_password) = (name.to_owned(), "salt".into(), "hash".into());
+            let name = name.to_owned();
+            let salt = "salt".into();
+            let salted_password = "hash".into();
             ScramCredentialUpsertion { name, mechanism, iterations, salt, salted_password }
         });
-        let (deletions, upsertions) = (deletions.collect(), upsertions.collect());
+        let deletions = deletions.collect();
+        let upsertions = upsertions.collect();
         let decision =
             image.scram.decide_alter(&AlterUserScramCredentialsRequest { deletions, upsertions });
         image.replay_batch(&decision.records).unwrap();

@@ -128,7 +128,8 @@ pub(crate) struct ReplicaAssignment {
 
 impl NewTopic {
     pub(crate) fn records(&self) -> Vec<MetadataRecord> {
-        let (topic_id, name) = (self.topic_id, self.name.clone());
+        let topic_id = self.topic_id;
+        let name = self.name.clone();
         let mut records = vec![MetadataRecord::Topic(TopicRecord { name, topic_id })];
         records.extend(self.configs.iter().map(|(key, value)| {
             MetadataRecord::Config(ConfigRecord {

@@ -187,7 +187,9 @@ async fn watch_tree(processes: &Processes, pattern: Option<&str>, output: Output
 
 /// Overwrites the screen from its top: a key or a resize may have moved the cursor.
 fn repaint(text: &str) -> String {
-    let (home, erase_line, erase_below) = ("\x1b[H", "\x1b[K", "\x1b[J");
+    let home = "\x1b[H";
+    let erase_line = "\x1b[K";
+    let erase_below = "\x1b[J";
     let lines = text.split_inclusive('\n').flat_map(|line| [erase_line, line]);
     [home].into_iter().chain(lines).chain([erase_below]).collect()
 }

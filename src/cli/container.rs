@@ -125,7 +125,8 @@ fn differing(variables: &Variables, settings: &Properties) -> Vec<String> {
 
 /// Warns if a script's idea of the log directory may lose users or data.
 pub fn warn_of_directories(used: &Path) {
-    let (root, shown) = (Path::new("/"), used.display());
+    let root = Path::new("/");
+    let shown = used.display();
     for other in
         formatted_directories(root).into_iter().filter(|directory| Path::new(directory) != used)
     {

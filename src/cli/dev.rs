@@ -267,7 +267,8 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     let interrupt = runtime.block_on(async { Interrupt::listen(remove_data) })?;
     let cluster = Cluster::launch(runtime, directory, &spec, security)?;
     logging::warn_if_unoptimised(logging::LogFormat::Text);
-    let (nodes, root) = (cluster.nodes.handle(), &cluster.process);
+    let nodes = cluster.nodes.handle();
+    let root = &cluster.process;
     let outcome = cluster.block_on(async || {
         tokio::select! {
             outcome = Box::pin(serve(&cluster, arguments, setup, started)) => outcome,
@@ -382,7 +383,8 @@ fn announce(cluster: &Cluster, arguments: &Arguments, ready: Ready) {
 
 fn inter_broker_address(cluster: &DevCluster) -> Option<String> {
     let host = &cluster.brokers().values().next()?.host;
-    let (name, advertised) = (&host.config.inter_broker()?.name, host.advertised());
+    let name = &host.config.inter_broker()?.name;
+    let advertised = host.advertised();
     let listener = advertised.iter().find(|listener| listener.name == *name)?;
     Some(HostPort::new(&listener.host, listener.port).to_string())
 }

@@ -60,7 +60,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Some(file) if arguments.container => container::read_file(file, &overrides)?,
         Some(file) => node_settings::read(file, &overrides)?,
     };
-    let (node, next_steps) = (config.node_id, next_steps(&config));
+    let node = config.node_id;
+    let next_steps = next_steps(&config);
     let runtime = embedded::cluster::main_runtime()?;
     let rebuild = match runtime.block_on(Survivor::of_server(config).plan(arguments.generation)) {
         Err(Error::AlreadyRebuilt(generation)) => {

@@ -117,7 +117,8 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
         let unformatted = directory::unformatted(&Disk::os(), config, cluster_id.as_deref())?;
         if let Some(directory) = unformatted.filter(|_| !arguments.format) {
             let directory = std::path::absolute(directory)?;
-            let (file, directory) = (file.display(), directory.display());
+            let file = file.display();
+            let directory = directory.display();
             ensure!(
                 arguments.check,
                 "{directory} is not formatted. If this node has run before, check that its disk \
@@ -129,7 +130,8 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
     }
     if arguments.check {
         for (file, config) in arguments.sources().into_iter().zip(&configs) {
-            let (file, node) = (file.display(), describe(config));
+            let file = file.display();
+            let node = describe(config);
             let directory = std::path::absolute(directory::path_of(config))?;
             say(&format!("{file} is valid: {node}, data in {}\n", directory.display()));
         }
@@ -151,8 +153,8 @@ async fn serve(
     let interrupt = Interrupt::listen(logging::silence)?;
     let process = ProcessHandle::start().await.context("cannot start the root actor")?;
     for config in &configs {
-        let (version, directory) =
-            (env!("CARGO_PKG_VERSION"), directory::path_of(config).display());
+        let version = env!("CARGO_PKG_VERSION");
+        let directory = directory::path_of(config).display();
         tracing::info!(version, %directory, "starting {}", describe(config));
         warn_of_open_listeners(config);
     }
@@ -177,7 +179,8 @@ async fn serve(
 
 fn warn_of_open_listeners(config: &BrokerConfig) {
     for listener in config.listeners.iter().filter(|at| !config.security.authenticates(at)) {
-        let (name, bind) = (&listener.name, &listener.bind);
+        let name = &listener.name;
+        let bind = &listener.bind;
         if !is_loopback(&bind.host) {
             tracing::warn!(
                 node = config.node_id,
@@ -236,7 +239,8 @@ async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> R
 /// Reads all files, and reports the faults of all of them together.
 fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     let overrides: Properties = arguments.overrides.iter().cloned().collect();
-    let (mut configs, mut faults) = (Vec::<(&Path, BrokerConfig)>::new(), Vec::new());
+    let mut configs = Vec::<(&Path, BrokerConfig)>::new();
+    let mut faults = Vec::new();
     for file in arguments.sources() {
         let read = match arguments.files.is_empty() {
             true => container::read(&overrides),
@@ -267,7 +271,8 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
             container::warn_of_directories(directory);
         }
         if directory == config.log_dir && !config.is_set("log.dirs") && !config.is_set("log.dir") {
-            let (file, directory) = (file.display(), directory.display());
+            let file = file.display();
+            let directory = directory.display();
             tracing::warn!("{file}: 'log.dirs' is not set, and a reboot may empty {directory}");
         }
         for (earlier, other) in &configs {

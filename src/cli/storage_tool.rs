@@ -112,7 +112,9 @@ fn format(arguments: &FormatArguments) -> Result<String> {
     }
     let config = node_settings::read(&arguments.config, &Properties::new())?;
     let quorum = initial_quorum(arguments, &config)?;
-    let (disk, path, id) = (Disk::os(), directory::path_of(&config), &arguments.cluster_id);
+    let disk = Disk::os();
+    let path = directory::path_of(&config);
+    let id = &arguments.cluster_id;
     let shown = path.display();
     let found = MetaProperties::of_node(&disk, &config, Some(id))?;
     if !users.is_empty() {
@@ -153,7 +155,8 @@ fn initial_quorum(arguments: &FormatArguments, config: &BrokerConfig) -> Result<
         config.voters.is_empty(),
         "--initial-controllers replaces 'controller.quorum.voters': remove one of them"
     );
-    let (mut voters, mut directory_id) = (Vec::<Voter>::new(), None);
+    let mut voters = Vec::<Voter>::new();
+    let mut directory_id = None;
     for entry in list.split(',').map(str::trim) {
         let (voter, directory) = initial_controller(entry).with_context(|| {
             format!("--initial-controllers: write id@host:port:directory-id, not '{entry}'")

@@ -49,8 +49,8 @@ impl Writer {
 
     /// Adds the next `count` records to an empty batch.
     pub fn next_batch(&mut self, mut batch: BatchBuilder, count: u8) -> Batch {
-        let (now, numbers) =
-            (tools::now(), self.history.sent..self.history.sent + u64::from(count));
+        let now = tools::now();
+        let numbers = self.history.sent..self.history.sent + u64::from(count);
         self.history.sent = numbers.end;
         for number in numbers.clone() {
             batch.append(now, None, Some(&value(self.partition, number, self.value_bytes)), &[]);

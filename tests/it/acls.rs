@@ -113,7 +113,8 @@ fn caller(node: &Arc<Broker>, user: &str, to_controller: bool) -> RequestContext
 
 /// Passes a request and its response through the codec. `None` if the connection would be closed.
 async fn call(caller: &RequestContext, version: i16, request: Request) -> Option<Response> {
-    let (api, mut bytes) = (request.api_key(), BytesMut::new());
+    let api = request.api_key();
+    let mut bytes = BytesMut::new();
     assert!(api::serves(caller, api), "{api:?}");
     request.encode(version, &mut bytes).unwrap();
     let request = Request::decode(api, version, &mut Reader::new(bytes.split())).unwrap();
@@ -239,7 +240,8 @@ async fn open_connections_and_fetch_sessions_lose_revoked_permissions() {
     let _: DeleteAclsResponse = fixture.call(1, revoke("alice")).await;
     assert_eq!(write(&alice).await, 29);
     assert_eq!(fixture.produce(fixture.id(TOPIC, 0), "secret").await, 1);
-    let (session_id, max_wait_ms) = (opened.session_id, 30_000);
+    let session_id = opened.session_id;
+    let max_wait_ms = 30_000;
     let next = FetchRequest {
         session_id,
         session_epoch: 1,

@@ -43,7 +43,8 @@ async fn a_damaged_or_older_metadata_store_deletes_no_log() {
     const TOPICS: usize = 8;
     let mut fixture = Fixture::start("forgetful", 1, LinkMode::Local, &[]).await;
     let node = fixture.dir.path().join("node-1");
-    let (metadata, data) = (node.join("metadata"), node.join("data"));
+    let metadata = node.join("metadata");
+    let data = node.join("data");
     for topic in 0..TOPICS {
         let name = format!("t{topic}");
         fixture.create(&name, 1, 1).await;
@@ -99,7 +100,8 @@ async fn a_damaged_or_older_metadata_store_deletes_no_log() {
 async fn a_node_with_older_metadata_keeps_its_logs() {
     let mut fixture = Fixture::start("older", 3, LinkMode::Local, &[]).await;
     let node = fixture.dir.path().join("node-3");
-    let (metadata, kept) = (node.join("metadata"), node.join("kept"));
+    let metadata = node.join("metadata");
+    let kept = node.join("kept");
     fixture.create("before", 1, 3).await;
     fixture.cluster.stop().await;
     copy(&metadata, &kept);

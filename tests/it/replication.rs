@@ -249,7 +249,9 @@ async fn follower_joins_a_small_isr_only_with_the_writes_above_the_high_watermar
     ];
     let mut fixture = Fixture::start("behind", 2, LinkMode::Local, &settings).await;
     fixture.create("t", 1, 2).await;
-    let (id, leader, follower) = (fixture.id("t", 0), NodeId(1), NodeId(2));
+    let id = fixture.id("t", 0);
+    let leader = NodeId(1);
+    let follower = NodeId(2);
     fixture.cluster.crash_node(follower).await;
     fixture.wait_for_isr(id, &[1]).await;
     for _ in 0..40 {

@@ -229,7 +229,8 @@ fn control(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Report> {
         "clear" => execute(&[]),
         "produce" if is_plain => cluster.produce(&arg(0), records(&step.args[1])),
         "produce" => {
-            let (topic, records) = (arg(0), records(&step.args[1]));
+            let topic = arg(0);
+            let records = records(&step.args[1]);
             let base64 = step.options["base64"] == true;
             cluster.execute(Command::Produce { topic, records, base64 })
         }

@@ -38,7 +38,8 @@ fn client(simulation: &Simulation) -> Client {
 
 /// Joins the group as its only member. Returns the coordinator and the member's heartbeat.
 async fn join(client: &Client) -> (NodeId, HeartbeatRequest) {
-    let (node, kind) = (client.any_node().await, ShardKind::Group);
+    let node = client.any_node().await;
+    let kind = ShardKind::Group;
     locate::ensure_topic(&node.host, kind, WAIT_TIMEOUT).await.unwrap();
     let image = node.host.image();
     let partition = locate::group_partition(&image, GROUP).unwrap();
@@ -106,7 +107,8 @@ async fn follower_lag(simulation: &mut Simulation) {
     // Neither end of the link that is cut below is the controller, so no broker is fenced.
     let mut others = simulation.nodes();
     others.retain(|other| Some(*other) != node.host.quorum_leader());
-    let (leader, follower) = (others[0], others[1]);
+    let leader = others[0];
+    let follower = others[1];
     let index = (0..3).find(|index| state(*index).leader == Some(leader)).unwrap();
     let before = state(index).partition_epoch;
     simulation

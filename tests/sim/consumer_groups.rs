@@ -271,11 +271,13 @@ async fn story(simulation: &mut Simulation, protocol: Protocol) {
         let random = Entropy::seeded(simulation.random.next_u64());
         Client::new(name, &simulation.running, random, &simulation.trace)
     };
-    let (admin, partitions) = (client("admin"), PARTITIONS.try_into().unwrap());
+    let admin = client("admin");
+    let partitions = PARTITIONS.try_into().unwrap();
     admin.create(TOPIC, partitions, 1, &[]).await;
     admin.wait_for_topic(TOPIC, partitions).await;
     let topic_id = partition_id(&*admin.any_node().await, TOPIC, 0).topic_id;
-    let (owners, is_calm) = (Arc::<Mutex<Owners>>::default(), Arc::new(AtomicBool::new(false)));
+    let owners = Arc::<Mutex<Owners>>::default();
+    let is_calm = Arc::new(AtomicBool::new(false));
     let members = Vec::from_iter((0..MEMBERS).map(|number| {
         let member = Member {
             client: client(&format!("member {number}")),
@@ -342,7 +344,8 @@ fn no_task_has_two_active_owners_under_faults_with_many_seeds() {
 
 #[test]
 fn checker_detects_two_owners() {
-    let (mut owners, until) = (Owners::default(), Instant::now() + WAIT_TIMEOUT);
+    let mut owners = Owners::default();
+    let until = Instant::now() + WAIT_TIMEOUT;
     assert_eq!(owners.claim("a", &BTreeSet::from([1, 2]), until), Ok(()));
     assert!(owners.claim("b", &BTreeSet::from([2]), until).is_err());
     assert_eq!(owners.claim("a", &BTreeSet::from([1]), until), Ok(()));

@@ -249,7 +249,8 @@ impl Bench<'_> {
         for round in 0..2 {
             for at in 0..i64::from(SMALL_BATCHES) {
                 let then = now - DAY_MS + round * 60_000 + at * 2_000;
-                let (key, value) = (format!("key {}", at % 4), [b'x'; 500]);
+                let key = format!("key {}", at % 4);
+                let value = [b'x'; 500];
                 let value = (at != i64::from(SMALL_BATCHES) - 3).then_some(&value[..]);
                 let record =
                     BatchBuilder::new().record(TimestampMs(then), Some(key.as_bytes()), value);

@@ -43,7 +43,9 @@ fn imports<'a>(module: &[&'a str], code: &'a str) -> Vec<Import<'a>> {
     let mut found = Vec::new();
     for statement in regex(USE).captures_iter(code) {
         let (_, [names]) = statement.extract();
-        let (mut segments, mut braces, mut alias) = (Vec::new(), Vec::new(), None);
+        let mut segments = Vec::new();
+        let mut braces = Vec::new();
+        let mut alias = None;
         let tokens = regex(r"\bas \w+|\w+|[{},*]").find_iter(names).map(|token| token.as_str());
         for token in tokens.chain([","]) {
             match token {
@@ -147,7 +149,8 @@ fn cycles<'a>(sources: &'a Sources<'a>) -> BTreeSet<Vec<String>> {
 }
 
 pub fn reachable<'a, T: Ord>(edges: &'a BTreeMap<T, BTreeSet<T>>, from: &'a T) -> BTreeSet<&'a T> {
-    let (mut seen, mut pending) = (BTreeSet::new(), vec![from]);
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![from];
     while let Some(next) = pending.pop() {
         pending.extend(edges[next].iter().filter(|target| seen.insert(*target)));
     }
@@ -174,7 +177,10 @@ pub fn crates<'a>(
 ) -> BTreeMap<&'a str, Sources<'a>> {
     let mut crates: BTreeMap<&str, Sources<'_>> = BTreeMap::new();
     for file in files.iter().filter(|file| !is_test_path(&file.path)) {
-        let (Some(path), Some(text)) = (file.path.strip_suffix(".rs"), &file.text) else {
+        let Some(path) = file.path.strip_suffix(".rs") else {
+            continue;
+        };
+        let Some(text) = &file.text else {
             continue;
         };
         // One crate may lie in the directory of another, and then sorts after it.
@@ -196,7 +202,8 @@ pub fn crates<'a>(
 
 #[test]
 fn import_cycles_are_small_in_every_crate() {
-    let (files, directories) = (tree(), crate_directories(&metadata()));
+    let files = tree();
+    let directories = crate_directories(&metadata());
     let crates = crates(&files, &directories);
     let mut large = Vec::new();
     for (directory, sources) in &crates {
@@ -233,7 +240,8 @@ fn some_layers_have_no_import_cycle() {
 
 #[test]
 fn copying_of_offsets_does_not_depend_on_the_sync() {
-    let (files, directories) = (tree(), crate_directories(&metadata()));
+    let files = tree();
+    let directories = crate_directories(&metadata());
     let crates = crates(&files, &directories);
     let edges = edges(&crates["actors/"]);
     for module in edges.keys().filter(|module| module.starts_with(&["mirrors", "offsets"])) {

@@ -86,7 +86,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
     let mut anchors = BTreeSet::new();
     for heading in regex(r"(?m)^#+ (.*)").captures_iter(&without_code_blocks(text)) {
         let name = without(r"[^\w -]", &heading[1]).to_lowercase().replace(' ', "-");
-        let (mut anchor, mut repeats) = (name.clone(), 0);
+        let mut anchor = name.clone();
+        let mut repeats = 0;
         while !anchors.insert(anchor) {
             repeats += 1;
             anchor = format!("{name}-{repeats}");
@@ -218,7 +219,8 @@ fn check_mentions(path: &str, text: &str, names: &BTreeSet<&str>) -> Vec<Fault> 
 fn check_named_functions(path: &str, text: &str, texts: &Texts) -> Vec<Fault> {
     let mut faults = Vec::new();
     for hit in regex(r"`([a-z]\w+)`\s+in\s+`([^`]+\.(?:rs|py))`").captures_iter(text) {
-        let (name, file) = (&hit[1], &hit[2]);
+        let name = &hit[1];
+        let file = &hit[2];
         if !texts.get(file).is_some_and(|code| code.contains(&format!(" {name}("))) {
             let line = line_at(text, hit.get(0).map_or(0, |item| item.start()));
             faults.push(fault(

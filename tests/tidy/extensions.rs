@@ -53,7 +53,8 @@ fn check_extensions(directory: &str, texts: impl Iterator<Item = String>) -> Vec
 
 #[test]
 fn few_files_extend_one_type() {
-    let (files, directories) = (tree(), crate_directories(&metadata()));
+    let files = tree();
+    let directories = crate_directories(&metadata());
     for (directory, sources) in crates(&files, &directories) {
         assert_tidy(&check_extensions(directory, sources.into_values()));
     }

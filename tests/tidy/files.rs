@@ -61,7 +61,8 @@ fn pattern(rule: &str) -> WildMatch {
 #[test]
 #[ignore = "tidy: needs git and a clone"]
 fn git_tracks_only_files_that_tidy_checks() {
-    let (tracked, checked) = (run("git", &["ls-files", "-z"]), paths());
+    let tracked = run("git", &["ls-files", "-z"]);
+    let checked = paths();
     let is_unchecked = |path: &&str| !checked.contains(*path) && root().join(path).is_file();
     let unchecked = Vec::from_iter(tracked.split('\0').filter(is_unchecked));
     assert_eq!(unchecked, [""; 0], "the root's entries are fixed, and ignored files stay out");

@@ -727,7 +727,8 @@ fn cargo_test_reuses_what_cargo_run_has_built() {
         let arguments = format!("tree --prefix none --locked --format {{p}}:{{f}} {options}");
         run(env!("CARGO"), &Vec::from_iter(arguments.split(' '))).replace(" (*)", "")
     };
-    let (for_run, for_test) = (crates("-p heliograph -e no-dev"), crates("--workspace"));
+    let for_run = crates("-p heliograph -e no-dev");
+    let for_test = crates("--workspace");
     let for_test = BTreeSet::from_iter(for_test.lines());
     let rebuilt = BTreeSet::from_iter(for_run.lines().filter(|line| !for_test.contains(line)));
     assert!(rebuilt.is_empty(), "tests change the features of {rebuilt:#?}");

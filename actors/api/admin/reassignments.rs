@@ -52,7 +52,8 @@ pub fn alter_log_dirs(
     context: &RequestContext,
     request: &AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let (broker, image) = (&context.broker, context.broker.host.image());
+    let broker = &context.broker;
+    let image = context.broker.host.image();
     let own = broker.host.log_dir().ok().and_then(|dir| std::path::absolute(dir.path()).ok());
     let code_of = |is_own: bool, topic: &str, partition| {
         let id =

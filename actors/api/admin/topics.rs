@@ -41,7 +41,8 @@ pub async fn create_topics(
     context: RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
-    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
+    let arrived = Instant::now();
+    let timeout_ms = request.timeout_ms;
     let mut response = create_without_waiting(&context, request).await;
     // A topic that was only validated has no id.
     let (created, names): (Vec<TopicId>, Vec<&str>) = response
@@ -142,7 +143,8 @@ pub async fn create_partitions(
     let requested: Vec<(String, i32)> =
         request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
     let validate_only = request.validate_only;
-    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
+    let arrived = Instant::now();
+    let timeout_ms = request.timeout_ms;
     let routes = standby::creation::partition_routes(&context.broker.host.image(), &request);
     let response: CreatePartitionsResponse = if routes.is_empty() {
         forward(&context, request).await

@@ -72,7 +72,8 @@ async fn serve_as(
     let mut reader = Reader::new(forward.body.clone()).with_legal_budget();
     let request = Request::decode(key, version, &mut reader).map_err(codec_error)?;
     let (rest, refusals) = authorize(&sender, request).await;
-    let (mut served, mut body) = (None, BytesMut::new());
+    let mut served = None;
+    let mut body = BytesMut::new();
     if let Some(rest) = rest {
         rest.encode(version, &mut body).map_err(codec_error)?;
         let rest = ForwardRequest { body: body.split().freeze(), ..forward };

@@ -83,7 +83,8 @@ pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> D
         name: GROUPS_INCLUDE.to_owned(),
         value: Some(value.clone()),
     }));
-    let (before, after) = (&ExplicitSettings::new(), &after);
+    let before = &ExplicitSettings::new();
+    let after = &after;
     let named = after.keys().map(String::as_str).collect();
     let checked = Change { access, mirror: &request.mirror_name, before, after, named }.check();
     all_or_nothing(request.into(), checked)
@@ -225,7 +226,8 @@ fn check_resource(
     if resource.resource_type != ResourceKind::Mirror.code() {
         return Ok(());
     }
-    let (image, mirror) = (access.image(), &resource.resource_name);
+    let image = access.image();
+    let mirror = &resource.resource_name;
     let before = image.configs.settings(ResourceKind::Mirror, mirror);
     // Not left to the controller, where the mirror may exist by then.
     let after = &image
@@ -391,7 +393,8 @@ pub(crate) fn check_writes<'a>(
 /// Whether the caller could commit offsets for each group that the settings may include. A pattern
 /// counts as all groups unless it is a name, or a prefix and `.*`.
 fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool {
-    let (operation, of) = (Operation::Read, ResourceType::Group);
+    let operation = Operation::Read;
+    let of = ResourceType::Group;
     let literal = |text: &str| {
         let is_plain = |c: char| c.is_alphanumeric() || "-_".contains(c);
         text.replace("\\.", "").chars().all(is_plain).then(|| text.replace("\\.", "."))

@@ -92,12 +92,14 @@ pub async fn await_topics(broker: &Broker, request: &AwaitTopicsRequest) -> Awai
 /// Whether this broker knows a partition and, if it is the leader, serves it. For an internal
 /// topic, that includes the partition's coordinator.
 pub async fn is_ready(broker: &Broker, id: TopicIdPartition) -> bool {
-    let (host, image) = (&broker.host, broker.host.image());
+    let host = &broker.host;
+    let image = broker.host.image();
     let Some(partition) = image.topics.partition(id) else { return false };
     if partition.leader != Some(host.node_id()) {
         return true;
     }
-    let (running, epoch) = (broker.partitions.get(&id), partition.leader_epoch);
+    let running = broker.partitions.get(&id);
+    let epoch = partition.leader_epoch;
     let Ok(leader) = serving_replica(running, &image, id, epoch, AllowedReplicas::Leader) else {
         return false;
     };

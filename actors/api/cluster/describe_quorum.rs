@@ -125,9 +125,11 @@ pub fn on_forwarded(host: &Host, version: i16) -> ForwardResponse {
 
 fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     // Read the leader's position last, so that no replica seems to be ahead of it.
-    let (followers, observers) = (consensus.followers(), consensus.observers());
+    let followers = consensus.followers();
+    let observers = consensus.observers();
     let metrics = consensus.metrics();
-    let (now, wall_time) = (Instant::now(), host.clock.wall_time().0);
+    let now = Instant::now();
+    let wall_time = host.clock.wall_time().0;
     let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
     let replica = |node: NodeId, directory: DirectoryId, last, contact, caught_up| ReplicaState {
         replica_id: node.0,

@@ -252,13 +252,15 @@ fn partition_response(mut partition: VisiblePartition, version: i16) -> Metadata
 /// not listed and its bootstrap servers, so after an empty list it would have nobody to query.
 fn brokers(context: &RequestContext, view: ListenerView<'_>) -> Vec<MetadataResponseBroker> {
     let entry = |node: NodeId, at: &AdvertisedListener, rack: &Option<String>| {
-        let (host, port) = (at.host.clone(), i32::from(at.port));
+        let host = at.host.clone();
+        let port = i32::from(at.port);
         MetadataResponseBroker { node_id: node.0, host, port, rack: rack.clone() }
     };
     let mut brokers: Vec<_> =
         view.brokers().map(|(broker, at)| entry(broker.id, at, &broker.rack)).collect();
     if brokers.is_empty() {
-        let (host, advertised) = (&context.broker.host, context.broker.host.advertised());
+        let host = &context.broker.host;
+        let advertised = context.broker.host.advertised();
         let own = advertised.iter().find(|at| *at.name == *context.listener_name);
         brokers.extend(own.map(|at| entry(host.node_id(), at, &host.config.rack)));
     }

@@ -54,7 +54,8 @@ async fn change_voters(
     context: &RequestContext,
     forward: ForwardRequest,
 ) -> Result<Response, Error> {
-    let (version, voters) = (forward.api_version, &context.broker.controller.voters);
+    let version = forward.api_version;
+    let voters = &context.broker.controller.voters;
     let incoming = IncomingRequest::open(forward.into())?;
     let response = match incoming.request() {
         Request::AddRaftVoter(request) => {

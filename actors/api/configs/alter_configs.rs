@@ -21,7 +21,8 @@ pub async fn replace(
     context: &RequestContext,
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let (image, mut changes) = (context.broker.host.image(), Vec::new());
+    let image = context.broker.host.image();
+    let mut changes = Vec::new();
     let mut refused: Vec<alter_configs_response::AlterConfigsResourceResponse> = Vec::new();
     let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone()));
     let repeated = merging::repeated(named);

@@ -60,7 +60,8 @@ fn group_fault(
 
 /// Why a node could not use the stores that a change gives its listeners.
 async fn store_fault(context: &RequestContext, change: &AlterConfigsResource) -> Option<String> {
-    let (host, name) = (&context.broker.host, change.resource_name.as_str());
+    let host = &context.broker.host;
+    let name = change.resource_name.as_str();
     let listeners: BTreeSet<String> =
         change.configs.iter().filter_map(|entry| listener_of_store_key(&entry.name)).collect();
     if name.is_empty() || listeners.is_empty() {

@@ -88,7 +88,8 @@ fn change(
         Error::with_message(code, error.to_string())
     })?;
     if !validate_only {
-        let (node, principal) = (&resource.resource_name, &context.session.principal);
+        let node = &resource.resource_name;
+        let principal = &context.session.principal;
         tracing::info!(%node, %principal, ?changes, "log levels changed");
     }
     Ok(())

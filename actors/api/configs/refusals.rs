@@ -20,7 +20,8 @@ pub(crate) fn refuse_repeated(
 ) -> Vec<AlterConfigsResourceResponse> {
     let key = |one: &AlterConfigsResource| (one.resource_type, one.resource_name.clone());
     let repeated = merging::repeated(resources.iter().map(key));
-    let (code, why) = (ErrorCode::InvalidRequest, "Each resource must appear at most once.");
+    let code = ErrorCode::InvalidRequest;
+    let why = "Each resource must appear at most once.";
     let refused = resources.extract_if(.., |one| repeated.contains(&key(one)));
     refused.map(|one| refused_change(&one, code, why.to_owned())).collect()
 }

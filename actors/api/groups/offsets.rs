@@ -45,7 +45,8 @@ pub async fn commit(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let (api_version, by_id) = (context.version, context.version >= TOPIC_IDS_VERSION);
+    let api_version = context.version;
+    let by_id = context.version >= TOPIC_IDS_VERSION;
     let command = |request| {
         disconnect_if_displaced(context, &request);
         ready(Ok(match is_from_mirror(context) {
@@ -288,7 +289,8 @@ async fn raise_to_log_starts(
     if mirrored.is_empty() {
         return true;
     }
-    let (host, image) = (&context.broker.host, context.broker.host.image());
+    let host = &context.broker.host;
+    let image = context.broker.host.image();
     let mut starts = leader_offsets::query(host, &image, mirrored, EARLIEST).await;
     for &id in mirrored {
         let offline = image.topics.partition(id).filter(|partition| partition.leader.is_none());

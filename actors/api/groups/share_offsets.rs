@@ -222,7 +222,8 @@ async fn try_alter(
     check_group_id(&request.group_id)?;
     let group_id = request.group_id.clone();
     let mut topics = Vec::new();
-    let (mut seen, mut raised) = (BTreeSet::new(), BTreeSet::new());
+    let mut seen = BTreeSet::new();
+    let mut raised = BTreeSet::new();
     for topic in &mut request.topics {
         let found = find(context, &topic.topic_name);
         let topic_id = found.id;
@@ -267,7 +268,8 @@ async fn check_reset_lasts(
     context: &RequestContext,
     request: &AlterShareGroupOffsetsRequest,
 ) -> Result<(), GroupError> {
-    let (mut names, mut targets) = (Vec::new(), BTreeMap::new());
+    let mut names = Vec::new();
+    let mut targets = BTreeMap::new();
     for topic in &request.topics {
         let id = find(context, &topic.topic_name).id;
         names.push(topic.topic_name.as_str());

@@ -102,7 +102,8 @@ async fn verified_command(
         // No marker could end its records.
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
-    let (host, topic) = (&context.broker.host, raft::CONSUMER_OFFSETS);
+    let host = &context.broker.host;
+    let topic = raft::CONSUMER_OFFSETS;
     let image = host.image();
     let found = image.topics.id_of(topic).zip(locate::group_partition(&image, &request.group_id));
     let (topic_id, partition) = found.ok_or(ErrorCode::NotCoordinator)?;

@@ -74,7 +74,8 @@ pub async fn describe(
     broker: &Arc<Broker>,
     request: DescribeMirrorDetailsRequest,
 ) -> DescribeMirrorDetailsResponse {
-    let (host, names) = (&broker.host, request.mirror_names.clone());
+    let host = &broker.host;
+    let names = request.mirror_names.clone();
     if request.led_here && request.only_certificates {
         return Box::pin(standby::certificates::here(host, names)).await;
     }
@@ -261,7 +262,8 @@ fn lag_of(
     role: &MirrorRole,
     report: &MirrorReport,
 ) -> Lag {
-    let (log_end, now) = (report.log_end, broker.host.clock.now());
+    let log_end = report.log_end;
+    let now = broker.host.clock.now();
     let destination_offset = log_end.0;
     let unknown = Lag { destination_offset, ..LagTracker::unknown() };
     let Some(mirror) = mirror else { return unknown };
@@ -393,7 +395,8 @@ async fn query_brokers(
     let brokers: BTreeSet<NodeId> = leaders.chain(coordinators).collect();
     let responses =
         brokers.into_iter().map(|node| query_broker(broker, image, mirrors, options, node));
-    let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
+    let mut rows = Rows::new();
+    let mut overviews = Overviews::new();
     for (broker_rows, broker_overviews) in join_all(responses).await {
         rows.extend(broker_rows);
         overviews.extend(broker_overviews);
@@ -512,7 +515,8 @@ fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
 }
 
 fn flat(response: DescribeMirrorDetailsResponse) -> (Rows, Overviews) {
-    let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
+    let mut rows = Rows::new();
+    let mut overviews = Overviews::new();
     for DescribedMirror { mirror_name, problems, syncs, mut topics, .. } in response.mirrors {
         for topic in &mut topics {
             for row in std::mem::take(&mut topic.partitions) {

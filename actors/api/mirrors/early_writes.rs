@@ -58,7 +58,8 @@ impl EarlyWrites {
     }
 
     async fn source_responds(&mut self, context: &RequestContext, id: TopicIdPartition) -> bool {
-        let (broker, image) = (&context.broker, context.broker.host.image());
+        let broker = &context.broker;
+        let image = context.broker.host.image();
         let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
         let mirror = membership.and_then(|membership| broker.mirrors.get(&membership.mirror));
         let Some(mirror) = mirror.filter(|mirror| mirror.obstacle(id).is_none()) else {

@@ -72,7 +72,8 @@ async fn locate_in_partition(
 /// Moves an offset into the committed part of the log. Its epoch is that of the record before it:
 /// a consumer resets if the log does not have the committed epoch.
 fn locate(view: &ReadView, offset: i64) -> LocatedOffset {
-    let (start, end) = (view.log_start(), view.high_watermark());
+    let start = view.log_start();
+    let end = view.high_watermark();
     let offset = Offset(offset).min(end).max(start);
     let before = Offset(offset.0 - 1).max(start);
     let epoch = if before < end { view.epoch_at(before) } else { None };

@@ -65,7 +65,8 @@ pub fn here(
     context: &RequestContext,
     request: &RetryMirrorTopicsRequest,
 ) -> RetryMirrorTopicsResponse {
-    let (broker, me) = (&context.broker, context.broker.host.node_id());
+    let broker = &context.broker;
+    let me = context.broker.host.node_id();
     let image = broker.host.image();
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     for found in names.into_iter().filter_map(|name| image.topics.by_name_with_staging(name)) {

@@ -214,7 +214,8 @@ mod tests {
     #[tokio::test]
     async fn check_and_copy_on_a_shared_listener_without_mirror_admin_are_limited_to_nodes() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
-        let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
+        let node = Arc::clone(nodes.node(1));
+        let host = [127, 0, 0, 1].into();
         let client =
             RequestContext::of_client(node, ListenerPurpose::InterBroker, "L".into(), host);
         let broker = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };

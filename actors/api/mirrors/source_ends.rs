@@ -44,7 +44,8 @@ fn unfetched(
     mirror: &MirrorHandle,
     topic: &TopicImage,
 ) -> Vec<UnfetchedPartition> {
-    let (me, now) = (broker.host.node_id(), broker.host.clock.now());
+    let me = broker.host.node_id();
+    let now = broker.host.clock.now();
     let partitions = topic.led_by(me).filter_map(|(id, _)| {
         if !is_unknown(broker, mirror, topic, id, now) {
             return None;

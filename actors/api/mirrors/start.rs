@@ -338,7 +338,8 @@ fn patterns(
     image: &MetadataImage,
     request: &StartMirroringRequest,
 ) -> Result<TopicPatterns, StartError> {
-    let (include, exclude) = (&request.include_patterns, &request.exclude_patterns);
+    let include = &request.include_patterns;
+    let exclude = &request.exclude_patterns;
     let config = image
         .mirror_config_after_start(&request.mirror_name, include, exclude)
         .map_err(|error| StartError { code: error.code(), message: error.to_string() })?;
@@ -468,7 +469,8 @@ impl Prepared {
     /// Refuses topics that the source copies from here.
     async fn refuse_loops(&mut self, context: &RequestContext) {
         let host = &context.broker.host;
-        let (image, mirror) = (host.image(), self.request.mirror_name.clone());
+        let image = host.image();
+        let mirror = self.request.mirror_name.clone();
         let names = self.request.topics.iter().map(|topic| &topic.topic_name);
         // Another cluster can only copy what exists here. A topic that is active was checked.
         let inactive = names.filter(|name| {

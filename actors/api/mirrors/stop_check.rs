@@ -125,7 +125,8 @@ struct LedPartition {
 }
 
 async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
-    let (image, until) = (broker.host.image(), Instant::now() + READ_TIME);
+    let image = broker.host.image();
+    let until = Instant::now() + READ_TIME;
     let names: BTreeSet<&str> = scan.topics.iter().map(String::as_str).collect();
     let mut led = Vec::new();
     for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
@@ -137,7 +138,8 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     }
     let led = join_many(led).await;
     let read = move || {
-        let (mut removals, mut sought) = (StopRemovals::default(), Sought::new());
+        let mut removals = StopRemovals::default();
+        let mut sought = Sought::new();
         for transaction in &scan.transactions {
             sought.entry(ProducerId(transaction.producer_id)).or_default().push(transaction);
         }
@@ -184,7 +186,8 @@ async fn led_partition(
             (Some(view.log_start()), view.log_end())
         }
     };
-    let (topic, index) = (partition.shared().topic.to_string(), at.partition.0);
+    let topic = partition.shared().topic.to_string();
+    let index = at.partition.0;
     let log = MirrorLog::new(&broker.host, view);
     Some(LedPartition { topic, index, log, start, end })
 }

@@ -129,8 +129,8 @@ fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
 /// For how long some partition of a compacted topic has not been fetched, until now or its stop.
 fn interruption_ms(topic: &TopicImage, now: TimestampMs) -> i64 {
     let interruptions = topic.partitions.values().filter_map(|partition| {
-        let (fetched_at, stopped_at) =
-            (partition.history.fetched_at, partition.history.stopped_at);
+        let fetched_at = partition.history.fetched_at;
+        let stopped_at = partition.history.stopped_at;
         if topic.mirror_role(partition).is_read_only() {
             (fetched_at > stopped_at).then_some(now.0 - fetched_at.0)
         } else {

@@ -23,7 +23,8 @@ pub async fn describe_log_dirs(
     let Ok(directory) = broker.host.log_dir() else {
         return DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() };
     };
-    let (disk, path) = (directory.disk().clone(), directory.path().to_owned());
+    let disk = directory.disk().clone();
+    let path = directory.path().to_owned();
     let log_dir = std::path::absolute(&path).as_ref().unwrap_or(&path).display().to_string();
     let measure = move || io::Result::Ok((disk.total_bytes(&path)?, disk.free_bytes(&path)?));
     let result = match broker.budgets.long_lookups.run(context.session.owner(), measure).await {
@@ -48,7 +49,8 @@ fn logs(
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for partition in broker.partitions.all() {
         let shared = partition.shared();
-        let (topic, partition_index) = (shared.topic.to_string(), shared.partition.0);
+        let topic = shared.topic.to_string();
+        let partition_index = shared.partition.0;
         let is_requested = requested.as_ref().is_none_or(|requested| {
             requested.get(&topic).is_some_and(|all| all.binary_search(&partition_index).is_ok())
         });

@@ -59,7 +59,8 @@ fn find(
     if shared.is_truncating() || shared.awaits_lost_tail(&image, &leader.view) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
-    let (view, epoch) = (&leader.view, LeaderEpoch(requested.leader_epoch));
+    let view = &leader.view;
+    let epoch = LeaderEpoch(requested.leader_epoch);
     let mut found = end_offset_for_epoch(view, epoch);
     let partition = image.topics.partition(id);
     let truncations = match partition.map(|partition| &partition.history) {

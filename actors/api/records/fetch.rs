@@ -314,7 +314,8 @@ fn open_session(
 ) -> Result<(SessionKind, Arc<Mutex<Session>>), ErrorCode> {
     let sessions = &context.broker.fetch_sessions;
     let by_id = context.version >= TOPIC_IDS_FROM;
-    let (id, epoch) = (request.session_id, request.session_epoch);
+    let id = request.session_id;
+    let epoch = request.session_epoch;
     let forgotten = if epoch > 0 { forgotten(&request, by_id) } else { Vec::new() };
     let changed = partitions_of(request, by_id);
     let now = context.broker.host.clock.now();

@@ -83,8 +83,8 @@ pub async fn list_offsets(
     }
     let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
-        let (mut results, mentions) =
-            (Vec::with_capacity(topic.partitions.len()), &mentions[&topic.name]);
+        let mut results = Vec::with_capacity(topic.partitions.len());
+        let mentions = &mentions[&topic.name];
         for partition in &topic.partitions {
             let found = if mentions[&partition.partition_index] > 1 {
                 Err(ErrorCode::InvalidRequest)

@@ -339,7 +339,8 @@ async fn gather(
     timeout: Option<Duration>,
     context: &RequestContext,
 ) -> ProduceResponse {
-    let (started_at, mut early) = (Instant::now(), EarlyWrites::default());
+    let started_at = Instant::now();
+    let mut early = EarlyWrites::default();
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.partitions.len());

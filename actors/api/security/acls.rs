@@ -53,6 +53,7 @@ pub async fn delete(context: &RequestContext, request: DeleteAclsRequest) -> Res
 
 /// SECURITY_DISABLED, which tools take to mean that the cluster has no ACLs.
 fn disabled(context: &RequestContext, request: impl Into<Request>) -> Response {
-    let (code, message) = (ErrorCode::SecurityDisabled.code(), "This cluster has no authorizer.");
+    let code = ErrorCode::SecurityDisabled.code();
+    let message = "This cluster has no authorizer.";
     request.into().refused(ItemRefusal { code, message, version: context.version, by_item: false })
 }

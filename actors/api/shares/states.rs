@@ -40,7 +40,8 @@ macro_rules! handler {
             let mut operations = Vec::new();
             for topic in &request.topics {
                 for $requested in &topic.partitions {
-                    let (topic_id, partition) = (topic.topic_id, $requested.partition);
+                    let topic_id = topic.topic_id;
+                    let partition = $requested.partition;
                     let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
                     operations.push((key, $operation));
                 }

@@ -38,7 +38,8 @@ pub async fn poll(
     request: PollSourceSilenceRequest,
 ) -> PollSourceSilenceResponse {
     let PollSourceSilenceRequest { mirror, coordinator_id, evidence, status } = request;
-    let (host, image) = (&broker.host, broker.host.image());
+    let host = &broker.host;
+    let image = broker.host.image();
     let is_coordinator = mirror_coordinator(&image, &mirror) == Some(NodeId(coordinator_id));
     let Some(handle) = broker.mirrors.get(mirror.as_str()).filter(|_| is_coordinator) else {
         let error_code = ErrorCode::NotCoordinator.code();
@@ -65,7 +66,8 @@ pub async fn poll(
 
 /// Handles a FailOverMirror request. The audit log shows it as the stop that it makes.
 pub async fn fail_over(context: &RequestContext, request: FailOverMirrorRequest) -> Response {
-    let (mirror, duration_ms) = (request.mirror.clone(), request.duration_ms);
+    let mirror = request.mirror.clone();
+    let duration_ms = request.duration_ms;
     let stop = context.broker.host.image().failover_stop(&mirror).into();
     let mut line = audit::line_of(PRINCIPAL, context, &stop);
     line.on_authorized();

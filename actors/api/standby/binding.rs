@@ -26,7 +26,8 @@ pub async fn bind(
         return refusal(ErrorCode::BrokerNotAvailable.code(), error);
     }
     if found.cluster_id != request.cluster_id {
-        let (expected, actual) = (request.cluster_id, found.cluster_id);
+        let expected = request.cluster_id;
+        let actual = found.cluster_id;
         let error = raft::Error::InconsistentClusterId { expected, actual };
         return refusal(error.code(), error.to_string());
     }
@@ -38,7 +39,8 @@ async fn contact_source(
     context: &RequestContext,
     request: &BindMirrorSourceRequest,
 ) -> BindMirrorSourceResponse {
-    let (host, mirror) = (&context.broker.host, &request.mirror_name);
+    let host = &context.broker.host;
+    let mirror = &request.mirror_name;
     let client = match host.image().mirror_config_after_binding(request) {
         Ok(config) => source::client_of_creator(host, &config, mirror, context.session.owner()),
         Err(error) => return refusal(error.code(), error.to_string()),

@@ -29,7 +29,8 @@ pub(crate) fn bind(access: &Access<'_>, request: BindMirrorSourceRequest) -> Div
 
 /// Any action can affect the topics that are staged already, so it needs their permissions too.
 pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> Divided {
-    let (image, mirror) = (access.image(), &request.mirror_name);
+    let image = access.image();
+    let mirror = &request.mirror_name;
     let staged = image.staging_topics_of(mirror).map(|(_, staging)| &*staging.live_name);
     let named = request.topics.iter().map(|topic| &*topic.topic_name);
     let checked = check_swap(access, mirror, &Vec::from_iter(named.chain(staged)));

@@ -27,6 +27,7 @@ pub fn last_write(view: &ReadView, mode: ReadMode) -> Result<Option<TimestampedO
     if matches!(mode, ReadMode::CachedOnly) {
         return Err(LogError::WouldBlock);
     }
-    let (offset, leader_epoch) = (view.high_watermark(), view.serving().leader_epoch);
+    let offset = view.high_watermark();
+    let leader_epoch = view.serving().leader_epoch;
     Ok(view.last_write().map(|timestamp| TimestampedOffset { timestamp, offset, leader_epoch }))
 }

@@ -24,7 +24,8 @@ pub async fn stage(
     context: &RequestContext,
     request: StageMirrorTopicsRequest,
 ) -> StageMirrorTopicsResponse {
-    let (host, mirror) = (&context.broker.host, request.mirror_name.clone());
+    let host = &context.broker.host;
+    let mirror = request.mirror_name.clone();
     let seals = request.action == StagingAction::Seal as i8;
     let mut reused = Vec::new();
     if request.action == StagingAction::Stage as i8 {

@@ -38,7 +38,8 @@ pub fn for_source(
         return Err(ErrorCode::CoordinatorLoadInProgress);
     }
     // The source accepts these offsets even if a group of that name has members there.
-    let (group, scope) = (&commit.group_id, host.standby.forwarded_ids.scope(&image));
+    let group = &commit.group_id;
+    let scope = host.standby.forwarded_ids.scope(&image);
     let is_included =
         scope.is_some_and(|scope| *scope.mirror == *mirror && scope.groups.matches(group));
     if !is_included

@@ -101,7 +101,8 @@ fn joining(
     transactional_id: &str,
     topics: &Topics<'_>,
 ) -> Result<BTreeSet<TopicPartition>, Vec<AddPartitionsToTxnTopicResult>> {
-    let (access, image) = (context.access(), context.broker.host.image());
+    let access = context.access();
+    let image = context.broker.host.image();
     // The coordinator decides which partitions a forwarded transaction may have.
     let is_local =
         !standby::transactions::is_forwarded(&context.broker.host, &image, transactional_id);
@@ -142,7 +143,8 @@ async fn allow_retries(
     context: &RequestContext,
     mut refusals: Vec<AddPartitionsToTxnTopicResult>,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let (image, mut early) = (context.broker.host.image(), EarlyWrites::default());
+    let image = context.broker.host.image();
+    let mut early = EarlyWrites::default();
     for topic in &mut refusals {
         let Some(topic_id) = image.topics.id_of(&topic.name) else { continue };
         for result in &mut topic.results_by_partition {

@@ -73,7 +73,8 @@ async fn list_all(
     request: &ListTransactionsRequest,
 ) -> Result<Vec<list_transactions_response::TransactionState>, ErrorCode> {
     let shards = locate::all_shards::<TransactionMachine>(&context.broker.shards);
-    let (mut all, filter) = (Vec::new(), TransactionFilter::of(request));
+    let mut all = Vec::new();
+    let filter = TransactionFilter::of(request);
     for shard in shards.map_err(|refusal| refusal.code())? {
         let command = TransactionCommand::List(Arc::clone(&filter));
         match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {

@@ -108,7 +108,8 @@ impl Transaction<'_> {
     /// The log knows a newer epoch of the producer.
     pub(crate) fn begin(&self, host: &Host, view: &ReadView) -> Result<Verification, Error> {
         let (known, verified) = view.producer(self.producer_id);
-        let (producer_id, epoch) = (self.producer_id, self.producer_epoch);
+        let producer_id = self.producer_id;
+        let epoch = self.producer_epoch;
         if let Some(current) = known
             .as_ref()
             .map(|producer| producer.epoch)
@@ -141,7 +142,8 @@ impl Transaction<'_> {
         if Box::pin(locate::ensure_topic(host, ShardKind::Transaction, TIMEOUT)).await.is_err() {
             return Verdicts::all(ErrorCode::CoordinatorNotAvailable);
         }
-        let (mut retries, end) = (Retries::BETWEEN_NODES, Instant::now() + CONCURRENT_TIMEOUT);
+        let mut retries = Retries::BETWEEN_NODES;
+        let end = Instant::now() + CONCURRENT_TIMEOUT;
         loop {
             let verdicts = self.call(host, partitions).await;
             if self.protocol != TransactionProtocol::ImplicitAdd

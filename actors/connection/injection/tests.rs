@@ -81,7 +81,8 @@ fn as_sent(request: &Request, version: i16) -> Option<Request> {
 }
 
 fn context(nodes: &TestNodes, version: i16) -> RequestContext {
-    let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
+    let node = Arc::clone(nodes.node(1));
+    let host = [127, 0, 0, 1].into();
     RequestContext::of_client(node, ListenerPurpose::Client, Arc::from("PLAINTEXT"), host)
         .with_request(version, None)
 }
@@ -256,7 +257,8 @@ async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
         (Action::LoseResponse, [None, None], 1),
     ] {
         let (nodes, topic) = with_topic().await;
-        let (client, request) = (connect(&nodes, "app").await.unwrap(), records(topic, 1));
+        let client = connect(&nodes, "app").await.unwrap();
+        let request = records(topic, 1);
         add(&nodes, ApiKey::Produce, action, |_| ());
         let write = async || Some(results(client.call(&request, WAIT_TIMEOUT).await.ok()?)[0].1);
         assert_eq!(<[_; 2]>::from(tokio::join!(write(), write())), offsets);

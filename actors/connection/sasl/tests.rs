@@ -124,7 +124,8 @@ async fn request_pipelined_behind_a_login_is_served_only_if_that_succeeds() {
 async fn frame_limit_and_timeout_apply_only_until_the_login() {
     let nodes = node().await;
     assert_eq!(Client::connect(&nodes).exchange(&40_001_u32.to_be_bytes()).await, None);
-    let (mut late, mut prompt) = (Client::connect(&nodes), Client::connect(&nodes));
+    let mut late = Client::connect(&nodes);
+    let mut prompt = Client::connect(&nodes);
     assert_eq!(prompt.log_in(ALICE).await, Some(0));
     for expected in [Some(0), Some(0), None] {
         assert_eq!(late.code(ApiVersionsRequest::default(), 0).await, expected);
@@ -165,8 +166,8 @@ async fn kerberos_and_delegation_tokens_get_kafkas_codes() {
     let mut client = Client::connect(&nodes);
     assert_eq!(client.handshake("GSSAPI", 1).await, Some(33));
     assert_eq!(client.log_in(ALICE).await, None);
-    let (mut client, request) =
-        (Client::connect(&nodes), DescribeDelegationTokenRequest::default());
+    let mut client = Client::connect(&nodes);
+    let request = DescribeDelegationTokenRequest::default();
     client.log_in(ALICE).await;
     assert_eq!(client.code(request.clone(), 1).await, Some(61));
     let anonymous: protocol::messages::DescribeDelegationTokenResponse =
@@ -214,10 +215,12 @@ async fn request_before_login_does_not_use_the_shared_memory_budget() {
 async fn user_without_cluster_action_takes_no_memory_from_the_quorum() {
     let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let nodes = TestNodes::start(1, on).await;
-    let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::Controller);
+    let node = Arc::clone(nodes.node(1));
+    let listener = ListenerPurpose::Controller;
     let user = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
     let peer = RequestContext { session: Arc::new(Session::internal()), ..user.clone() };
-    let (account, before) = (request_account(&user), request_account(&peer).room());
+    let account = request_account(&user);
+    let before = request_account(&peer).room();
     let _all = account.clone().try_take(account.room()).unwrap();
     assert_eq!(request_account(&peer).room(), before);
 }

@@ -33,7 +33,8 @@ pub(in crate::controller) fn decide(
             to_response(whole, image.decide_update_backfill(request))
         }
         Decidable::StageMirrorTopics(request) => {
-            let (ids, seed) = (&inputs.topic_ids, inputs.seed);
+            let ids = &inputs.topic_ids;
+            let seed = inputs.seed;
             to_response(whole, image.decide_stage_mirror_topics(request, ids, seed, inputs.now))
         }
         Decidable::SwapMirrorTopics(request) => {

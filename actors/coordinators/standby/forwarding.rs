@@ -114,7 +114,8 @@ impl Forwarder {
         producer: Producer,
         committed: bool,
     ) -> SourceAnswer {
-        let (producer_id, producer_epoch) = (producer.id.0, producer.epoch.0);
+        let producer_id = producer.id.0;
+        let producer_epoch = producer.epoch.0;
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         match self.sources.end(mirror, request).await {
             Some(Ok(next)) => SourceAnswer::Accepted(next),
@@ -131,7 +132,8 @@ impl Forwarder {
         mut awaited: FirstOffsets,
         read: fn(&ResolvedPart) -> Option<T>,
     ) -> BTreeMap<TopicPartition, T> {
-        let (mut results, mut retries) = (BTreeMap::new(), Retries::doubling_ms(5, 100));
+        let mut results = BTreeMap::new();
+        let mut retries = Retries::doubling_ms(5, 100);
         loop {
             let image = self.host.image();
             let mut by_leader: BTreeMap<NodeId, FirstOffsets> = BTreeMap::new();

@@ -36,7 +36,8 @@ const COORDINATOR_EPOCH: LeaderEpoch = LeaderEpoch(0);
 /// has ended or has been found hanging.
 pub(super) async fn abort_all(source: LoadSource, markers: MarkerSender) {
     let Some(log) = log_of(&source) else { return };
-    let (loaded_end, mut retries) = (log.log_end(), RETRIES);
+    let loaded_end = log.log_end();
+    let mut retries = RETRIES;
     let index = source.partition.partition;
     loop {
         let open = open_before(&source, loaded_end);

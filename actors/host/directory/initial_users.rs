@@ -42,7 +42,8 @@ pub fn write(
 /// # Errors
 /// The file cannot be read, or is damaged.
 pub(crate) fn read(disk: &Disk, config: &BrokerConfig) -> Result<ScramImage, Error> {
-    let (file, mut users) = (path_of(config).join(FILE), ScramImage::default());
+    let file = path_of(config).join(FILE);
+    let mut users = ScramImage::default();
     let failed = |source| io_error(&file, source);
     if disk.exists(&file).map_err(failed)? {
         let bytes = disk.read(&file).map_err(failed)?;

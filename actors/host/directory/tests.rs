@@ -45,7 +45,8 @@ async fn directory_is_bound_to_its_first_cluster_even_if_another_has_the_same_id
 
 #[tokio::test]
 async fn given_cluster_id_may_be_any_text_and_can_be_corrected_until_it_is_bound() {
-    let (disk, id) = (Disk::memory(), " my \\ clüster=#1\nnode.id=7 ");
+    let disk = Disk::memory();
+    let id = " my \\ clüster=#1\nnode.id=7 ";
     let open_as = |id| NodeDirectory::open(&disk, &config(1), Some(id), &Entropy::seeded(1));
     let refused = open_as("typo").unwrap().bind(id, INSTANCE).await;
     assert!(matches!(refused, Err(Error::WrongClusterId { .. })));
@@ -88,7 +89,8 @@ fn used_directory_without_meta_properties_is_refused() {
 
 #[test]
 fn only_the_owner_can_read_the_initial_users() {
-    let (directory, mut config) = (tempfile::tempdir().unwrap(), config(1));
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = config(1);
     config.log_dir = directory.path().to_owned();
     config.metadata_log_dir = directory.path().to_owned();
     initial_users::write(&Disk::os(), &config, &[]).unwrap();

@@ -102,7 +102,8 @@ impl ActiveRule {
     /// Counts a request that it has claimed, and on which it has had its effect.
     pub(crate) fn count_hit(&self, host: &Host, client_id: &str) {
         if self.action != Action::Count {
-            let (api, client_id) = (self.api.name(), journal::short_name(client_id));
+            let api = self.api.name();
+            let client_id = journal::short_name(client_id);
             let text = format!("{} hit {api} from {client_id}: {}", self.name, self.spec.effect);
             self.report(host, EventKind::Fault, text);
         }
@@ -112,14 +113,17 @@ impl ActiveRule {
     /// Counts a request that is dropped because its hold has no room for it.
     pub(crate) fn count_overflow(&self, host: &Host, api: ApiKey, client_id: &str) {
         self.overflows.fetch_add(1, Ordering::Relaxed);
-        let (name, api, client_id) = (&self.name, api.name(), journal::short_name(client_id));
+        let name = &self.name;
+        let api = api.name();
+        let client_id = journal::short_name(client_id);
         let text = format!("the hold {name} is full, and has dropped {api} from {client_id}");
         self.report(host, EventKind::Fault, text);
     }
 
     /// Says so if it has dropped requests, or if its fault has not happened.
     fn warning(&self) -> Option<String> {
-        let (name, api) = (&self.name, self.api.name());
+        let name = &self.name;
+        let api = self.api.name();
         if let count @ 1.. = self.overflows.load(Ordering::Relaxed) {
             return Some(format!(
                 "the hold '{name}' was full, so it has dropped {count} of its requests and closed \

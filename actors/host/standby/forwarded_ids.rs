@@ -98,7 +98,8 @@ impl RecentNames {
 
     /// Adds a name, unless there is no room for it.
     pub(crate) fn add(&self, name: &str) {
-        let (mut names, now) = (self.added_at.lock(), Instant::now());
+        let mut names = self.added_at.lock();
+        let now = Instant::now();
         if let Some(added_at) =
             names.get_mut(name).filter(|entry| now - entry.last < self.kept_for)
         {

@@ -137,7 +137,8 @@ impl MirrorState {
     /// Stops fetching partitions that this node no longer leads. Usually their state machines do
     /// that, but deleted and reassigned partitions have none left.
     pub(super) fn release_departed(&mut self) {
-        let (image, me) = (self.host.image(), self.host.node_id());
+        let image = self.host.image();
+        let me = self.host.node_id();
         let is_led = |id: TopicIdPartition| {
             let topic = image.topics.by_id(id.topic_id);
             let topic = topic.filter(|topic| {
@@ -215,9 +216,10 @@ impl MirrorState {
     /// Assigns a partition to the fetcher of its leader. `restart` starts over at the log end even
     /// if nothing changed.
     fn reassign(&mut self, id: TopicIdPartition, restart: bool) {
-        let (Some(fetched), Some(scan)) =
-            (self.fetching.partitions.get_mut(&id), &self.scans.latest)
-        else {
+        let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
+            return;
+        };
+        let Some(scan) = &self.scans.latest else {
             return;
         };
         let leader = match scan.leader(&fetched.partition) {

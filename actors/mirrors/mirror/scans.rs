@@ -231,7 +231,8 @@ impl MirrorState {
         self.scans.next_at = None;
         self.scans.last_began = Some(Instant::now());
         let number = self.scans.number;
-        let (client, myself) = (self.client.clone(), self.myself.clone());
+        let client = self.client.clone();
+        let myself = self.myself.clone();
         let task = self.host.runtimes.spawn_data(async move {
             let outcome = source::scan_with_mirrors(client, topics, ours, SCAN_TIMEOUT).await;
             if myself.cast(MirrorMsg::Scanned { number, outcome }).is_err() {
@@ -244,7 +245,8 @@ impl MirrorState {
 
     /// Active topics with a partition led here, and those being fetched or queried.
     fn topics_to_scan(&self, queries: &[Query]) -> Vec<TopicName> {
-        let (image, me) = (self.host.image(), self.host.node_id());
+        let image = self.host.image();
+        let me = self.host.node_id();
         let active = image.active_topics(&self.shared.name);
         let active = active.filter(|topic| topic.led_by(me).next().is_some());
         let mut topics: BTreeSet<TopicName> = active.map(|topic| topic.name.clone()).collect();

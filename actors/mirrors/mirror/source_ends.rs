@@ -34,7 +34,8 @@ impl MirrorState {
         partitions: Vec<UnfetchedPartition>,
         reply: RpcReplyPort<()>,
     ) {
-        let (context, myself) = (self.context(), self.myself.clone());
+        let context = self.context();
+        let myself = self.myself.clone();
         self.spawn(async move {
             if let Err(error) = refresh(&context, partitions).await {
                 let MirrorContext { host, shared, .. } = &context;

@@ -222,7 +222,8 @@ impl MirrorState {
         if let Some(task) = self.offset_copy.take() {
             task.abort();
         }
-        let (image, myself) = (self.host.image(), self.myself.clone());
+        let image = self.host.image();
+        let myself = self.myself.clone();
         let sync_interval =
             self.host.config.mirror.metadata_refresh_interval.max(super::REFRESH_MIN);
         if let Some(settings) = image.configs.mirror(&self.shared.name)
@@ -274,7 +275,8 @@ pub(in crate::mirrors) fn notify_partitions(
     mirror: &str,
     input: fn(LeaderEpoch) -> MirrorInput,
 ) {
-    let (image, me) = (host.image(), host.node_id());
+    let image = host.image();
+    let me = host.node_id();
     let staging = image.topics.staging_topics().filter(|topic| topic.is_active_in(mirror));
     for topic in image.mirror_topics(mirror).chain(staging) {
         for (id, registration) in topic.led_by(me) {

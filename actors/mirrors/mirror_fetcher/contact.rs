@@ -100,7 +100,8 @@ impl MirrorFetcherState {
             // Other partitions have filled the response.
             return;
         }
-        let (image, settings) = (self.host.image(), self.host.settings());
+        let image = self.host.image();
+        let settings = self.host.settings();
         let view = self.running.get(&id).and_then(|partition| partition.shared().view());
         let (Some(view), Some(partition)) = (view, image.topics.partition(id)) else { return };
         assigned.contact.checked_at = Some(self.host.clock.now());
@@ -125,7 +126,8 @@ impl MirrorFetcherState {
             return;
         }
         self.contacts.due_at = Some(TimestampMs(now.0 + CHECK_INTERVAL_MS));
-        let (image, settings) = (self.host.image(), self.host.settings());
+        let image = self.host.image();
+        let settings = self.host.settings();
         let wall_time = self.host.clock.wall_time();
         // Checks can be this far apart without any interruption.
         let wait_ms = self.config.fetch.wait_max_ms;
@@ -169,7 +171,8 @@ mod tests {
     use super::*;
 
     fn history(fetched_at: i64, stopped_at: i64) -> MirrorHistory {
-        let (fetched_at, stopped_at) = (TimestampMs(fetched_at), TimestampMs(stopped_at));
+        let fetched_at = TimestampMs(fetched_at);
+        let stopped_at = TimestampMs(stopped_at);
         MirrorHistory { fetched_at, stopped_at, ..MirrorHistory::default() }
     }
 

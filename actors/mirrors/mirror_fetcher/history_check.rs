@@ -89,7 +89,8 @@ impl MirrorFetcherState {
             samples: Arc::clone(&self.host.mirror_permits.source_samples),
         };
         let source_epoch = assigned.source_epoch;
-        let (view, myself) = (Arc::clone(view), self.myself.clone());
+        let view = Arc::clone(view);
+        let myself = self.myself.clone();
         let permits = Arc::clone(&self.history.idle_comparisons);
         let task = self.host.runtimes.spawn_data(async move {
             let message = if let Some(leader) = successor(&source, source_epoch, &view).await {

@@ -15,7 +15,8 @@ impl MirrorFetcherState {
         partitions: impl Iterator<Item = TopicIdPartition>,
     ) {
         if !self.link.failing {
-            let (mirror, broker) = (&self.shared.name, self.id.broker);
+            let mirror = &self.shared.name;
+            let broker = self.id.broker;
             tracing::warn!(%mirror, broker, why, "a broker of the source does not answer");
         }
         let message = source::unreachable_leader(why);
@@ -24,7 +25,8 @@ impl MirrorFetcherState {
 
     /// Reports the first response after failures.
     pub(super) fn report_responded(&self) {
-        let (mirror, broker) = (&self.shared.name, self.id.broker);
+        let mirror = &self.shared.name;
+        let broker = self.id.broker;
         tracing::info!(%mirror, broker, "the broker of the source answers again");
         self.shared.offsets.clear(self.partitions.keys().copied());
         self.report(FetcherReport::Responded(self.id));

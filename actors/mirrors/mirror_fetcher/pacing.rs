@@ -125,8 +125,9 @@ impl MirrorFetcherState {
         }
         let allowance = self.pacing.rate.allowance();
         if allowance.is_none() {
-            let (rate, myself, number) =
-                (self.pacing.rate.clone(), self.myself.clone(), self.number);
+            let rate = self.pacing.rate.clone();
+            let myself = self.myself.clone();
+            let number = self.number;
             let task = self.host.runtimes.spawn_data(async move {
                 rate.ready().await;
                 if myself.cast(MirrorFetcherMsg::BackoffTimeout(number)).is_err() {

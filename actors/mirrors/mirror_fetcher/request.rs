@@ -92,7 +92,8 @@ impl Fetch {
                 .map_err(failed)?,
             None => false,
         };
-        let (request, began) = (Request::from(request), Instant::now());
+        let request = Request::from(request);
+        let began = Instant::now();
         // The probe goes just ahead of the fetch, so neither waits for the other.
         let probe =
             async { Ok(if probe { connection.round_trip(timeout).await.ok() } else { None }) };

@@ -96,7 +96,8 @@ impl Append {
 /// Splits off the batches that fit into `bytes_max`, at least one. If others remain, also returns
 /// the offset from which a fetch would have got those.
 fn take_first(batches: &mut Bytes, bytes_max: usize) -> (Bytes, Option<Offset>) {
-    let (mut at, mut next) = (0, None);
+    let mut at = 0;
+    let mut next = None;
     while batches.len() > bytes_max
         && let Some(Ok(header)) = batches.get(at..).map(BatchHeader::parse)
     {
@@ -229,7 +230,8 @@ impl MirrorFetcherState {
         else {
             return;
         };
-        let (leader_epoch, source_epoch) = (assigned.leader_epoch, assigned.source_epoch);
+        let leader_epoch = assigned.leader_epoch;
+        let source_epoch = assigned.source_epoch;
         let high_watermark = Offset(data.high_watermark);
         let (_, mut records) =
             same_epochs::split_at(&data.records.unwrap_or_default(), position.offset);
@@ -433,9 +435,12 @@ impl MirrorFetcherState {
         };
         assigned.valid_from = self.number + 1;
         assigned.standby.gap = None;
-        let (partition, valid_from) = (assigned.partition.clone(), assigned.valid_from);
+        let partition = assigned.partition.clone();
+        let valid_from = assigned.valid_from;
         self.session.hold(id, true);
-        let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
+        let client = self.client.clone();
+        let broker = self.id.broker;
+        let myself = self.myself.clone();
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
             let start = source::log_start(client, partition, broker, LOG_START_TIMEOUT).await;
@@ -547,7 +552,8 @@ mod tests {
 
     #[test]
     fn repeated_append_failures_are_reported_at_the_limit() {
-        let (base_offset, log_end) = (Offset(7), Offset(9));
+        let base_offset = Offset(7);
+        let log_end = Offset(9);
         let error = Error::Log(Arc::new(storage::Error::NotContiguous { base_offset, log_end }));
         assert_eq!(Remedy::of(&error, FAILURES_MAX - 1), Remedy::TryAgain);
         assert!(matches!(Remedy::of(&error, FAILURES_MAX), Remedy::End(_)));

@@ -34,7 +34,8 @@ impl MirrorFetcherState {
         } else if self.parallel.is_saturated_by(transfer, is_busy)
             && !self.host.config.has_fixed_mirror_fetchers()
         {
-            let (mirror, broker) = (&self.shared.name, self.id.broker);
+            let mirror = &self.shared.name;
+            let broker = self.id.broker;
             tracing::info!(%mirror, broker, "fetching over more connections");
             self.parallel.open(&self.client, self.id, transfer);
         }

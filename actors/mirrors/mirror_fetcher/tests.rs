@@ -52,7 +52,8 @@ impl Fetcher {
             TopicId(Uuid::from_u128(9)),
             PartitionIndex(0),
         );
-        let (topic, none) = (partition.topic.clone(), MirrorIncarnation::NONE);
+        let topic = partition.topic.clone();
+        let none = MirrorIncarnation::NONE;
         let shared = PartitionShared::new(
             topic,
             partition.topic_id,
@@ -101,7 +102,8 @@ impl Fetcher {
 
     fn assign(&self) {
         let partition = self.partition.clone();
-        let (leader_epoch, source_epoch) = (LeaderEpoch(5), LeaderEpoch(2));
+        let leader_epoch = LeaderEpoch(5);
+        let source_epoch = LeaderEpoch(2);
         let assignment = Assignment { partition, leader_epoch, source_epoch };
         self.actor.cast(MirrorFetcherMsg::Assign(assignment)).unwrap();
     }
@@ -124,8 +126,8 @@ impl Fetcher {
 
     /// Delivers the result of a query about the partition's history.
     fn compared(&self, query: u64, outdated: bool) {
-        let (partition, obstacle) =
-            (self.partition.id(), Ok(outdated.then_some(FetchEvent::Outdated)));
+        let partition = self.partition.id();
+        let obstacle = Ok(outdated.then_some(FetchEvent::Outdated));
         let message = MirrorFetcherMsg::HistoryCompared { partition, query, obstacle };
         self.actor.cast(message).unwrap();
     }

@@ -230,7 +230,8 @@ mod tests {
 
     #[test]
     fn offsets_rewind_after_a_start_or_a_change_but_not_after_a_takeover() {
-        let (mut changes, now) = (OffsetChanges::default(), TimestampMs(1));
+        let mut changes = OffsetChanges::default();
+        let now = TimestampMs(1);
         changes.begin(ID, TimestampMs::NONE, false);
         assert!(!changes.may_rewind(ID, "g", &at(5)));
         changes.note(ID, "g", &at(5), now);

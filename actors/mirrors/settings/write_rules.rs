@@ -30,7 +30,10 @@ pub fn add_implied_limits(effective: &mut ExplicitSettings, explicit: &ExplicitS
 /// Whether the local value of `key` can make this cluster refuse a write that the source accepts.
 /// Both maps must hold all settings in force, including defaults.
 pub fn refuses_more(key: &str, local: &ExplicitSettings, source: &ExplicitSettings) -> bool {
-    let (Some(local_value), Some(source_value)) = (local.get(key), source.get(key)) else {
+    let Some(local_value) = local.get(key) else {
+        return false;
+    };
+    let Some(source_value) = source.get(key) else {
         return false;
     };
     let is_lower = || limit(local, key) < limit(source, key);

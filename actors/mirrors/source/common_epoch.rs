@@ -82,7 +82,8 @@ impl SourceLog {
         log: &Arc<ReadView>,
         mut epoch: LeaderEpoch,
     ) -> Result<(Offset, bool), CallError> {
-        let (start, mut end) = (log.log_start(), log.log_end());
+        let start = log.log_start();
+        let mut end = log.log_end();
         while epoch >= LeaderEpoch(0) {
             let deleted = EpochEnd { epoch, end_offset: start };
             let ours = own_log::epoch_end(log, epoch).unwrap_or(deleted);
@@ -119,7 +120,8 @@ impl SourceLog {
         if log.log_start() == log.log_end() {
             return Ok(true);
         }
-        let (epoch, end) = (log.last_epoch(), log.log_end());
+        let epoch = log.last_epoch();
+        let end = log.log_end();
         let theirs = self.epoch_end(epoch).await?;
         Ok(theirs.is_some_and(|theirs| theirs.epoch == epoch && theirs.end_offset >= end))
     }

@@ -79,7 +79,8 @@ async fn unrequested_and_repeated_topics_are_dropped() {
         let results = [("other", "1"), (TOPIC_NAME, "2"), (TOPIC_NAME, "3")].map(result).to_vec();
         Some(DescribeConfigsResponse { results, ..Default::default() }.into())
     };
-    let (client, topic) = (fake_source::start(other, handler).await, TopicName::from(TOPIC_NAME));
+    let client = fake_source::start(other, handler).await;
+    let topic = TopicName::from(TOPIC_NAME);
     let found = scan_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
     assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
     let found = topic_configs(client, vec![topic.clone()], None, WAIT_TIMEOUT).await.unwrap();

@@ -81,7 +81,8 @@ impl SourceChecker<'_> {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
                 && included.matches(&group.group_id)
         });
-        let (mut names, mut shares) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut shares = Vec::new();
         for group in &listed {
             let is_share = share_groups::has_offsets(&self.client, broker, group);
             if is_share { &mut shares } else { &mut names }.push(group.group_id.clone());

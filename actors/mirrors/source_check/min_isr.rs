@@ -45,7 +45,8 @@ impl SourceChecker<'_> {
             Ok(settings) => settings.map_err(|error| Error::from(error).problem()),
             Err(_) => Err(Problem::MinIsrTimedOut),
         };
-        let (mut below, mut first_error) = (BTreeMap::new(), None);
+        let mut below = BTreeMap::new();
+        let mut first_error = None;
         for (name, topic) in suspects {
             let found = match &settings {
                 Ok(settings) => min_isr_of(settings, &name),

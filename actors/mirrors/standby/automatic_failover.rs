@@ -226,7 +226,8 @@ impl Runner {
     }
 
     fn log(&self, before: &Status, after: &Status) {
-        let (mirror, reason) = (&self.shared.name, after.reason.as_ref().map(ToString::to_string));
+        let mirror = &self.shared.name;
+        let reason = after.reason.as_ref().map(ToString::to_string);
         if after.state == State::Refused {
             tracing::warn!(
                 %mirror, reason,
@@ -234,7 +235,8 @@ impl Runner {
                  is lost, run 'heliograph standby failover'"
             );
         } else {
-            let (old, new) = (before.state.name(), after.state.name());
+            let old = before.state.name();
+            let new = after.state.name();
             tracing::info!(%mirror, reason, "automatic failover: {old} → {new}");
         }
     }

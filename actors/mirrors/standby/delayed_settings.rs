@@ -44,7 +44,8 @@ impl DelayedSettings {
         }
         changes.retain(|AlterableConfig { name, value, .. }| {
             let new = value.as_ref().or(delay.defaults.get(name));
-            let (Some(old), Some(new)) = (delay.ours.get(name), new) else { return true };
+            let Some(old) = delay.ours.get(name) else { return true };
+            let Some(new) = new else { return true };
             if !keeps_less(name, old, new) {
                 return true;
             }
@@ -66,7 +67,8 @@ impl DelayedSettings {
         let waiting = self.waiting.iter().filter(|(key, (new, _))| ours.get(*key) != Some(new));
         let is_dropped = last_stop(topic) != self.stopped_at;
         let settings = waiting.map(|(key, (value, seen_at))| {
-            let (key, value) = (key.clone(), value.clone());
+            let key = key.clone();
+            let value = value.clone();
             match is_dropped {
                 true => Item::Setting { key, value },
                 false => Item::DelayedSetting { key, value, until: due_time(*seen_at) },

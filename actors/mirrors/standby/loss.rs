@@ -95,7 +95,8 @@ async fn check_and_record(
     mut listing: Option<Listing<'_>>,
 ) -> Result<LossCheck, Error> {
     for _ in 0..ATTEMPTS_MAX {
-        let (image, mirror) = (context.host.image(), context.mirror());
+        let image = context.host.image();
+        let mirror = context.mirror();
         let mut check = LossCheck::default();
         if !image.is_mirror_running(mirror) {
             return Ok(check);
@@ -235,7 +236,10 @@ impl LossCheck {
         let topics: Vec<&TopicImage> = topics.map(AsRef::as_ref).collect();
         let ends = query_ends(context, &self.scan, &topics).await;
         ends.0.into_iter().any(|((name, partition), end)| {
-            let (Some(topic_id), Watermark::At(end)) = (image.topics.id_of(&name), end) else {
+            let Some(topic_id) = image.topics.id_of(&name) else {
+                return false;
+            };
+            let Watermark::At(end) = end else {
                 return false;
             };
             self.logs.end(TopicIdPartition { topic_id, partition }) > Some(end)

@@ -23,8 +23,8 @@ pub(super) async fn sync(
     let image = context.host.image();
     let topics = image.active_topics(context.mirror());
     let grown = topics.filter(|topic| copied.contains(&topic.id)).filter_map(|topic| {
-        let (current, count) =
-            (topic.partition_count(), scan.partition_count(&topic.name, topic.id)?);
+        let current = topic.partition_count();
+        let count = scan.partition_count(&topic.name, topic.id)?;
         (count > current).then(|| (current, count, topic.name.clone()))
     });
     let grown: Vec<(i32, i32, TopicName)> = grown.collect();
@@ -45,7 +45,8 @@ fn growth_steps(
     topics: impl Iterator<Item = (i32, i32, TopicName)>,
 ) -> Vec<Vec<CreatePartitionsTopic>> {
     let mut steps = Vec::new();
-    let (mut step, mut room) = (Vec::new(), NEW_PARTITIONS_MAX);
+    let mut step = Vec::new();
+    let mut room = NEW_PARTITIONS_MAX;
     for (mut from, to, name) in topics {
         while from < to {
             if room == 0 {

@@ -69,7 +69,8 @@ pub(super) async fn start(
     let client = context.client.clone();
     let found =
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await?;
-    let (mut topics, mut errors) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut errors = Vec::new();
     for (name, listed) in new {
         match found.get(name) {
             Some(Ok(_)) => topics.push(StartMirrorTopic {
@@ -78,7 +79,8 @@ pub(super) async fn start(
                 num_partitions: listed.partitions,
             }),
             Some(Err(error)) => {
-                let (topic, cause) = (name.to_string(), error.problem().into());
+                let topic = name.to_string();
+                let cause = error.problem().into();
                 errors.push(Problem::TopicSettingsRefused { topic, cause }.into());
             }
             None => errors.push(Problem::TopicSettingsMissing { topic: name.to_string() }.into()),
@@ -89,7 +91,8 @@ pub(super) async fn start(
         let settings = found.get(&TopicName::from(&*topic.topic_name));
         matches!(settings, Some(Ok(settings)) if !is_compacted(settings))
     }));
-    let (client, now) = (&context.client, context.host.clock.wall_time());
+    let client = &context.client;
+    let now = context.host.clock.wall_time();
     let ranges = RangeQuery { client, position, now, with_sizes: false }.run(&late).await;
     let copy_starts = copy_starts(&ranges?);
     let request = StartMirroringRequest { mirror_name, topics, copy_starts, ..Default::default() };

@@ -51,7 +51,8 @@ impl AddressGate {
         listener: ListenerPurpose,
         address: IpAddr,
     ) -> Option<AddressPermit<'_>> {
-        let (host, address) = (&broker.host, address.to_canonical());
+        let host = &broker.host;
+        let address = address.to_canonical();
         let refuse = |limit: &str| {
             self.refusals.admit(host.clock.now(), |suppressed| {
                 tracing::warn!(%address, suppressed, "closing a connection that exceeds {limit}");
@@ -121,7 +122,8 @@ impl Drop for AddressPermit<'_> {
 /// Waits until `max.connection.creation.rate` allows another connection. Returns false after all
 /// quota windows, so that connections whose clients have given up do not accumulate.
 async fn wait_for_broker_rate(broker: &Broker) -> bool {
-    let (windows, started) = (broker.host.config.network.quota_windows, Instant::now());
+    let windows = broker.host.config.network.quota_windows;
+    let started = Instant::now();
     while started.elapsed() < windows.total {
         let Some(rate) = broker.host.settings().broker().connection_rate_max else { return true };
         let group = QuotaGroup::Clients { user: None, client_id: None };
@@ -172,7 +174,8 @@ mod tests {
     async fn each_address_gets_its_limit_or_its_override() {
         let settings =
             "max.connections.per.ip=2\nmax.connections.per.ip.overrides=localhost:3,[::7]:0";
-        let (nodes, gate) = (TestNodes::start(1, settings).await, AddressGate::default());
+        let nodes = TestNodes::start(1, settings).await;
+        let gate = AddressGate::default();
         let held = burst(&gate, &nodes, Client, "10.0.0.1").await;
         for (address, count) in [("10.0.0.1", 0), ("10.0.0.2", 2), ("127.0.0.1", 3), ("::7", 0)] {
             assert_eq!(burst(&gate, &nodes, Client, address).await.len(), count, "{address}");
@@ -184,7 +187,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn connections_above_the_rate_wait_for_a_window_or_are_closed() {
-        let (mut nodes, gate) = (TestNodes::start(1, "").await, AddressGate::default());
+        let mut nodes = TestNodes::start(1, "").await;
+        let gate = AddressGate::default();
         nodes.agree(&[MetadataRecord::ClientQuota(ClientQuota {
             entity: QuotaEntity { ip: EntityName::Default, ..QuotaEntity::default() },
             key: QuotaKey::ConnectionCreationRate,

@@ -23,8 +23,11 @@ pub(super) async fn serve(
     connection: Connection<impl Stream + 'static>,
     threads: Arc<LoginThreads>,
 ) {
-    let (broker, name) = (Arc::clone(&connection.broker), Arc::clone(&connection.listener_name));
-    let (host, purpose, address) = (&broker.host, connection.listener, connection.peer.ip());
+    let broker = Arc::clone(&connection.broker);
+    let name = Arc::clone(&connection.listener_name);
+    let host = &broker.host;
+    let purpose = connection.listener;
+    let address = connection.peer.ip();
     let mut serving: BoxFuture<'static, ()> = Box::pin(secure_and_run(connection));
     let is_node = if host.security.tls(&name).is_some()
         || broker.sasl_listeners.contains_key(&*name)

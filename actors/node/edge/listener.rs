@@ -103,7 +103,8 @@ async fn accept(
     );
     let limits = sockets.limits(&broker.host, socket.kind());
     let closed = sockets.closed().clone();
-    let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
+    let kind = socket.kind();
+    let name = Arc::clone(socket.name());
     let make_room = |address| sockets.make_room(&broker, kind, address);
     let serve = |accepted: Accepted| {
         if let Some(bytes) = sizes::socket_buffer_bytes(broker.host.memory)

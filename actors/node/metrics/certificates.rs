@@ -20,7 +20,8 @@ const NEEDS_RENEWAL: Definition = Definition {
 pub async fn collect(host: &Host, families: &mut Families) {
     let now_seconds = host.clock.wall_time().0 / 1_000;
     for certificate in certificates::of_node(host).await {
-        let (store, validity) = (certificate.to_string(), certificate.validity);
+        let store = certificate.to_string();
+        let validity = certificate.validity;
         let needs_renewal = f64::from(u8::from(validity.needs_renewal(now_seconds)));
         families.add(&REMAINING, &[&store], (validity.not_after - now_seconds) as f64);
         families.add(&NEEDS_RENEWAL, &[&store], needs_renewal);

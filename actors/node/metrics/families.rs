@@ -96,7 +96,8 @@ impl Families {
 
     /// Adds a histogram of times, in seconds.
     pub fn add_times(&mut self, definition: &Definition, labels: &[&str], times: &Latencies) {
-        let (mut buckets, mut count) = (Vec::new(), 0);
+        let mut buckets = Vec::new();
+        let mut count = 0;
         for (bound, in_bucket) in times.buckets() {
             count += in_bucket;
             // The encoder adds the bucket without a bound.

@@ -142,7 +142,9 @@ pub fn collect(broker: &Broker, families: &mut Families) {
 fn collect_partitions(broker: &Broker, families: &mut Families) {
     let host = &broker.host;
     let image = host.image();
-    let (mut led, mut under_replicated, mut under_min_isr) = (0_u32, 0_u32, 0_u32);
+    let mut led = 0_u32;
+    let mut under_replicated = 0_u32;
+    let mut under_min_isr = 0_u32;
     let mut reassigning = 0_u32;
     let mut damaged = 0_u32;
     let mut running = broker.partitions.all();

@@ -59,7 +59,8 @@ impl PartitionState {
         let view = &self.lease.view;
         let to = if deletion.to == Offset::NONE { view.high_watermark() } else { deletion.to };
         if to < Offset::ZERO {
-            let (start, end) = (view.log_start(), view.high_watermark());
+            let start = view.log_start();
+            let end = view.high_watermark();
             let error = storage::Error::OffsetOutOfRange { offset: to, start, end };
             return respond(deletion.reply, Err(error.into()));
         }

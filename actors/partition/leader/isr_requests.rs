@@ -152,7 +152,8 @@ impl PartitionState {
             };
         }
         let mut lagging = leader.replicas.lagging(now, lag_max_ms);
-        let (image, id) = (self.host.image(), self.shared.id());
+        let image = self.host.image();
+        let id = self.shared.id();
         let behind = leader.replicas.members_behind();
         lagging.extend(behind.filter(|member| has_stopped_copying(&image, id, *member)));
         if lagging.is_empty() {

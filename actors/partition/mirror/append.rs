@@ -64,7 +64,8 @@ impl PartitionState {
             return respond(reply, Err(ActorRefusal::LogUnderRepair.into()));
         }
         let myself = self.myself.clone();
-        let (shared, bytes) = (Arc::clone(&self.shared), batches.len() as u64);
+        let shared = Arc::clone(&self.shared);
+        let bytes = batches.len() as u64;
         let origin = Origin::Mirror;
         let command = storage::Append {
             batches,

@@ -90,7 +90,8 @@ impl MirrorRunner {
     /// Logs a transition. The new state is durable, but nothing has been done for it yet.
     fn announce(&self, from: MirroringState, to: MirroringState, reason: Option<Problem>) {
         crash_point_of(to.name(), &self.shared.topic);
-        let (from, to) = (from.name(), to.name());
+        let from = from.name();
+        let to = to.name();
         let reason = reason.as_ref().map(Problem::to_string).unwrap_or_default();
         tracing::info!(
             topic = %self.shared.topic, partition = %self.shared.partition,
@@ -112,7 +113,8 @@ impl MirrorRunner {
                     .is_some_and(|truncation| self.leader_epoch > truncation.epoch),
             "a mirror's leader truncates only in a new leader epoch"
         );
-        let (id, topic) = (self.shared.id(), self.shared.topic.clone());
+        let id = self.shared.id();
+        let topic = self.shared.topic.clone();
         let mirror = self.mirror.clone();
         let report = self.reporter();
         let shared = Arc::clone(&self.shared);
@@ -134,7 +136,8 @@ impl MirrorRunner {
             }
             Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
         };
-        let (lease, done) = (&self.lease, Box::new(done));
+        let lease = &self.lease;
+        let done = Box::new(done);
         match (self.host.log_dir(), change) {
             (Ok(log_dir), LogChange::Truncate(to)) => {
                 log_dir.truncate(lease, to, Follows::Source, done);
@@ -188,7 +191,8 @@ impl MirrorRunner {
 
     /// The function that a task calls to send this leadership an outcome.
     pub(super) fn sender(&self) -> impl Fn(Outcome) + Send + 'static + use<> {
-        let (partition, generation) = (self.partition.clone(), self.generation);
+        let partition = self.partition.clone();
+        let generation = self.generation;
         move |outcome| {
             send(&partition, PartitionMsg::Mirror(MirrorInput::Outcome { generation, outcome }));
         }

@@ -42,7 +42,8 @@ impl MirrorRunner {
         let is_waiting = self.source_start.wanted.is_some()
             || self.shared.delays_deletion.load(Ordering::Relaxed);
         if start > log_start || is_waiting {
-            let (now, delay_ms) = (self.host.clock.now(), self.deletion_delay_ms());
+            let now = self.host.clock.now();
+            let delay_ms = self.deletion_delay_ms();
             let source = &mut self.source_start;
             source.wanted = source.wanted.map(|wanted| wanted.min(start));
             let applied = source.wanted.unwrap_or(log_start).max(log_start);
@@ -84,9 +85,11 @@ impl MirrorRunner {
 
     /// What the delay keeps, for describe.
     pub(super) fn delayed_deletion(&self) -> DelayedDeletion {
-        let (view, delayed) = (&self.lease.view, &self.source_start.delayed);
+        let view = &self.lease.view;
+        let delayed = &self.source_start.delayed;
         let Some(start) = delayed.newest() else { return DelayedDeletion::default() };
-        let (from, to) = (view.log_start(), start.min(view.log_end()));
+        let from = view.log_start();
+        let to = start.min(view.log_end());
         let gaps = view.gaps().into_iter();
         let missing: i64 =
             gaps.map(|gap| (gap.end.min(to).0 - gap.start.max(from).0).max(0)).sum();
@@ -120,7 +123,8 @@ impl MirrorRunner {
 
     /// Releases the moves whose delay is over, and sets a timer for the others.
     fn apply_delay(&mut self) {
-        let (now, delay_ms) = (self.host.clock.now(), self.deletion_delay_ms());
+        let now = self.host.clock.now();
+        let delay_ms = self.deletion_delay_ms();
         let source = &mut self.source_start;
         source.wanted = source.delayed.take_due(now, delay_ms).or(source.wanted);
         let is_waiting = source.delayed.newest().is_some();
@@ -150,7 +154,8 @@ impl MirrorRunner {
             return;
         };
         let send = self.sender();
-        let (id, topic) = (self.shared.id(), self.shared.topic.clone());
+        let id = self.shared.id();
+        let topic = self.shared.topic.clone();
         let raised = move |result: Result<Offset, storage::Error>| match result {
             Ok(start) => tracing::debug!(partition = %id, %topic, %start, "the log start rose"),
             // The log was truncated meanwhile.

@@ -96,7 +96,8 @@ pub fn each_header(
     offsets: &Range<Offset>,
     mut visit: impl FnMut(&BatchHeader) -> Result<bool, storage::Error>,
 ) -> Result<bool, storage::Error> {
-    let (mut at, mut goes_on) = (offsets.start, true);
+    let mut at = offsets.start;
+    let mut goes_on = true;
     while at < offsets.end && goes_on {
         let headers = view.headers(at)?;
         let next = headers.last().map(BatchHeader::next_offset);
@@ -150,7 +151,8 @@ fn count_local(
     from: Offset,
     until: Instant,
 ) -> Result<(RecordCount, Offset), storage::Error> {
-    let (from, mut seen) = (from.max(view.log_start()), BTreeSet::new());
+    let from = from.max(view.log_start());
+    let mut seen = BTreeSet::new();
     let open = view.open_transactions().into_iter().filter(|open| open.first_offset < from);
     let mut continued: BTreeSet<ProducerId> = open.map(|open| open.producer_id).collect();
     let aborted = Aborted::of(view, from);
@@ -167,7 +169,8 @@ fn count_local(
     // No transaction continues across a gap.
     let gap_ends = view.gaps().into_iter().map(|gap| gap.end);
     let lowest = gap_ends.filter(|end| *end <= from).fold(view.log_start(), Offset::max);
-    let (mut end, mut first) = (from, from);
+    let mut end = from;
+    let mut first = from;
     while !continued.is_empty() && end > lowest {
         if end < from && Instant::now() >= until {
             let count = records.count.max(1);
@@ -217,7 +220,8 @@ fn count(
     mut inspect: impl FnMut(&BatchHeader) -> Result<(), storage::Error>,
 ) -> Result<RecordCount, storage::Error> {
     let offsets = offsets.start.max(view.log_start())..offsets.end;
-    let (mut records, aborted) = (RecordCount::default(), Aborted::of(view, offsets.start));
+    let mut records = RecordCount::default();
+    let aborted = Aborted::of(view, offsets.start);
     let is_complete = each_header(view, &offsets, |header| {
         inspect(header)?;
         if !aborted.has(header) {
@@ -315,7 +319,8 @@ mod tests {
         append(&dir, &lease, Origin::Coordinator, controls.flatten().collect());
         let record = |at| BatchBuilder::new().record(TimestampMs(at), None, Some(b"x")).build();
         append(&dir, &lease, Origin::Client, (10..9_010).flat_map(record).collect());
-        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let now = Instant::now();
+        let later = Instant::now() + Duration::from_secs(3600);
         let all = local_records(&lease.view, Offset(2), later).unwrap();
         let times = Some((TimestampMs(10), TimestampMs(9_009)));
         assert_eq!(all, RecordCount { count: 9_000, is_minimum: false, times });

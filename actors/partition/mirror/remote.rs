@@ -47,7 +47,8 @@ impl MirrorRunner {
     pub(super) fn read_state(&self) {
         let report = self.reporter();
         let read = self.services.read_state(&self.mirror, self.shared.id());
-        let (host, id) = (Arc::clone(&self.host), self.shared.id());
+        let host = Arc::clone(&self.host);
+        let id = self.shared.id();
         self.spawn(async move {
             let row = read.await.map(|row| row.map(|row| trusted(&host.image(), id, row)));
             report(row.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
@@ -108,7 +109,8 @@ impl MirrorRunner {
     }
 
     pub(super) fn count_removal(&self, plan: StartPlan) {
-        let (host, view) = (Arc::clone(&self.host), Arc::clone(&self.lease.view));
+        let host = Arc::clone(&self.host);
+        let view = Arc::clone(&self.lease.view);
         let report = self.reporter();
         self.spawn(async move {
             let until = Instant::now() + own_log::COUNT_TIME;
@@ -130,7 +132,8 @@ impl MirrorRunner {
         self.fetching = None;
         let report = self.reporter();
         let stopped = self.services.stop_fetching(&self.mirror, self.source.clone());
-        let (host, lease) = (Arc::clone(&self.host), self.lease.clone());
+        let host = Arc::clone(&self.host);
+        let lease = self.lease.clone();
         self.spawn(async move {
             match stopped.await {
                 // A fetcher that died or timed out may have left an append with the storage.

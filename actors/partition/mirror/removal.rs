@@ -71,8 +71,8 @@ impl MirrorLog {
     /// With the topic's settings as they are now.
     pub fn new(host: &Host, view: Arc<ReadView>) -> MirrorLog {
         let retention = host.settings().log_config(&view.id().topic).retention;
-        let (now, interval) =
-            (host.clock.wall_time(), host.config.cleaner.retention_check_interval);
+        let now = host.clock.wall_time();
+        let interval = host.config.cleaner.retention_check_interval;
         let next_check = TimestampMs(now.0.saturating_add(millis(interval)));
         MirrorLog { view, retention, now, next_check }
     }
@@ -83,7 +83,8 @@ impl MirrorLog {
         until: Instant,
     ) -> Result<StartRemoval, storage::Error> {
         let view = &self.view;
-        let (mut removal, end) = (StartRemoval::default(), source_start.min(local_from));
+        let mut removal = StartRemoval::default();
+        let end = source_start.min(local_from);
         if discards {
             removal.local = own_log::local_records(view, local_from, until)?;
         }
@@ -183,7 +184,8 @@ impl MirrorLog {
                 if !aborted.has(header) && (batch.is_some() || own_log::is_commit(view, header)?) {
                     let last_batch =
                         batch.map(|header| (header.producer_epoch, header.max_timestamp));
-                    let (epoch, time) = (header.producer_epoch, header.max_timestamp);
+                    let epoch = header.producer_epoch;
+                    let time = header.max_timestamp;
                     visit(producer, Commit { epoch, time, last_batch });
                 }
             }

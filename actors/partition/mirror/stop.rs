@@ -68,7 +68,8 @@ impl MirrorRunner {
         if appends.is_empty() {
             return self.once_committed(event);
         }
-        let (report, done) = (self.reporter(), self.reporter_once_committed());
+        let report = self.reporter();
+        let done = self.reporter_once_committed();
         self.host.runtimes.spawn_data(async move {
             for append in appends {
                 if let Err(error) = committed(append).await {
@@ -87,7 +88,8 @@ impl MirrorRunner {
             return self.once_committed(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE });
         }
         let view = Arc::clone(&self.lease.view);
-        let (report, done) = (self.reporter(), self.reporter_once_committed());
+        let report = self.reporter();
+        let done = self.reporter_once_committed();
         self.host.runtimes.spawn_data(async move {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
             match searched

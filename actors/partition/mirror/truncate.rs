@@ -65,7 +65,8 @@ impl MirrorRunner {
 
     /// Whether the controller has raised the epoch and recorded `to`, if any. If not, requests it.
     fn prepare_truncation(&mut self, to: Option<Offset>) -> bool {
-        let (image, id) = (self.host.image(), self.shared.id());
+        let image = self.host.image();
+        let id = self.shared.id();
         let last = image.topics.partition(id).map_or(0, |found| found.history.last_truncation());
         if let Some(pending) = &self.truncation
             && self.leader_epoch > pending.epoch
@@ -74,7 +75,8 @@ impl MirrorRunner {
             self.shared.mirror_totals.epoch_bumps.add(1);
             return true;
         }
-        let (view, blocks_consumers) = (&self.lease.view, self.shared.begin_truncation());
+        let view = &self.lease.view;
+        let blocks_consumers = self.shared.begin_truncation();
         let now = self.host.clock.wall_time();
         let mut event = match to {
             Some(to) => PartitionEvent {
@@ -88,7 +90,8 @@ impl MirrorRunner {
         };
         let verified_end = image.topics.partition(id).map(|found| found.history.verified_end);
         let epoch = self.machine.truncation_epoch().unwrap_or(self.leader_epoch);
-        let (services, report) = (Arc::clone(&self.services), self.reporter());
+        let services = Arc::clone(&self.services);
+        let report = self.reporter();
         let view = Arc::clone(view);
         let requests = self.host.runtimes.spawn_data(async move {
             if let Some((to, verified_end)) = to.zip(verified_end)

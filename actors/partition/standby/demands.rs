@@ -23,7 +23,8 @@ pub(in crate::partition) fn failback_record(
 
 /// Whether the log is a staging log, has been swapped, or is neither.
 fn origin_of(host: &Host, log: &ReadView) -> CopyOrigin {
-    let (image, id) = (host.image(), log.id());
+    let image = host.image();
+    let id = log.id();
     // A view has no topic id at first if a power cut has damaged the log's `partition.metadata`.
     let Some(topic) = image.topics.by_name_with_staging(id.topic.as_str()) else {
         return CopyOrigin::Start;

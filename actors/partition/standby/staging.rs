@@ -46,7 +46,8 @@ impl PartitionShared {
         end: Option<Offset>,
     ) -> Result<LogFacts, Error> {
         let view = self.view().ok_or(NO_LOG)?;
-        let (serving, truncations) = (view.serving(), view.truncations());
+        let serving = view.serving();
+        let truncations = view.truncations();
         if serving.role == ServingRole::Offline {
             return Err(NO_LOG);
         }

@@ -23,7 +23,8 @@ pub(in crate::partition) fn dispose_of_old_log(
     if image.topics.by_id(replica.shared.topic_id).is_none_or(|topic| topic.swap.is_none()) {
         return;
     }
-    let (me, history) = (replica.host.node_id(), &partition.history);
+    let me = replica.host.node_id();
+    let history = &partition.history;
     let verified_end = history.verified_end;
     let later_stop = partition.stop.last().filter(|_| !history.is_swapped);
     let has_lost_records = history.has_truncated_swap
@@ -42,7 +43,8 @@ pub(in crate::partition) fn dispose_of_old_log(
 /// Raises the high watermark to the end that a swap has verified on this replica. After a
 /// crash the log may have an older one, and a failover must keep all those records.
 pub(in crate::partition) fn commit_verified_records(replica: &PartitionState) {
-    let (image, me) = (replica.host.image(), replica.host.node_id());
+    let image = replica.host.image();
+    let me = replica.host.node_id();
     if let Some(partition) = image.topics.partition(replica.shared.id())
         && partition.history.is_swapped
         && (partition.is_in_sync(me) || partition.eligibility.elr.contains(&me))

@@ -53,11 +53,13 @@ impl Part<'_> {
     /// Waits until the state is final and replicated. With `commits`, an open transaction gets its
     /// marker first. Returns `None` if the leadership or the log changes meanwhile.
     pub(crate) async fn final_state(&self, first: Offset, commits: bool) -> Option<PartState> {
-        let (view, moves) = (&self.view, Arc::default());
+        let view = &self.view;
+        let moves = Arc::default();
         let waiters = &self.handle.shared().waiters;
         let subscription = waiters.subscribe(ReadUpTo::HighWatermark, &moves, 0);
         let truncations = view.truncations();
-        let (mut found, mut is_marker_requested) = (None, false);
+        let mut found = None;
+        let mut is_marker_requested = false;
         loop {
             subscription.wait_from(view.high_watermark());
             if found.is_none() {
@@ -120,7 +122,8 @@ impl Part<'_> {
 
     /// Reads the marker from the log, because the producer has moved on or expired since.
     async fn search(&self, first: Offset) -> Option<PartState> {
-        let (view, Producer { id, epoch }) = (Arc::clone(&self.view), self.producer);
+        let view = Arc::clone(&self.view);
+        let Producer { id, epoch } = self.producer;
         let search = move || {
             let marker = own_log::find_batch(&view, first, |batch| {
                 let header = &batch.header;

@@ -75,7 +75,8 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
     let millis = |uptime: Duration| u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX);
     let mut listed = Vec::new();
     for (id, member) in cluster.members() {
-        let (root, broker) = (format!("node/{id}"), member.broker());
+        let root = format!("node/{id}");
+        let broker = member.broker();
         let role = match (member.config.roles.broker, member.config.roles.controller) {
             (true, true) => "broker,controller",
             (true, false) => "broker",
@@ -173,7 +174,8 @@ impl Pattern {
             ));
         };
         let nodes: Vec<NodeId> = if node.contains('*') {
-            let (ids, wanted) = (cluster.node_ids().into_iter(), WildMatch::new(node));
+            let ids = cluster.node_ids().into_iter();
+            let wanted = WildMatch::new(node);
             ids.filter(|id| wanted.matches(&id.to_string())).collect()
         } else {
             resolve::in_process(cluster, &node.parse::<NodeRef>()?).await?

@@ -25,7 +25,8 @@ pub async fn apply(
         DiskFault::Failing => Some(Fault::Failing),
         DiskFault::Ok => None,
     };
-    let (mut ids, members) = (resolve::in_process(cluster, node).await?, cluster.members());
+    let mut ids = resolve::in_process(cluster, node).await?;
+    let members = cluster.members();
     ids.retain(|id| members.get(id).is_some_and(|node| node.config.roles.broker));
     if ids.is_empty() {
         return Err(ErrorKind::NoMatch.because("a node that is only a controller has no logs"));

@@ -121,7 +121,8 @@ impl<'a> TestedGroup<'a> {
 
     /// The topics in which the group's offsets were looked up while it last had members.
     fn topics_of_last_members(&self, journal: &Journal) -> Result<Vec<String>, Error> {
-        let (group, kind) = (Some(self.id.to_owned()), Some("rebalance-end".to_owned()));
+        let group = Some(self.id.to_owned());
+        let kind = Some("rebalance-end".to_owned());
         let filter = EventFilter { group: group.clone(), kind, ..EventFilter::default() };
         let results = journal.events(&filter)?.entries;
         let mut periods = results.split_inclusive(|event| event.text.ends_with(NO_MEMBERS));
@@ -182,10 +183,12 @@ impl<'a> TestedGroup<'a> {
         group: &GroupDescription,
         journal: &Journal,
     ) -> Result<(), Error> {
-        let (id, kind) = (Some(self.id.to_owned()), Some("rebalance".to_owned()));
+        let id = Some(self.id.to_owned());
+        let kind = Some("rebalance".to_owned());
         let filter = EventFilter { group: id, kind, last: Some(1), ..EventFilter::default() };
         let since = journal.events(&filter)?.entries.last().map_or(0.0, |event| event.time_ms);
-        let (commits, mut unknown) = (self.commits(group).await?, assigned(group));
+        let commits = self.commits(group).await?;
+        let mut unknown = assigned(group);
         unknown.retain(|partition| !commits.contains_key(partition));
         let api = Some("ListOffsets,Fetch".to_owned());
         for request in journal.requests(&RequestFilter { api, ..Default::default() }).entries {
@@ -281,7 +284,8 @@ impl<'a> TestedGroup<'a> {
         self.check_target().await?;
         let attempt = || async {
             let targets = self.rewind_targets(count).await?;
-            let (began_ms, rewind) = (journal::now_ms(), self.rewind(&targets)?);
+            let began_ms = journal::now_ms();
+            let rewind = self.rewind(&targets)?;
             let response = self.disrupt(rewind, deadline).await?;
             let is_stored = matches!(&response, GroupResponse::CommitOffsets(commit)
                 if commit.topics.iter()
@@ -304,18 +308,20 @@ impl<'a> TestedGroup<'a> {
         if group.group_type == "share" {
             return Err(ErrorKind::Invalid.because("a share group has no offsets to lower"));
         }
-        let (partitions, commits) =
-            (Vec::from_iter(assigned(&group)), self.commits(&group).await?);
+        let partitions = Vec::from_iter(assigned(&group));
+        let commits = self.commits(&group).await?;
         let starts = self.client.offsets(&partitions, OffsetSpec::Earliest).await?;
         let committed = OffsetSpec::Latest(client::admin::fetch::Isolation::Committed);
         let ends = self.client.offsets(&partitions, committed).await?;
         let mut targets = Offsets::new();
         for (at, commit) in commits.iter().filter(|(at, _)| starts.contains_key(at)) {
-            let (start, end) = (starts[at], ends[at].min(*commit));
+            let start = starts[at];
+            let end = ends[at].min(*commit);
             // Markers, aborted records and compaction leave gaps, so the range may have to grow.
             let mut length = i64::try_from(count).unwrap_or(i64::MAX);
             loop {
-                let (from, mut last) = (end.saturating_sub(length).max(start), VecDeque::new());
+                let from = end.saturating_sub(length).max(start);
+                let mut last = VecDeque::new();
                 let mut keep = |record: protocol::record::Record| {
                     last.push_back(record.offset.0);
                     last.drain(..last.len().saturating_sub(count));
@@ -334,11 +340,13 @@ impl<'a> TestedGroup<'a> {
     }
 
     fn rewind(&self, targets: &Offsets) -> Result<Disruption, Error> {
-        let (image, mut topics) = (self.client.image()?, BTreeMap::new());
+        let image = self.client.image()?;
+        let mut topics = BTreeMap::new();
         for (at, offset) in targets {
             let deleted = || not_yet(format!("there is no topic '{}'", at.topic));
             let topic_id = image.topics.id_of(&at.topic).ok_or_else(deleted)?.0;
-            let (name, partitions) = (at.topic.to_string(), Vec::new());
+            let name = at.topic.to_string();
+            let partitions = Vec::new();
             let topic = topics.entry(topic_id);
             let topic = topic.or_insert(OffsetCommitRequestTopic { name, topic_id, partitions });
             topic.partitions.push(OffsetCommitRequestPartition {
@@ -347,7 +355,8 @@ impl<'a> TestedGroup<'a> {
                 ..Default::default()
             });
         }
-        let (group_id, topics) = (self.id.to_owned(), topics.into_values().collect());
+        let group_id = self.id.to_owned();
+        let topics = topics.into_values().collect();
         Ok(Disruption::Rewind(OffsetCommitRequest { group_id, topics, ..Default::default() }))
     }
 
@@ -387,7 +396,8 @@ impl<'a> TestedGroup<'a> {
             "has lower offsets now, but its members have not rejoined: are they polling?";
         let group = self.running(None).await.map_err(|_| self.lacks(not_back))?;
         let (awaited, position) = &mut *awaited.lock();
-        let (api, after) = (Some("Fetch".to_owned()), Some(*position));
+        let api = Some("Fetch".to_owned());
+        let after = Some(*position);
         let page = journal.requests(&RequestFilter { api, after, ..RequestFilter::default() });
         *position = page.next;
         let is_new = |request: &&RequestEntry| request.time_ms >= since_ms && request.responded;

@@ -103,7 +103,8 @@ async fn directions(
         (Mirror(_), Source) | (Source, Mirror(_)) => {}
         _ => return Err(no_link()),
     }
-    let (senders, receivers) = (parties(cluster, from).await?, parties(cluster, to).await?);
+    let senders = parties(cluster, from).await?;
+    let receivers = parties(cluster, to).await?;
     let mut directions = BTreeSet::new();
     for sender in senders {
         let others = receivers.iter().filter(|receiver| **receiver != sender);

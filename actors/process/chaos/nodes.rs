@@ -128,7 +128,8 @@ impl Nodes {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(ErrorKind::Failed.because("the cluster is shutting down"));
         }
-        let (cluster, members) = (self.cluster.clone(), self.cluster.members());
+        let cluster = self.cluster.clone();
+        let members = self.cluster.members();
         ids.retain(|id| members.get(id).is_some_and(|node| action.applies_to(state_of(node))));
         // In a task, so that a caller that gives up leaves no node half stopped.
         let changing = self.runtime.spawn(async move {
@@ -146,7 +147,8 @@ impl Nodes {
     async fn wait_until_registered(&self, id: NodeId) {
         let members = self.cluster.members();
         let Some(member) = members.get(&id) else { return };
-        let (config, node) = (&member.config, member.broker());
+        let config = &member.config;
+        let node = member.broker();
         let voters = node.as_ref().map(|node| node.host.voters()).unwrap_or_default();
         let absent = voters
             .iter()

@@ -45,8 +45,8 @@ impl Chaos {
     /// # Errors
     /// The journal has nothing about the record, or chaos is off.
     pub fn why(&self, record: &RecordRef) -> Result<Story, Error> {
-        let (requests, events) =
-            (self.requests(&record.filter())?, self.events(&EventFilter::default())?);
+        let requests = self.requests(&record.filter())?;
+        let events = self.events(&EventFilter::default())?;
         let story = record.story(&requests, &events);
         let Some(note) = rules::holds_note(&self.cluster.neighbours().injected.rules) else {
             return story;

@@ -89,7 +89,8 @@ async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), Pr
 }
 
 async fn check_contact(node: Arc<Broker>, since: Instant) -> Result<(), Problem> {
-    let (host, id) = (&node.host, node.host.node_id());
+    let host = &node.host;
+    let id = node.host.node_id();
     if let Some(state) = host.why_unavailable() {
         return Err(Problem::NotReady { node: id, state });
     }
@@ -106,10 +107,12 @@ async fn check_contact(node: Arc<Broker>, since: Instant) -> Result<(), Problem>
 }
 
 fn check_partitions(node: &Broker) -> Result<(), Problem> {
-    let (image, own) = (node.host.image(), node.host.node_id());
+    let image = node.host.image();
+    let own = node.host.node_id();
     for (id, partition) in image.topics.partitions() {
         let serves = || {
-            let (running, epoch) = (node.partitions.get(&id), partition.leader_epoch);
+            let running = node.partitions.get(&id);
+            let epoch = partition.leader_epoch;
             serving_replica(running, &image, id, epoch, AllowedReplicas::Any).is_ok()
         };
         let lagging = partition.replicas.iter().find(|replica| !partition.is_in_sync(**replica));

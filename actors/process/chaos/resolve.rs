@@ -19,7 +19,8 @@ const ELECTION_POLL: Duration = Duration::from_millis(10);
 
 /// The nodes of this process that `node` stands for; at least one.
 pub async fn in_process(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<NodeId>, Error> {
-    let (found, hosted) = (in_cluster(cluster, node).await?, cluster.node_ids());
+    let found = in_cluster(cluster, node).await?;
+    let hosted = cluster.node_ids();
     match found.as_slice() {
         [only] if !hosted.contains(only) => Err(no_match(format!(
             "node {only} runs in another process: send the command to its HTTP port"
@@ -73,7 +74,8 @@ pub fn newest_image(cluster: &ClusterHandle) -> Option<Arc<MetadataImage>> {
 }
 
 fn all(cluster: &ClusterHandle) -> BTreeSet<NodeId> {
-    let (members, image) = (cluster.members(), newest_image(cluster).unwrap_or_default());
+    let members = cluster.members();
+    let image = newest_image(cluster).unwrap_or_default();
     let voters = cluster.brokers().into_values().flat_map(|node| node.host.voters());
     let others = members.keys().chain(image.cluster.brokers.keys()).copied();
     voters.chain(others).collect()

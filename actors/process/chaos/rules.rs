@@ -126,7 +126,8 @@ pub async fn wait(
             "rule '{name}' cannot reach {wanted} hits: its count is {count}"
         )));
     }
-    let (mut hits, timeout_ms) = (rule.hits.subscribe(), timeout_ms.unwrap_or(AWAIT_TIMEOUT_MS));
+    let mut hits = rule.hits.subscribe();
+    let timeout_ms = timeout_ms.unwrap_or(AWAIT_TIMEOUT_MS);
     let (kind, when) = tokio::select! {
         biased;
         _ = hits.wait_for(|hits| *hits >= wanted) => return Ok(vec![name]),
@@ -187,7 +188,8 @@ fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
     ];
     if let Some(filter) = used.into_iter().flatten().find(|filter| !possible.contains(filter)) {
         possible.push("client id or node");
-        let (api, others) = (api.name(), possible.join(", "));
+        let api = api.name();
+        let others = possible.join(", ");
         return Err(invalid(format!("{api} cannot be filtered by {filter}: use {others}")));
     }
     Ok((api, action))

@@ -140,7 +140,9 @@ impl TestClient {
         (id, epoch): (ProducerId, ProducerEpoch),
         records: &[Record],
     ) -> Result<Vec<i64>, Error> {
-        let (mut offsets, mut sequence, mut count_max) = (Vec::new(), 0, i32::MAX);
+        let mut offsets = Vec::new();
+        let mut sequence = 0;
+        let mut count_max = i32::MAX;
         while offsets.len() < records.len() {
             let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence));
             for Record { timestamp, key, value, headers, .. } in &records[offsets.len()..] {
@@ -149,7 +151,8 @@ impl TestClient {
                     break;
                 }
             }
-            let (bytes, count) = (batch.build(), batch.count());
+            let bytes = batch.build();
+            let count = batch.count();
             match Deadline::after(None).wait(|| self.write(at, bytes.clone())).await? {
                 Ok(base_offset) => {
                     offsets.extend(base_offset..base_offset + i64::from(count));
@@ -235,14 +238,12 @@ impl TestClient {
         offsets: Range<i64>,
         visit: &mut (dyn FnMut(Record) -> Result<bool, Error> + Send),
     ) -> Result<(), Error> {
-        let (position, end) = (
-            Position {
-                partition: at.clone(),
-                topic_id: TopicId::default(),
-                offset: offsets.start,
-            },
-            offsets.end,
-        );
+        let position = Position {
+            partition: at.clone(),
+            topic_id: TopicId::default(),
+            offset: offsets.start,
+        };
+        let end = offsets.end;
         let unreadable = |error: client::Error| ErrorKind::Failed.because(error.to_string());
         let mut each = |batch: &RecordBatch| {
             for record in fetch::records(&position, batch).map_err(unreadable)? {

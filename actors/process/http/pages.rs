@@ -51,7 +51,8 @@ struct Scrapes {
 
 /// The pages of `node`. While it is down or frozen, they say so with the status 503.
 pub fn routes(cluster: ClusterHandle, config: Arc<BrokerConfig>) -> Router {
-    let (node, scrapes) = (NodeId(config.node_id), Arc::new(Scrapes::default()));
+    let node = NodeId(config.node_id);
+    let scrapes = Arc::new(Scrapes::default());
     let metrics_page = move |node: Node, headers: HeaderMap, query: ParsedQuery| async move {
         let allowed = access::check_metrics(&config, &headers);
         allowed.map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")))?;

@@ -33,7 +33,9 @@ impl<S: Service> Supervisor for ServiceSupervisorState<S> {
     type Child = &'static str;
 
     async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
-        let (name, branch, never) = (args.name, args.tree.root(), CancellationToken::new());
+        let name = args.name;
+        let branch = args.tree.root();
+        let never = CancellationToken::new();
         let children =
             Children::new(&myself, branch, never, |_| RestartPolicy::Always, ServiceSupervisorMsg);
         let mut state = ServiceSupervisorState { args, children };

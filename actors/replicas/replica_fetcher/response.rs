@@ -36,7 +36,9 @@ pub(super) async fn apply(
     if code != ErrorCode::None {
         return RoundOutcome::Refused(code);
     }
-    let (mut applied, mut appends, mut comparisons) = (Vec::new(), Vec::new(), JoinSet::new());
+    let mut applied = Vec::new();
+    let mut appends = Vec::new();
+    let mut comparisons = JoinSet::new();
     for topic in response.responses {
         let topic_id = TopicId(topic.topic_id);
         for data in topic.partitions {
@@ -51,7 +53,8 @@ pub(super) async fn apply(
                 applied.push((id, Err(Error::NoReply { what: "the follower" })));
                 continue;
             };
-            let (records, checksum) = (data.records.as_slice(), data.prefix_checksum);
+            let records = data.records.as_slice();
+            let checksum = data.prefix_checksum;
             if let Err(error) = check_transfer(host, leader, records, checksum) {
                 applied.push((id, Err(error)));
                 continue;
@@ -143,7 +146,8 @@ async fn compare(
     partition: &PartitionHandle,
     fetched: Fetched,
 ) -> Result<Applied, Error> {
-    let (leader_epoch, start) = (fetched.leader_epoch, same_epochs::log_start(&fetched.data));
+    let leader_epoch = fetched.leader_epoch;
+    let start = same_epochs::log_start(&fetched.data);
     match ErrorCode::from_code(fetched.data.error_code) {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
@@ -192,7 +196,8 @@ async fn read_earlier_batches(
     partition: &PartitionHandle,
     fetched: &Fetched,
 ) -> Result<Bytes, Error> {
-    let (replica, epoch) = (partition.shared(), fetched.leader_epoch);
+    let replica = partition.shared();
+    let epoch = fetched.leader_epoch;
     let Some(offsets) = replica.view().and_then(|view| same_epochs::newest_epoch(&view)) else {
         return Ok(Bytes::new());
     };

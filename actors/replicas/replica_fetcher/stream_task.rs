@@ -59,7 +59,8 @@ async fn receive(
     outbox.flush();
     // The first message shows that the leader has accepted the stream.
     let mut opened = Some(StreamEvent::Opened(Arc::clone(outbox)));
-    let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
+    let mut ticks = keepalive::ticks();
+    let mut silence = Silence::default();
     loop {
         let first = tokio::select! {
             biased;

@@ -130,8 +130,10 @@ impl ReplicaFetcherState {
         };
         for id in std::mem::take(&mut self.streaming.candidates) {
             let Some(partition) = self.streamable(id, now) else { continue };
-            let (number, view) = (self.streaming.next_number(), &partition.view);
-            let (leader_epoch, last_epoch) = (partition.leader_epoch, view.last_epoch());
+            let number = self.streaming.next_number();
+            let view = &partition.view;
+            let leader_epoch = partition.leader_epoch;
+            let last_epoch = view.last_epoch();
             let follow = Follow { number, id, leader_epoch, last_epoch, bounds: bounds_of(view) };
             outbox.push(|out| ToLeader::Follow(follow).encode(out));
             self.session.remove(id);
@@ -151,7 +153,8 @@ impl ReplicaFetcherState {
     fn streamable(&self, id: TopicIdPartition, now: Instant) -> Option<StreamedPartition> {
         let follower = self.followers.get(&id)?;
         let handle = self.partitions.get(&id)?;
-        let (view, image) = (handle.shared().view()?, self.host.image());
+        let view = handle.shared().view()?;
+        let image = self.host.image();
         let may_stream = follower.streams_from.is_none_or(|from| from <= now)
             && handle.shared().incarnation == follower.shared.incarnation
             && image.topics.partition(id)?.is_in_sync(self.host.node_id())
@@ -173,8 +176,8 @@ impl ReplicaFetcherState {
             partition_bytes_max: limits.partition_max_bytes,
             heartbeat_ms: limits.wait_max_ms,
         };
-        let (number, fetcher) =
-            (self.streaming.next_number(), ReplicaFetcherHandle::new(self.myself.clone()));
+        let number = self.streaming.next_number();
+        let fetcher = ReplicaFetcherHandle::new(self.myself.clone());
         let notify = move |event| fetcher.send(ReplicaFetcherMsg::Stream(number, event));
         let link = self.host.peers.fetcher_link(self.leader, self.number.index);
         let timeout = self.host.config.replica_fetch.request_timeout;
@@ -266,7 +269,8 @@ impl StreamedPartition {
             newer_epochs: append.newer_epochs.iter().map(epoch_start).collect(),
             compacted: append.compaction_reaches.iter().map(compaction_reach).collect(),
         };
-        let (view, mut reply) = (Arc::clone(&self.view), Reply::new(number, replies));
+        let view = Arc::clone(&self.view);
+        let mut reply = Reply::new(number, replies);
         let on_appended = move |position: Result<FollowerPosition, Error>| {
             // A position that the leader does not expect makes it end the streaming.
             let is_due = |position: FollowerPosition| awaits_ack || position.log_end != from;

@@ -114,7 +114,8 @@ fn a_replica_takes_a_clients_place_and_keeps_it_while_it_fetches() {
 
 #[test]
 fn each_fetcher_of_a_follower_keeps_one_session() {
-    let (sessions, mut next) = (FetchSessions::new(10, Budget::new(usize::MAX)), 0_u64);
+    let sessions = FetchSessions::new(10, Budget::new(usize::MAX));
+    let mut next = 0_u64;
     let mut open_as = |node, index, count| {
         next += 1;
         let follower = Some((NodeId(node), FetcherNumber { index, count }));
@@ -227,7 +228,8 @@ fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
     let sessions = FetchSessions::new(4, Budget::new(12));
     assert!((0..4).all(|now| open(&sessions, now, false, 3).is_some()));
     let opened = [1_000, 2_000, 3_000].map(|id| {
-        let (owner, session) = (Owner::Principal("other".into()), Arc::new(session(1).into()));
+        let owner = Owner::Principal("other".into());
+        let session = Arc::new(session(1).into());
         sessions.open(|| id, owner, None, TimestampMs(5), session).is_some()
     });
     assert_eq!(opened, [true, true, false]);
@@ -236,8 +238,8 @@ fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
 
 #[test]
 fn incremental_request_pays_for_due_partitions_and_long_names() {
-    let (sessions, session) =
-        (FetchSessions::new(1, Budget::new(usize::MAX)), Arc::new(Mutex::new(session(3))));
+    let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
+    let session = Arc::new(Mutex::new(session(3)));
     let id = sessions.open(|| 1, Owner::Process, None, TimestampMs(0), session.clone()).unwrap();
     assert_eq!(sessions.implied_entries(id, 1), 3);
     respond(&mut session.lock(), false, false);

@@ -54,7 +54,8 @@ async fn pipelining_producers_share_their_byte_rate() {
     let mut nodes = TestNodes::start(1, "").await;
     set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
     let clients = [connect(&nodes, "a").await, connect(&nodes, "a").await];
-    let (started, request) = (Instant::now(), produce(10_000));
+    let started = Instant::now();
+    let request = produce(10_000);
     let calls = clients.iter().cycle().take(100).map(|client| throttle_time_ms(client, &request));
     let times = futures_util::future::join_all(calls).await;
     assert!(times.iter().all(|time| (1..3_000).contains(time)), "{times:?}");
@@ -79,7 +80,8 @@ async fn reconnecting_producer_keeps_its_debt() {
 async fn deep_debt_delays_no_response_of_a_connected_producer_and_refuses_a_new_one() {
     let mut nodes = TestNodes::start(1, "").await;
     set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
-    let (client, started) = (connect(&nodes, "a").await, Instant::now());
+    let client = connect(&nodes, "a").await;
+    let started = Instant::now();
     throttle_time_ms(&client, &produce(100)).await;
     throttle_time_ms(&connect(&nodes, "a").await, &produce(900_000)).await;
     assert!(throttle_time_ms(&client, &produce(100)).await > 80_000);
@@ -101,7 +103,8 @@ async fn debt_of_connected_producers_does_not_keep_a_new_one_out() {
 async fn first_write_without_acks_waits_instead_of_being_dropped() {
     let mut nodes = TestNodes::start(1, "").await;
     set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
-    let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+    let node = Arc::clone(nodes.node(1));
+    let listener = ListenerPurpose::InterBroker;
     let context = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
     let context = RequestContext { version: 9, ..context };
     for (acks, is_admitted) in [(1, true), (1, false), (0, true)] {
@@ -146,7 +149,9 @@ async fn fetch(client: &net::Connection, request: FetchRequest) -> (FetchRespons
 #[tokio::test]
 async fn consumer_reads_at_its_byte_rate() {
     let (nodes, topic_id) = with_batches(10, 3_000).await;
-    let (client, started, mut total) = (connect(&nodes, "a").await, Instant::now(), 0);
+    let client = connect(&nodes, "a").await;
+    let started = Instant::now();
+    let mut total = 0;
     for _ in 0..100 {
         let (_, bytes) = fetch(&client, fetch_from(topic_id, 0)).await;
         assert!((1..=10_000).contains(&bytes), "{bytes}");
@@ -180,7 +185,8 @@ async fn throttled_consumer_gets_no_records_but_keeps_its_session() {
 #[tokio::test]
 async fn request_time_above_the_quota_throttles_for_at_most_a_window() {
     let mut nodes = TestNodes::start(1, "").await;
-    let (client, request) = (connect(&nodes, "a").await, DescribeClusterRequest::default().into());
+    let client = connect(&nodes, "a").await;
+    let request = DescribeClusterRequest::default().into();
     set_quota(&mut nodes, QuotaKey::RequestPercentage, Some(200.0));
     for _ in 0..3 {
         assert_eq!(throttle_time_ms(&client, &request).await, 0);

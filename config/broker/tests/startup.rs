@@ -155,7 +155,8 @@ fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let lines: Vec<_> =
         known.iter().chain(&unknown).map(|name| format!("{name}=hunter2")).collect();
     let config = read(COMBINED, &lines.join(" ")).unwrap();
-    let (warning, error) = (config.ignored_warning().unwrap(), config.check_strict().unwrap_err());
+    let warning = config.ignored_warning().unwrap();
+    let error = config.check_strict().unwrap_err();
     for text in [warning, error.to_string()] {
         assert!(known.iter().chain(&unknown).all(|name| text.contains(name)), "{text}");
         assert!(text.contains("num.partitions") && !text.contains("hunter2"), "{text}");

@@ -102,7 +102,8 @@ fn client_credentials_come_from_settings_or_the_login_module() {
 
 #[test]
 fn iam_settings_that_are_unsafe_or_without_effect_are_refused() {
-    let (tls, iam) = (("security.protocol", "SASL_SSL"), ("sasl.mechanism", "AWS_MSK_IAM"));
+    let tls = ("security.protocol", "SASL_SSL");
+    let iam = ("sasl.mechanism", "AWS_MSK_IAM");
     assert_eq!(config(&[tls, iam]).unwrap().sasl.unwrap().mechanism(), "AWS_MSK_IAM");
     refused(&[("security.protocol", "SASL_PLAINTEXT"), iam], "needs security.protocol=SASL_SSL");
     refused(&[("security.protocol", "SSL"), iam], "no effect");
@@ -139,7 +140,8 @@ fn settings_without_effect_are_refused() {
     refused(&[ssl, ("sasl.jaas.config", PLAIN)], "no effect with security.protocol=SSL");
     let plain = [("security.protocol", "SASL_SSL"), ("sasl.jaas.config", PLAIN), URL];
     refused(&plain, "no effect with sasl.mechanism=PLAIN");
-    let (old, new) = (("ssl.protocol", "TLSv1.2"), ("ssl.enabled.protocols", "TLSv1.3"));
+    let old = ("ssl.protocol", "TLSv1.2");
+    let new = ("ssl.enabled.protocols", "TLSv1.3");
     refused(&[ssl, old, new], "older than every version");
     let suite = ("ssl.cipher.suites", "TLS_AES_128_GCM_SHA256");
     refused(&[ssl, old, suite], "enabled version");

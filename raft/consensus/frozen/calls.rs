@@ -190,11 +190,13 @@ impl Freeze for TransferLeaderResponse<TypeConfig> {
         Ok(match layout {
             TransferOutcome::Accepted => Ok(()),
             TransferOutcome::VoteChanged(expected, actual) => {
-                let (expected, actual) = (Vote::thaw(expected)?, Vote::thaw(actual)?);
+                let expected = Vote::thaw(expected)?;
+                let actual = Vote::thaw(actual)?;
                 Err(TransferLeaderError::VoteChanged { expected, actual })
             }
             TransferOutcome::LogNotFlushed(expected, actual) => {
-                let (expected, actual) = (Option::thaw(expected)?, Option::thaw(actual)?);
+                let expected = Option::thaw(expected)?;
+                let actual = Option::thaw(actual)?;
                 Err(TransferLeaderError::LogNotFlushed { expected, actual })
             }
         })

@@ -185,14 +185,17 @@ impl StoreHandle {
         let (access, last_progress) = match store {
             Store::Memory(memory) => {
                 let store = TrackedStore::new(Box::new(memory.open()?), progress)?;
-                let (failure, last_progress) = (StoreFailure::default(), store.last_progress());
+                let failure = StoreFailure::default();
+                let last_progress = store.last_progress();
                 let in_place = InPlace { store, failure, _closed: closed };
                 (Access::InPlace(Mutex::new(in_place)), last_progress)
             }
             Store::Sled { dir, sync } => {
                 let (commands, queue) = mpsc::channel();
                 let (opened, is_open) = oneshot::channel();
-                let (dir, sync, thread_abort) = (dir.clone(), *sync, abort.clone());
+                let dir = dir.clone();
+                let sync = *sync;
+                let thread_abort = abort.clone();
                 let progress = progress.cloned();
                 let spawned =
                     thread::Builder::new().name(String::from("raft-store")).spawn(move || {

@@ -206,8 +206,8 @@ impl MetadataStore for SledStore {
 
     fn write_snapshot(&mut self, name: &str, bytes: &Bytes) -> Result<(), Error> {
         let write = || -> io::Result<()> {
-            let (temporary, path) =
-                (self.snapshots().join(format!("{name}.tmp")), self.snapshots().join(name));
+            let temporary = self.snapshots().join(format!("{name}.tmp"));
+            let path = self.snapshots().join(name);
             let mut file = File::create(&temporary)?;
             file.write_all(bytes)?;
             if self.file.is_some() {

@@ -173,7 +173,8 @@ async fn lagging_follower_catches_up_by_snapshot(on: On) {
         last = published.recv().await.unwrap();
     }
     // The member that got the snapshot can start from it.
-    let (id, expected) = (late.node_id(), leader.image());
+    let id = late.node_id();
+    let expected = leader.image();
     let late = nodes[&id].clone();
     let guard = late.shutdown().await;
     drop((late, nodes));
@@ -579,7 +580,9 @@ fn story(seed: u64) -> Vec<String> {
 
 #[test]
 fn same_seed_gives_the_same_story() {
-    let (one, two, other) = (story(1), story(1), story(2));
+    let one = story(1);
+    let two = story(1);
+    let other = story(2);
     println!("{one:#?}");
     assert_eq!(one, two);
     assert_ne!(one, other);

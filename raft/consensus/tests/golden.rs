@@ -78,7 +78,8 @@ fn entries_and_small_values_keep_their_bytes() {
 
 #[test]
 fn calls_keep_their_bytes() {
-    let (vote, last) = (Vote::new(3, RaftId(11)), Some(log_id(2, 40)));
+    let vote = Vote::new(3, RaftId(11));
+    let last = Some(log_id(2, 40));
     let append = AppendEntriesRequest {
         vote: Vote::new_committed(3, RaftId(11)),
         prev_log_id: last,
@@ -109,7 +110,8 @@ fn calls_keep_their_bytes() {
 
 #[test]
 fn responses_keep_their_bytes() {
-    let (vote, last) = (Vote::new(3, RaftId(11)), Some(log_id(2, 40)));
+    let vote = Vote::new(3, RaftId(11));
+    let last = Some(log_id(2, 40));
     let append = |response| Response::Append(Frozen(response));
     let transfer = |response| Response::TransferLeader(Frozen(response));
     let changed =

@@ -55,7 +55,8 @@ async fn an_outdated_voter_elects_nobody_until_it_has_caught_up() {
     let leading = leader.node_id();
     drop(leader);
     let mut followers = nodes.keys().copied().filter(|id| *id != leading);
-    let (outdated, absent) = (followers.next().unwrap(), followers.next().unwrap());
+    let outdated = followers.next().unwrap();
+    let absent = followers.next().unwrap();
     drop(followers);
     until(&nodes[&outdated], "kept = 1", |image| level(image, "kept") == Some(1)).await;
     let older = backup(&cluster, outdated);
@@ -130,7 +131,8 @@ fn entry(term: u64, index: u64) -> Entry {
 
 #[tokio::test]
 async fn a_lost_vote_is_remembered_and_a_legal_truncation_is_no_loss() {
-    let (memory, disk) = (MemoryStore::new(), storage::disk::Disk::memory());
+    let memory = MemoryStore::new();
+    let disk = storage::disk::Disk::memory();
     let progress = ProgressPath { disk, path: PathBuf::from("/progress") };
     let store = Store::Memory(memory.clone());
     let mut log = open(&store, &progress).await;

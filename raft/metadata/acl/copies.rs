@@ -97,7 +97,8 @@ impl AclsImage {
         let copies =
             copies.flat_map(|(mirror, acls)| acls.iter().map(move |acl| claim(mirror, acl, true)));
         let awaiting = self.pending_topics.iter().map(|(topic, mirror)| {
-            let (topic, mirror) = (topic.clone(), Some(mirror.clone()));
+            let topic = topic.clone();
+            let mirror = Some(mirror.clone());
             MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls { topic, mirror })
         });
         local.cloned().map(MetadataRecord::Acl).chain(copies).chain(awaiting)
@@ -124,7 +125,8 @@ impl MetadataImage {
         &'a self,
         mirror: &'a str,
     ) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
-        let (mut stopped, mut mirrored) = (BTreeSet::new(), BTreeSet::new());
+        let mut stopped = BTreeSet::new();
+        let mut mirrored = BTreeSet::new();
         for topic in self.protected_topics(mirror) {
             let desired = topic.mirror.as_ref().map(|membership| membership.desired);
             match desired == Some(MirrorDesired::Stopped) && !self.acls.is_awaited_by(&topic.name)
@@ -155,7 +157,8 @@ impl MetadataImage {
         }
         let theirs: BTreeSet<Acl> =
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
-        let (acls, (stopped, mirrored)) = (&self.acls, self.topics_by_stop(&mirror));
+        let acls = &self.acls;
+        let (stopped, mirrored) = self.topics_by_stop(&mirror);
         let is_of_stopped =
             |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
         // A new permission for a prefix also reaches stopped topics, so its exceptions come along.
@@ -202,7 +205,8 @@ impl MetadataImage {
         selected: &BTreeSet<Acl>,
         omitted: &[Acl],
     ) -> usize {
-        let (grants, (_, mirrored)) = (Grants::of(selected.iter()), self.topics_by_stop(mirror));
+        let grants = Grants::of(selected.iter());
+        let (_, mirrored) = self.topics_by_stop(mirror);
         let types = BTreeSet::from_iter(grants.0.keys().map(|(of, _)| *of));
         let missing = omitted.iter().filter(|acl| {
             let is_for_all = acl.principal == EVERYONE && types.contains(&acl.resource_type);

@@ -176,7 +176,9 @@ fn allowed<'a>(
     caller: Caller<'_>,
     patterns: impl Iterator<Item = &'a Entries>,
 ) -> Option<Operations> {
-    let (mut has_entries, mut allowed, mut denied) = (false, 0, 0);
+    let mut has_entries = false;
+    let mut allowed = 0;
+    let mut denied = 0;
     for entries in patterns {
         has_entries = true;
         let own = [caller.principal, EVERYONE].into_iter().filter_map(|name| entries.get(name));

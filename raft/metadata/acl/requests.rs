@@ -78,7 +78,9 @@ impl MetadataImage {
 
     /// Deletes the ACLs that match filters. Each filter's result lists all that it matches.
     pub fn decide_delete_acls(&self, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
-        let (mut deleted, mut count, mut examined) = (BTreeSet::new(), 0, 0);
+        let mut deleted = BTreeSet::new();
+        let mut count = 0;
+        let mut examined = 0;
         let mut response = DeleteAclsResponse::default();
         let check_not_copied = standby::refusals::acl_deletion_check(self);
         for filter in &request.filters {

@@ -60,7 +60,8 @@ fn filter(pattern_type_filter: i8, name: Option<&str>) -> DeleteAclsFilter {
 fn permissions_imply_describe_and_denials_imply_nothing() {
     let only = |operations: &[Operation]| Some(Operations::of(operations));
     for operation in [Read, Write, Delete, Alter] {
-        let (allow, deny) = (acl(Allow, operation, "t"), acl(Deny, operation, "*"));
+        let allow = acl(Allow, operation, "t");
+        let deny = acl(Deny, operation, "*");
         assert_eq!(allowed(std::slice::from_ref(&allow), "t"), only(&[operation, Describe]));
         assert_eq!(allowed(&[allow, deny], "t"), only(&[Describe]));
     }

@@ -18,7 +18,8 @@ impl MetadataImage {
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         if let Some(cluster_id) = self.cluster.id() {
-            let (cluster_id, instance_id) = (cluster_id.to_owned(), self.cluster.instance_id);
+            let cluster_id = cluster_id.to_owned();
+            let instance_id = self.cluster.instance_id;
             records
                 .push(MetadataRecord::ClusterCreated(ClusterCreated { cluster_id, instance_id }));
         }

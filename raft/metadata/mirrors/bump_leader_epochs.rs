@@ -70,7 +70,8 @@ impl MetadataImage {
         let topic = self.topics.by_id(topic_id).ok_or(Error::UnknownTopicId { topic_id })?;
         let partition = PartitionIndex(requested.partition_index);
         let image = topic.partition(partition)?;
-        let (current, min) = (image.leader_epoch, LeaderEpoch(requested.min_leader_epoch));
+        let current = image.leader_epoch;
+        let min = LeaderEpoch(requested.min_leader_epoch);
         if current > min {
             return Ok(None);
         }

@@ -305,7 +305,8 @@ impl MetadataImage {
         sender: NodeId,
         event: &PartitionEvent,
     ) -> Result<(MirrorEventKind, &MirrorHistory), Error> {
-        let (topic_id, partition) = (TopicId(event.topic_id), PartitionIndex(event.partition));
+        let topic_id = TopicId(event.topic_id);
+        let partition = PartitionIndex(event.partition);
         let topic = self.topics.by_id(topic_id).ok_or(Error::UnknownTopicId { topic_id })?;
         let image = topic.partition(partition)?;
         let kind = MirrorEventKind::ALL.into_iter().find(|kind| *kind as i8 == event.kind);

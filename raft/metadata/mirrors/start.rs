@@ -241,8 +241,8 @@ impl MetadataImage {
             history.into_record(topic_id, PartitionIndex(index))
         }));
         if !self.acl_rules(start.mirror).is_empty() {
-            let (topic, mirror) =
-                (requested.topic_name.as_str().into(), Some(start.mirror.clone()));
+            let topic = requested.topic_name.as_str().into();
+            let mirror = Some(start.mirror.clone());
             records.push(MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls { topic, mirror }));
         }
         Ok(StartedTopic { records, note })
@@ -259,7 +259,8 @@ impl MetadataImage {
         let mirror = start.mirror;
         let source_id = TopicId(requested.topic_id);
         if !self.may_be_same_topic(topic.id, source_id) {
-            let (topic, destination_id) = (topic.name.to_string(), topic.id);
+            let destination_id = topic.id;
+            let topic = topic.name.to_string();
             return Err(Error::InconsistentTopicId { topic, destination_id, source_id });
         }
         check_partition_count(topic, requested)?;

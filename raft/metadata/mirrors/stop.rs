@@ -179,7 +179,8 @@ impl MetadataImage {
         requested: impl Iterator<Item = (String, TopicId)>,
         decide: impl Fn(&TopicImage, &MirrorTopic) -> Result<MirrorDesired, Error>,
     ) -> (Vec<MetadataRecord>, Outcomes) {
-        let (mut records, mut outcomes) = (Vec::new(), Outcomes::new());
+        let mut records = Vec::new();
+        let mut outcomes = Outcomes::new();
         let mut seen = BTreeSet::new();
         for (name, id) in requested {
             if !seen.insert(name.clone()) {

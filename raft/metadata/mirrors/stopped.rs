@@ -67,7 +67,8 @@ impl MetadataImage {
         if matches!(image.stop, StopState::Stopped(_)) && image.leader == Some(sender) {
             return Ok(Vec::new());
         }
-        let (request, current) = (LeaderEpoch(stopped.leader_epoch), image.leader_epoch);
+        let request = LeaderEpoch(stopped.leader_epoch);
+        let current = image.leader_epoch;
         check_epoch(request, current)?;
         if image.leader != Some(sender) {
             let reason =
@@ -96,7 +97,8 @@ impl MetadataImage {
         };
         let is_uncompared = Offset(stopped.last_mirrored_offset) == mirror::NEVER_COMPARED;
         let unchanged = repeated.or(image.stop.last().filter(|_| is_uncompared));
-        let (log_start, log_end) = (Offset(stopped.log_start), Offset(stopped.log_end));
+        let log_start = Offset(stopped.log_start);
+        let log_end = Offset(stopped.log_end);
         let earlier = unchanged.map(|last| last.failover).filter(|last| last.log_end < log_end);
         let reopened = unchanged.and_then(|last| Some(last.backfill.as_ref()?.reopened()));
         let stop = MirrorStop {

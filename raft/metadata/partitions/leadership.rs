@@ -132,7 +132,8 @@ impl MetadataImage {
         at: TopicIdPartition,
         reporter: NodeId,
     ) -> Option<PartitionChange> {
-        let (partition, broker) = (self.topics.partition(at)?, self.cluster.broker(reporter)?);
+        let partition = self.topics.partition(at)?;
+        let broker = self.cluster.broker(reporter)?;
         let leader = partition.leader?;
         let wanted = PartitionChange::new(at.topic_id, at.partition);
         let mut draft = Draft::new(self, &wanted, Some(BrokerStatus::Unclean(leader)))?;
@@ -228,7 +229,8 @@ impl<'a> Draft<'a> {
     /// Whether a damaged member may leave the ISR to be repaired: a healthy one stays, and the
     /// minimum is still met, unless that takes all replicas. Of several, the first ones leave.
     fn can_spare(&self, damaged: NodeId) -> bool {
-        let (next, healthy) = (&self.next, self.healthy_members());
+        let next = &self.next;
+        let healthy = self.healthy_members();
         let later = next.isr.iter().copied().skip_while(|id| *id != damaged).skip(1);
         let stand_ins = later
             .filter(|id| self.is_active(*id) && next.fault_of(*id) == Some(ReplicaFault::Damaged));
@@ -244,7 +246,8 @@ impl<'a> Draft<'a> {
     /// Sorts the replicas that were in sync or eligible, and are not in sync now, into the ELR and
     /// the last known ELR.
     fn track_former_members(&mut self) {
-        let (before, next) = (self.before, &self.next);
+        let before = self.before;
+        let next = &self.next;
         let is_outside = |id: &NodeId| next.is_replica(*id) && !next.is_in_sync(*id);
         let former = before.isr.iter().chain(&before.eligibility.elr).copied().filter(is_outside);
         let (doubtful, elr): (Vec<NodeId>, Vec<NodeId>) = former.partition(|id| {
@@ -508,7 +511,8 @@ impl<'a> Draft<'a> {
 
     /// The replicas that have left the ISR since the partition became a copy, and have their logs.
     fn survivors(&self) -> Vec<NodeId> {
-        let (before, next) = (self.before, &self.next);
+        let before = self.before;
+        let next = &self.next;
         if !self.image.is_only_a_copy(self.topic, next) {
             return Vec::new();
         }

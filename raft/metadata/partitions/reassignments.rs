@@ -96,7 +96,8 @@ impl PartitionImage {
         &self,
         target: Vec<NodeId>,
     ) -> (Vec<NodeId>, Option<Box<Reassignment>>) {
-        let (original, best) = (without(&self.replicas, self.adding()), self.best_replicas());
+        let original = without(&self.replicas, self.adding());
+        let best = self.best_replicas();
         // A replica that only the replaced reassignment wanted is dropped at once, unless the
         // partition may depend on it.
         let mut removing = without(&self.replicas, &target);
@@ -125,7 +126,8 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         }
         let may_resize = request.allow_replication_factor_change;
-        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut responses = Vec::new();
         for topic in &request.topics {
             let partitions = topic.partitions.iter().map(|requested| {
@@ -144,7 +146,8 @@ impl MetadataImage {
                 records.extend(change.map(MetadataRecord::PartitionChange));
                 result
             });
-            let (name, partitions) = (topic.name.clone(), partitions.collect());
+            let name = topic.name.clone();
+            let partitions = partitions.collect();
             responses.push(ReassignableTopicResponse { name, partitions });
         }
         let response = AlterPartitionReassignmentsResponse {
@@ -164,7 +167,8 @@ impl MetadataImage {
         seen: &mut BTreeSet<TopicIdPartition>,
     ) -> Result<PartitionChange, Error> {
         let topic = self.topics.by_name(name).ok_or_else(|| unknown_topic(name))?;
-        let (topic_id, partition) = (topic.id, PartitionIndex(requested.partition_index));
+        let topic_id = topic.id;
+        let partition = PartitionIndex(requested.partition_index);
         let image = topic.partition(partition)?;
         // A second change would be decided on an image without the first.
         if !seen.insert(TopicIdPartition { topic_id, partition }) {
@@ -175,7 +179,8 @@ impl MetadataImage {
             None => (self.replicas_after_cancellation(topic, partition, image)?, None),
             Some(broker_ids) => {
                 let target = self.checked_replicas(broker_ids)?;
-                let (from, to) = (image.target_replicas().len(), target.len());
+                let from = image.target_replicas().len();
+                let to = target.len();
                 if !may_resize && from != to {
                     let reason = format!("The replication factor is changed from {from} to {to}");
                     return Err(Error::InvalidReplicationFactor { reason });
@@ -183,7 +188,8 @@ impl MetadataImage {
                 image.reassigned(target)
             }
         };
-        let (replicas, reassignment) = (Some(replicas), Some(reassignment));
+        let replicas = Some(replicas);
+        let reassignment = Some(reassignment);
         Ok(PartitionChange { replicas, reassignment, ..PartitionChange::new(topic_id, partition) })
     }
 

@@ -31,7 +31,8 @@ impl MetadataImage {
         &self,
         request: &AlterClientQuotasRequest,
     ) -> Decision<AlterClientQuotasResponse> {
-        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut response = AlterClientQuotasResponse::default();
         for entry in &request.entries {
             let outcome = entity(&entry.entity).and_then(|entity| {
@@ -54,7 +55,8 @@ impl MetadataImage {
         entity: &QuotaEntity,
         operations: &[OpData],
     ) -> Result<Vec<MetadataRecord>, Error> {
-        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut seen = BTreeSet::new();
         for operation in operations {
             let key = match key(entity, &operation.key) {
                 // An unknown key is not set, which is what the client wants.

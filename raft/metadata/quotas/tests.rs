@@ -59,11 +59,13 @@ fn all_levels() -> MetadataImage {
 
 #[test]
 fn most_specific_quota_applies() {
-    let (mut image, key) = (all_levels(), QuotaKey::ProducerByteRate);
+    let mut image = all_levels();
+    let key = QuotaKey::ProducerByteRate;
     assert_eq!(image.quotas.of_client(QuotaKey::ConsumerByteRate, "u", "c"), None);
     assert_eq!(image.quotas.of_client(key, "other", "other").unwrap().value, 5.0);
     for ((entity, user, client_id), value) in LEVELS.into_iter().zip(1..) {
-        let (value, group) = (f64::from(value), QuotaGroup::Clients { user, client_id });
+        let value = f64::from(value);
+        let group = QuotaGroup::Clients { user, client_id };
         assert_eq!(image.quotas.of_client(key, "u", "c"), Some(Quota { key, value, group }));
         alter(&mut image, entity, RATE, None);
     }

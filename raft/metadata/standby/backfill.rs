@@ -161,7 +161,8 @@ impl MetadataImage {
             } else if topic.is_frozen() {
                 records.push(topic.restore_record(partition, Some(updated)));
             } else {
-                let (topic, state) = (topic.name.clone(), member.state_name());
+                let topic = topic.name.clone();
+                let state = member.state_name();
                 let remedy = "only stopped topics can be backfilled";
                 return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
             }

@@ -21,7 +21,8 @@ pub(crate) fn follow_reassignment(
     let target =
         without(live.replicas.as_ref()?, running.map_or(&[], |running| &running.removing));
     let (replicas, reassignment) = topic.partitions.get(&live.partition)?.reassigned(target);
-    let (replicas, reassignment) = (Some(replicas), Some(reassignment));
+    let replicas = Some(replicas);
+    let reassignment = Some(reassignment);
     let unchanged = PartitionChange::new(topic.id, live.partition);
     image
         .settle(PartitionChange { replicas, reassignment, ..unchanged }, None)

@@ -154,7 +154,8 @@ impl MetadataImage {
         now: TimestampMs,
     ) -> Result<Vec<MetadataRecord>, Error> {
         assert!(topic_ids.len() >= request.topics.len(), "an id for each topic");
-        let (mut records, mut selected) = (Vec::new(), BTreeSet::new());
+        let mut records = Vec::new();
+        let mut selected = BTreeSet::new();
         let incarnations = (self.mirrors.next_incarnation().0..).map(MirrorIncarnation);
         for ((requested, id), incarnation) in
             request.topics.iter().zip(topic_ids).zip(incarnations)

@@ -139,7 +139,8 @@ impl MetadataImage {
     ) -> Result<Vec<MetadataRecord>, Error> {
         let StagedTopic { live, staged, staging } = topic;
         assert!(staged.log_incarnation > live.log_incarnation, "incarnations only grow");
-        let (topic_id, source_id) = (live.id, staging.source_id);
+        let topic_id = live.id;
+        let source_id = staging.source_id;
         let swap = Swap {
             staging_id: staged.id,
             staging_name: staged.name.clone(),
@@ -193,7 +194,8 @@ impl MetadataImage {
         partition: PartitionIndex,
         requested: &PartitionToSwap,
     ) -> Result<PartitionChange, Error> {
-        let (old, new) = (topic.live.partition(partition)?, topic.staged.partition(partition)?);
+        let old = topic.live.partition(partition)?;
+        let new = topic.staged.partition(partition)?;
         let verification = &requested.verification;
         let mut isr = new.isr.clone();
         isr.retain(|id| {
@@ -237,7 +239,8 @@ impl StagedTopic<'_> {
         requested: &PartitionToSwap,
         now: TimestampMs,
     ) -> Result<MirrorHistory, Error> {
-        let (old, new) = (self.live.partition(partition)?, self.staged.partition(partition)?);
+        let old = self.live.partition(partition)?;
+        let new = self.staged.partition(partition)?;
         let start = self.staged.staging_start(partition).expect("each partition has a start");
         let end = Offset(requested.end_offset);
         let has_backfilled =

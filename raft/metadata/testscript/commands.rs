@@ -433,7 +433,8 @@ pub(super) fn topic_id(script: &Script, name: &str) -> TopicId {
 }
 
 fn isr(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let (id, index) = (topic_id(script, args.word(0)), PartitionIndex(args.number(1)));
+    let id = topic_id(script, args.word(0));
+    let index = PartitionIndex(args.number(1));
     let topic = script.image.topics.by_id(id);
     let image = topic.and_then(|topic| topic.partitions.get(&index)).cloned();
     let broker: i32 = args.get("by").expect("by=broker");
@@ -713,7 +714,8 @@ fn resume(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 }
 
 fn stopped(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
-    let (id, partition) = (topic_id(script, args.word(1)), args.number(2));
+    let id = topic_id(script, args.word(1));
+    let partition = args.number(2);
     let at = TopicIdPartition { topic_id: id, partition: PartitionIndex(partition) };
     let found = script.image.topics.partition(at);
     let (leader, epoch) =

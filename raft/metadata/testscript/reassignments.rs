@@ -36,14 +36,16 @@ pub(super) fn alter(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 /// `reassignments [TOPIC PARTITIONS]`.
 pub(super) fn list(script: &Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = args.words.first().map(|name| {
-        let (name, partition_indexes) = ((*name).to_owned(), numbers(args.word(1)));
+        let name = (*name).to_owned();
+        let partition_indexes = numbers(args.word(1));
         vec![ListPartitionReassignmentsTopics { name, partition_indexes }]
     });
     let request = ListPartitionReassignmentsRequest { topics, ..Default::default() };
     let mut lines = Vec::new();
     for topic in script.image.list_reassignments(&request).topics {
         lines.extend(topic.partitions.iter().map(|partition| {
-            let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
+            let adding = &partition.adding_replicas;
+            let removing = &partition.removing_replicas;
             let name = format!("{}-{}", topic.name, partition.partition_index);
             format!(
                 "{name} replicas={:?} adding={adding:?} removing={removing:?}",

@@ -94,7 +94,8 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
             format!("Staging {} run={}{seal}", topic(r.topic_id), r.staging.run_id)
         }
         MetadataRecord::Swap(r) => {
-            let (from, first) = (&r.swap.staging_name, r.swap.first_incarnation);
+            let from = &r.swap.staging_name;
+            let first = r.swap.first_incarnation;
             format!("Swap {} from={from} first_incarnation={first}", topic(r.topic_id))
         }
         MetadataRecord::RequestCompleted(r) => format!("RequestCompleted {}", r.request_id),
@@ -108,7 +109,9 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
 fn mirror_topic_state(topic: &str, r: &MirrorTopicState) -> String {
     let adopted = if r.adopted { " adopted" } else { "" };
     let keeps = if r.keeps_local_records { " keeps-local" } else { "" };
-    let (mirror, desired, life) = (&r.mirror, r.desired, r.incarnation);
+    let mirror = &r.mirror;
+    let desired = r.desired;
+    let life = r.incarnation;
     format!("MirrorTopicState {topic} {mirror} {desired:?}{adopted}{keeps} incarnation={life}")
 }
 

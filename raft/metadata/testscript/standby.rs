@@ -155,7 +155,8 @@ fn act(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         action: action as i8,
         topics: topics.collect(),
     };
-    let (ids, seed) = (script.fresh_ids(request.topics.len()), args.get("seed").unwrap_or(1));
+    let ids = script.fresh_ids(request.topics.len());
+    let seed = args.get("seed").unwrap_or(1);
     let decision =
         script.image.decide_stage_mirror_topics(&request, &ids, seed, TimestampMs(8_000));
     finish(script, decision, |_| vec!["= ok".to_owned()])

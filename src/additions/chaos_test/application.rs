@@ -72,7 +72,8 @@ impl Application {
         directory: &Path,
         recorder: Rc<Recorder>,
     ) -> Application {
-        let (logs, services) = (Logs::new(plan, directory), plan.services.len().max(1));
+        let logs = Logs::new(plan, directory);
+        let services = plan.services.len().max(1);
         let instances = (1..=services * usize::from(plan.instances)).map(Instance::due).collect();
         Application { launcher, logs, target: None, services, instances, recorder }
     }

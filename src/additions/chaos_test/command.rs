@@ -38,7 +38,8 @@ pub fn run(options: &Options, is_json: bool) -> ExitCode {
         Ok(plans) => plans,
         Err(error) => return judge(format, report, |_, _| Err(error)).0.into(),
     };
-    let (count, mut verdicts) = (plans.len(), Vec::new());
+    let count = plans.len();
+    let mut verdicts = Vec::new();
     for plan in plans {
         let name = plan.name.clone().unwrap_or_default();
         let own =

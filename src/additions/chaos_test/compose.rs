@@ -55,7 +55,8 @@ impl Project {
     /// Reads the files, and points the plan's addresses at the project's own containers. It
     /// creates nothing in Docker yet. The output of all services will be saved in `logs`.
     pub async fn prepare(plan: &mut Plan, logs: &Path) -> Result<Project> {
-        let (mut reading, file) = (Command::new("docker"), plan.compose.join(" and "));
+        let mut reading = Command::new("docker");
+        let file = plan.compose.join(" and ");
         reading.arg("compose").args(plan.compose.iter().flat_map(|file| ["--file", file]));
         reading.args(["config", "--format", "json"]);
         let text = run(&mut reading).await.with_context(|| format!("--compose {file}"))?;
@@ -155,7 +156,8 @@ impl Project {
         }
         let bootstrap = Vec::from_iter(brokers.iter().map(|port| format!("{HOST}:{port}")));
         let mut addresses = Addresses { bootstrap: bootstrap.join(","), ..Addresses::default() };
-        let (kafkas, registries) = (self.model.brokers.clone(), self.model.registries.clone());
+        let kafkas = self.model.brokers.clone();
+        let registries = self.model.registries.clone();
         let mut expose = async |ports: &[u16], replaced: Option<&Endpoint>, name: &str| {
             let address = format!("{HOST}:{}", gateway.expose(0, ports).await?);
             if let Some(endpoint) = replaced {
@@ -179,7 +181,8 @@ impl Project {
             addresses.schema_registry = Some(format!("{}://{address}", scheme.0));
         }
         for (dependency, replaced) in dependencies.iter().zip(&self.replaced) {
-            let (name, Some(relay)) = (&dependency.planned.name, dependency.address) else {
+            let name = &dependency.planned.name;
+            let Some(relay) = dependency.address else {
                 continue;
             };
             let address = expose(&[relay.port()], replaced.as_ref(), name).await?;
@@ -200,8 +203,8 @@ impl Project {
         let format =
             "{{.State.Status}} {{.State.ExitCode}} {{with .State.Health}}{{.Status}}{{end}}";
         for (service, condition) in &self.model.conditions {
-            let (wait, name) =
-                (Wait::new(plan.stuck_after, POLL_INTERVAL), format!("{}-{service}", self.name));
+            let wait = Wait::new(plan.stuck_after, POLL_INTERVAL);
+            let name = format!("{}-{service}", self.name);
             loop {
                 let state = self.docker(&["inspect", "--format", format, &name]).await?;
                 match (&**condition, Vec::from_iter(state.split_whitespace()).as_slice()) {

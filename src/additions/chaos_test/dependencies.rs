@@ -61,13 +61,15 @@ impl Dependency {
 
     async fn start(planned: PlannedDependency, ids: Ids) -> Result<Dependency> {
         let (sender, notices) = mpsc::channel(NOTICES_MAX);
-        let (gate, mut address) = (Arc::new(Gate::new(ids, sender)), None);
+        let gate = Arc::new(Gate::new(ids, sender));
+        let mut address = None;
         if planned.kind.sees_calls() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             address = Some(listener.local_addr()?);
             tokio::spawn(accept(listener, Arc::clone(&gate), planned.kind.clone()));
         }
-        let (notices, (mending, down_since_ms)) = (RefCell::new(notices), Default::default());
+        let notices = RefCell::new(notices);
+        let (mending, down_since_ms) = Default::default();
         Ok(Dependency { planned, address, gate, notices, mending, down_since_ms })
     }
 
@@ -165,7 +167,8 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, kind: DependencyKind) {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let (gate, kind) = (Arc::clone(&gate), kind.clone());
+        let gate = Arc::clone(&gate);
+        let kind = kind.clone();
         tokio::spawn(async move {
             stream.set_nodelay(true).ok();
             let served = async {

@@ -304,8 +304,8 @@ impl History {
     }
 
     fn set_results(&mut self, sink: usize, record: Number, found: (u32, Place), time_ms: f64) {
-        let (Results { by_record, grown_ms, .. }, (count, first)) =
-            (&mut self.results[sink], found);
+        let Results { by_record, grown_ms, .. } = &mut self.results[sink];
+        let (count, first) = found;
         if !by_record.contains_key(&record) {
             *grown_ms = time_ms;
         }

@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn id_counts_once_for_a_record_and_not_for_another_run() {
-        let (ids, other) =
-            (Ids { prefix: "234567890".into() }, Ids { prefix: "834567890".into() });
+        let ids = Ids { prefix: "234567890".into() };
+        let other = Ids { prefix: "834567890".into() };
         let value = format!("{} {}{} 234567890+000003", other.of(1), ids.of(2), ids.of(40));
         let found = ids.find([ids.of(2).as_bytes(), value.as_bytes(), b"\xff"]);
         assert_eq!(found, BTreeSet::from([2, 40]));

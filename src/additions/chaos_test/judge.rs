@@ -108,7 +108,9 @@ impl Judge {
     }
 
     fn end_round(&mut self) {
-        let (findings, bugs, history) = (self.findings(), self.bugs(), &self.history);
+        let findings = self.findings();
+        let bugs = self.bugs();
+        let history = &self.history;
         let Some(result) = &mut self.current else { return };
         result.records += history.current().count();
         result.warnings.extend(warnings(history, &findings, &result.scenario.name));

@@ -120,8 +120,8 @@ fn length(path: &Path) -> u64 {
 /// Indented lines are the frames of stack traces, or lists of settings. A line that ends with a
 /// colon only announces the error.
 fn is_error(line: &str) -> bool {
-    let (lowercase, is_routine) =
-        (line.to_lowercase(), line.contains("INFO") || line.contains("DEBUG"));
+    let lowercase = line.to_lowercase();
+    let is_routine = line.contains("INFO") || line.contains("DEBUG");
     ERROR_WORDS.iter().any(|word| lowercase.contains(word))
         && !(is_routine || line.starts_with(char::is_whitespace) || line.ends_with(':'))
 }

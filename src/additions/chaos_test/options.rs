@@ -319,7 +319,8 @@ impl Options {
     }
 
     fn plan(&self, settings: &Settings, test: Option<&Declared>) -> Result<Plan> {
-        let (name, no_reasons) = (test.map(|test| &*test.name), BTreeMap::new());
+        let name = test.map(|test| &*test.name);
+        let no_reasons = BTreeMap::new();
         let reasons = test.map_or(&no_reasons, |test| &test.reasons);
         let mut plan =
             settings.parse()?.plan(&|choice| self.given.repeat(name, choice), reasons)?;
@@ -423,7 +424,8 @@ impl TestOptions {
         repeat: &dyn Fn(&str) -> String,
         reasons: &BTreeMap<String, String>,
     ) -> Result<Vec<PlannedScenario>> {
-        let (is_default, mut planned) = (self.only.is_empty() && !self.failover, Vec::new());
+        let is_default = self.only.is_empty() && !self.failover;
+        let mut planned = Vec::new();
         for row in scenarios::ALL {
             let is_among = |names: &[String]| names.iter().any(|name| name == row.name);
             let (is_chosen, choice) = match row.kind == Kind::Failover {

@@ -73,7 +73,8 @@ impl Process {
     ) -> io::Result<Process> {
         command.process_group(0).stdout(output).stderr(errors);
         let id = format!("{:016x}", RandomState::new().hash_one(0));
-        let (mut child, mark) = (command.env(MARK, &id).spawn()?, format!("{MARK}={id}"));
+        let mut child = command.env(MARK, &id).spawn()?;
+        let mark = format!("{MARK}={id}");
         let mut guard = Command::new("/bin/sh");
         guard.args(["-c", GUARD, &child.id().to_string()]).process_group(0);
         guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -108,7 +109,8 @@ impl Process {
     ) -> Result<(Finished, Process)> {
         let [mut given, output, errors] = [tempfile()?, tempfile()?, tempfile()?];
         given.write_all(input).and_then(|()| given.rewind())?;
-        let (command, copies) = (command.stdin(given), (output.try_clone()?, errors.try_clone()?));
+        let command = command.stdin(given);
+        let copies = (output.try_clone()?, errors.try_clone()?);
         let mut process = Process::spawn_with_input(command, copies.0.into(), copies.1.into())?;
         let status = await_end(&mut process.child, timeout).await?;
         Ok((Finished { status, output: read(&output)?, errors: read(&errors)? }, process))
@@ -161,7 +163,8 @@ impl Drop for Process {
 
 impl Cleanup {
     pub fn prepare(command: &Command) -> io::Result<Cleanup> {
-        let (mut waiting, output) = (Command::new("/bin/sh"), tempfile()?);
+        let mut waiting = Command::new("/bin/sh");
+        let output = tempfile()?;
         waiting.args(["-c", CLEANUP, "sh"]).arg(command.get_program()).args(command.get_args());
         waiting.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
         waiting.stdin(Stdio::piped()).stdout(output.try_clone()?).stderr(output.try_clone()?);

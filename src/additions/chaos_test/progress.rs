@@ -196,7 +196,8 @@ impl History {
         };
         fetched(true).any(|first| {
             fetched(false).any(|again| {
-                let (one, other) = (first.offsets(), again.offsets());
+                let one = first.offsets();
+                let other = again.offsets();
                 (&first.topic, first.partition) == (&again.topic, again.partition)
                     && one.start < other.end
                     && other.start < one.end

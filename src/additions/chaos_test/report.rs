@@ -42,7 +42,8 @@ impl Format {
         };
         let (value, text) = match event {
             Event::Ready => {
-                let (status, summary) = (Status::Passed, outcome.baseline.summary.clone());
+                let status = Status::Passed;
+                let summary = outcome.baseline.summary.clone();
                 let value = json!({"scenario": "no-faults", "status": status, "summary": summary});
                 (value, row("no faults", (status, summary)))
             }
@@ -146,7 +147,8 @@ fn failures(outcome: &Outcome) -> impl Iterator<Item = (&ScenarioResult, &Failur
 
 /// Explains each cause once. The verdict comes last, where a reader looks first.
 fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
-    let (mut parts, mut explained) = (vec![wrapped(&notes(outcome).join("\n"))], BTreeSet::new());
+    let mut parts = vec![wrapped(&notes(outcome).join("\n"))];
+    let mut explained = BTreeSet::new();
     let key = |result: &ScenarioResult, failure: &Failure| {
         let name = failure.cause.as_ref().map_or(&*result.scenario.name, |cause| cause.name);
         let kind = failure.cause.is_none().then_some(failure.finding.kind);
@@ -177,8 +179,8 @@ fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
 
 /// The lines that explain a failure.
 fn details(result: &ScenarioResult, failure: &Failure) -> Vec<String> {
-    let (name, Failure { finding, story, cause, is_accepted, .. }) =
-        (&result.scenario.name, failure);
+    let name = &result.scenario.name;
+    let Failure { finding, story, cause, is_accepted, .. } = failure;
     let accepted = if *is_accepted { " (accepted)" } else { "" };
     let mut lines = vec![format!("In {name}, {}{accepted}:", finding.summary())];
     lines.extend(story.lines().iter().map(|line| format!("  {line}")));

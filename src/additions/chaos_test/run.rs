@@ -47,7 +47,8 @@ pub struct Interrupted;
 
 /// The application's output goes to `directory`.
 pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> {
-    let (samples, ids) = (Sample::read_all(&plan)?, Ids::random());
+    let samples = Sample::read_all(&plan)?;
+    let ids = Ids::random();
     recorder.record(Event::Began {
         plan: Box::new(plan.clone()),
         ids: ids.clone(),
@@ -171,11 +172,14 @@ async fn all_rounds(
     cluster: &Cluster,
     standby: Option<&Cluster>,
 ) -> Result<()> {
-    let (plan, began, stage) = (&subject.plan, Instant::now(), Stage::new(subject, cluster));
+    let plan = &subject.plan;
+    let began = Instant::now();
+    let stage = Stage::new(subject, cluster);
     let ordinary = async {
         let start = Box::pin(baseline::run(&stage)).await?;
         let choices = scenarios::planned(plan).filter(|choice| choice.row.kind != Kind::Failover);
-        let (choices, mut shown) = (Vec::from_iter(choices), None::<Instant>);
+        let choices = Vec::from_iter(choices);
+        let mut shown = None::<Instant>;
         // The mix comes before the scenarios that leave the application far behind.
         let mix_index = choices.partition_point(|choice| choice.row.kind != Kind::Last);
         for index in 0..=choices.len() {
@@ -183,8 +187,8 @@ async fn all_rounds(
                 Box::pin(mix(&stage, choices.clone(), began + duration)).await?;
             }
             let Some(choice) = choices.get(index) else { break };
-            let (scenarios, time) =
-                (choices.len() - index, forecast::time_for(&stage, &choices[index..], start));
+            let scenarios = choices.len() - index;
+            let time = forecast::time_for(&stage, &choices[index..], start);
             let time = time.max(
                 (began + plan.duration.unwrap_or_default())
                     .saturating_duration_since(Instant::now()),
@@ -217,7 +221,8 @@ async fn mix(stage: &Stage<'_>, mut choices: Vec<Choice<'_>>, end: Instant) -> R
         if stage.history(|history| history.is_blocked) {
             break;
         }
-        let (choice, left) = (choices[choose(choices.len(), seed, turn)], end - Instant::now());
+        let choice = choices[choose(choices.len(), seed, turn)];
+        let left = end - Instant::now();
         Box::pin(rounds::run(stage, choice, left)).await?;
     }
     Ok(())

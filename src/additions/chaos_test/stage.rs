@@ -307,7 +307,8 @@ impl<'a> Stage<'a> {
 
     /// Waits until `is_done`, which gets the time since the application has last made progress.
     pub async fn watch_progress(&self, mut is_done: impl FnMut(&History, Duration) -> bool) {
-        let (mut steps, mut since) = (0, Instant::now());
+        let mut steps = 0;
+        let mut since = Instant::now();
         loop {
             let now = self.history(History::steps);
             if now > steps {

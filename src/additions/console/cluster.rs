@@ -110,7 +110,8 @@ struct UnhealthyPartition {
     (status = 200, description = "The cluster as this process sees it", body = ClusterOverview),
 ))]
 pub async fn describe(console: State<Console>, headers: HeaderMap) -> Json<ClusterOverview> {
-    let (chaos, siblings) = (&console.chaos, console.shared.siblings.as_ref());
+    let chaos = &console.chaos;
+    let siblings = console.shared.siblings.as_ref();
     let newest = chaos.newest_image();
     let image = newest.clone().unwrap_or_default();
     let nodes = nodes(chaos, &image).await;
@@ -157,7 +158,8 @@ fn chaos_access(chaos: &Chaos, headers: &HeaderMap) -> ChaosAccess {
 }
 
 async fn nodes(chaos: &Chaos, image: &MetadataImage) -> Vec<NodeOverview> {
-    let (local, members) = (chaos.status().await.nodes, chaos.cluster().members());
+    let local = chaos.status().await.nodes;
+    let members = chaos.cluster().members();
     let mut nodes: BTreeMap<i32, NodeOverview> = BTreeMap::new();
     let newest =
         chaos.cluster().brokers().into_values().max_by_key(|broker| broker.host.image_version());

@@ -183,7 +183,8 @@ impl Encoder {
         message: Option<String>,
     ) -> Result<Encoder, Error> {
         let subject = chosen_subject.clone().unwrap_or_else(|| format!("{topic}-{part}"));
-        let (name, topic) = (subject.clone(), topic.to_owned());
+        let name = subject.clone();
+        let topic = topic.to_owned();
         let look_up = move |state: &registry::State| {
             let id = state.versions(&name).last().map(|latest| latest.id);
             let schema = id.map(|id| state.schema(id).map(|schema| (id, schema)));
@@ -242,7 +243,8 @@ async fn reset(
         // Negative times have special meanings in the protocol.
         ResetTarget::TimeMs(time) => OffsetSpec::Timestamp(time.max(0)),
     };
-    let (admin, image) = (admin(console), best_broker(console)?.host.image());
+    let admin = admin(console);
+    let image = best_broker(console)?.host.image();
     let unknown = |what| ErrorKind::NoMatch.because(format!("there is no {what}"));
     let found = Box::pin(groups::read_group(&admin, &id)).await.map_err(failed)?;
     let (group, committed) = found.ok_or_else(|| unknown(format!("group '{id}'")))?;

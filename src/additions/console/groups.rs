@@ -108,7 +108,8 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<GroupList> {
-    let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
+    let scan = ClusterScan::begin(&console).await?;
+    let matches = filter.matcher();
     let all = listings(&scan).await.into_values().filter(|group| matches(&group.id));
     let (total, page) = if let Some(topic) = &topic {
         let readers = readers_of(&scan, all.collect(), topic).await;
@@ -265,7 +266,8 @@ async fn read_groups(scan: &ClusterScan<'_>, groups: &[GroupListing]) -> Vec<Rea
 /// The groups of those coordinators that respond, by name.
 async fn listings(scan: &ClusterScan<'_>) -> BTreeMap<String, GroupListing> {
     let Ok(topic) = scan.topic(raft::CONSUMER_OFFSETS) else { return BTreeMap::new() };
-    let (partitions, mut queries) = (Vec::from_iter(topics::partitions(topic)), Vec::new());
+    let partitions = Vec::from_iter(topics::partitions(topic));
+    let mut queries = Vec::new();
     for broker in scan.by_leader(&partitions).into_keys() {
         let query = Box::pin(listings_at(scan, broker));
         queries.push(scan.query(format!("the groups on node {broker}"), query));

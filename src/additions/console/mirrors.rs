@@ -177,7 +177,8 @@ pub async fn describe(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<MirrorDetails> {
-    let ((scan, admin), matches) = (ClusterScan::of_mirrors(&console).await?, filter.matcher());
+    let (scan, admin) = ClusterScan::of_mirrors(&console).await?;
+    let matches = filter.matcher();
     check_mirror_exists(&scan.image, &name)?;
     let mut rows = scan.require("the mirror", Box::pin(admin.describe(Some(&name)))).await?;
     rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
@@ -255,8 +256,8 @@ async fn perform(
     let outcome = match action {
         MirrorAction::Check => {
             let readiness = Box::pin(admin.check(mirror, check::TIMEOUT)).await?;
-            let (output, check) =
-                (wording::standby::check::verdict(&readiness), Some(readiness.into()));
+            let output = wording::standby::check::verdict(&readiness);
+            let check = Some(readiness.into());
             return Ok(MirrorOutcome { ok: true, output, check, ..MirrorOutcome::default() });
         }
         MirrorAction::Pause => pause(admin, mirror, topics).await?,

@@ -79,8 +79,10 @@ impl Paging {
         max: usize,
         items: impl IntoIterator<Item = T>,
     ) -> Result<(usize, Vec<T>), Error> {
-        let (offset, limit) = (self.offset.unwrap_or(0), checked_limit(self.limit, default, max)?);
-        let (mut total, mut page) = (0, Vec::new());
+        let offset = self.offset.unwrap_or(0);
+        let limit = checked_limit(self.limit, default, max)?;
+        let mut total = 0;
+        let mut page = Vec::new();
         for item in items {
             if total >= offset && page.len() < limit {
                 page.push(item);

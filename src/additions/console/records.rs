@@ -167,7 +167,8 @@ pub async fn list(
     );
     // Every other offset may be a transaction's marker.
     let window = i64::try_from(2 * limit).unwrap_or(i64::MAX);
-    let (decoder, mut reads) = (Arc::new(Decoder::new(&console)), Vec::new());
+    let decoder = Arc::new(Decoder::new(&console));
+    let mut reads = Vec::new();
     for (leader, led) in scan.by_leader(&partitions) {
         for at in led {
             let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
@@ -182,7 +183,8 @@ pub async fn list(
             reads.push(scan.query(format!("the records of {at}"), read));
         }
     }
-    let (mut records, mut partitions_read) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut partitions_read = 0;
     let mut reads = stream::iter(reads).buffer_unordered(PARTITIONS_AT_ONCE);
     while let Some(read) = reads.next().await {
         partitions_read += usize::from(read.is_some());
@@ -201,7 +203,8 @@ pub async fn list(
     let is_paged = order == Order::OldestFirst && partitions.len() == 1;
     let next_offset = records.last().map(|last| last.offset + 1);
     let next_offset = next_offset.filter(|next| is_paged && ends.values().any(|end| next < end));
-    let (partitions, problems) = (topic.partitions.len(), scan.problems());
+    let partitions = topic.partitions.len();
+    let problems = scan.problems();
     Ok(Json(RecordList { partitions, partitions_read, records, next_offset, problems }))
 }
 
@@ -239,7 +242,8 @@ async fn read(
     offsets: Range<i64>,
     selection @ Selection { order, limit, extent }: Selection,
 ) -> anyhow::Result<Vec<ListedRecord>> {
-    let (mut batches, mut fetches) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut fetches = 0;
     position.offset = offsets.start;
     while position.offset < offsets.end {
         let fetched = fetch(scan, leader, &position).await?;

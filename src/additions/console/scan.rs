@@ -139,7 +139,8 @@ impl ClusterScan<'_> {
 
     /// The offsets of those partitions whose leader responds.
     pub async fn offsets(&self, partitions: &[TopicPartition], spec: OffsetSpec) -> Offsets {
-        let (by_leader, mut queries) = (self.by_leader(partitions), Vec::new());
+        let by_leader = self.by_leader(partitions);
+        let mut queries = Vec::new();
         for (leader, led) in &by_leader {
             let query = Box::pin(self.admin.offsets_at(*leader, led, spec));
             queries.push(self.query(format!("the offsets on node {leader}"), query));

@@ -120,7 +120,8 @@ fn pattern(text: &str) -> Result<Regex, regex::Error> {
 
 impl Search {
     fn run(mut self, fetched: &Fetched) -> Result<SearchStep, Error> {
-        let (start, end) = (self.step.next_offset, self.query.to_offset);
+        let start = self.step.next_offset;
+        let end = self.query.to_offset;
         if fetched.next_offset == start && start < end {
             self.skip_to(end, "the leader returned no records");
         } else if fetched.batches.iter().all(|batch| self.search_or_skip(batch)) {
@@ -140,7 +141,9 @@ impl Search {
     }
 
     fn skip_to(&mut self, offset: i64, why: &str) {
-        let (first, last, partition) = (self.step.next_offset, offset - 1, self.query.partition);
+        let first = self.step.next_offset;
+        let last = offset - 1;
+        let partition = self.query.partition;
         let skipped = format!("Offsets {first} to {last} of partition {partition}");
         self.step.problems.push(format!("{skipped} were not searched: {why}."));
         self.step.next_offset = offset;

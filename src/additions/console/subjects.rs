@@ -75,7 +75,8 @@ pub async fn list(
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<SubjectList> {
     let latest = move |state: &registry::State| {
-        let (mut subjects, matches) = (state.subjects(), filter.matcher());
+        let mut subjects = state.subjects();
+        let matches = filter.matcher();
         subjects.retain(|subject| {
             matches(subject) && (topic.is_none() || topic_of(subject) == topic.as_deref())
         });

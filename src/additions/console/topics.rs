@@ -106,7 +106,8 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<TopicList> {
-    let (scan, matches) = (ClusterScan::begin(&console).await?, filter.matcher());
+    let scan = ClusterScan::begin(&console).await?;
+    let matches = filter.matcher();
     let is_listed =
         |name: &str| matches(name) && (internal == Some(true) || !console.is_internal(name));
     let (total, page) =
@@ -200,7 +201,8 @@ fn mirror(topic: &TopicImage) -> Option<String> {
 }
 
 fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
-    let (own, of_broker) = (scan.image.configs.topic_settings(topic), scan.broker.host.settings());
+    let own = scan.image.configs.topic_settings(topic);
+    let of_broker = scan.broker.host.settings();
     let described = config::describe_topic(own, of_broker.broker()).into_iter();
     described
         .map(|setting| TopicSetting {

@@ -81,12 +81,14 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<ActorList> {
-    let (now_ms, tree) = (now_ms(), console.chaos.tree().await);
+    let now_ms = now_ms();
+    let tree = console.chaos.tree().await;
     let undo = faults(&console.chaos).await.into_iter().chain(pauses(&tree));
     let (total, listed) = if parent.is_none() && filter.is_empty() {
         (tree.len(), outline(&tree, checked_limit(paging.limit, SIBLINGS_DEFAULT, SIBLINGS_MAX)?))
     } else {
-        let (matches, is_child) = (filter.matcher(), |actor: &ActorInfo| actor.parent == parent);
+        let matches = filter.matcher();
+        let is_child = |actor: &ActorInfo| actor.parent == parent;
         let below = tree.iter().filter(|actor| parent.is_none() || is_child(actor));
         paging.page(below.filter(|actor| matches(&actor.path)))?
     };
@@ -127,7 +129,8 @@ fn outline(tree: &[ActorInfo], limit: usize) -> Vec<&ActorInfo> {
         });
         chosen.extend(indexes.into_iter().take(limit));
     }
-    let (mut paths, mut listed) = (BTreeSet::new(), Vec::new());
+    let mut paths = BTreeSet::new();
+    let mut listed = Vec::new();
     for (index, actor) in tree.iter().enumerate() {
         if actor
             .parent

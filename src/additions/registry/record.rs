@@ -61,7 +61,8 @@ impl Record {
     }
 
     pub(crate) fn tombstone(version: &Version) -> Record {
-        let (subject, version) = (json!(version.subject), version.version);
+        let subject = json!(version.subject);
+        let version = version.version;
         let key =
             format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{version},"magic":1}}"#);
         Record { key: key.into(), value: None }
@@ -126,7 +127,8 @@ impl Change {
 
 fn decode_version(value: &Object) -> Result<Version, Error> {
     let format = value.get("schemaType").and_then(Value::as_str).unwrap_or("AVRO");
-    let (text, contract) = (string(value, "schema")?, contract(value));
+    let text = string(value, "schema")?;
+    let contract = contract(value);
     let references = references(value).map_err(|error| unreadable(&error.to_string()))?;
     // Confluent's registry stores the hash if it has encrypted a part of the metadata.
     let hash = value.get("md5").and_then(|hash| BASE64_STANDARD.decode(hash.as_str()?).ok());

@@ -80,7 +80,8 @@ impl Registry {
             let tls = tls.then(|| tls_of_nodes(chaos)).transpose()?;
             let socket = BoundSocket::bind(&listen, port).await.map_err(port_error)?;
             let listener = socket.listen(LISTEN_BACKLOG).map_err(port_error)?;
-            let (owned, writer) = (chaos.clone(), Arc::default());
+            let owned = chaos.clone();
+            let writer = Arc::default();
             let build = move || Store::new(&owned, Arc::clone(&writer));
             if !is_mirrored {
                 build().create_topic().await?;

@@ -180,7 +180,8 @@ impl Handler<'_> {
     }
 
     fn list_uses(&self, id: &str, describe: fn(&Version) -> Value) -> Response {
-        let (schema, with_deleted) = (self.find_id(id)?, self.request.flag("deleted")?);
+        let schema = self.find_id(id)?;
+        let with_deleted = self.request.flag("deleted")?;
         let mut versions = Vec::from_iter(self.state.with_id(schema.id));
         versions
             .retain(|other| other.is_listed(with_deleted) && other.context() == schema.context());
@@ -267,8 +268,8 @@ impl Handler<'_> {
     }
 
     fn look_up(&self, subject: &str) -> Response {
-        let (submission, with_deleted) =
-            (self.request.submission()?, self.request.flag("deleted")?);
+        let submission = self.request.submission()?;
+        let with_deleted = self.request.flag("deleted")?;
         self.describe(self.state.look_up(subject, &submission, with_deleted)?)
     }
 

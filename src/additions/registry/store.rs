@@ -227,7 +227,8 @@ impl Store {
     }
 
     async fn read(&mut self, topic: &Topic, end: i64) -> client::Result<()> {
-        let (id, offsets) = (topic.id(), self.cache.next_offset..end);
+        let id = topic.id();
+        let offsets = self.cache.next_offset..end;
         let mut reader = PartitionReader::new(topic, PARTITION, offsets, Isolation::Uncommitted);
         while let Some(batch) = in_time(reader.next()).await? {
             if !batch.header.is_control() {
@@ -239,7 +240,8 @@ impl Store {
 
     /// Keeps new ids above all that this process has seen, and far above those of a mirror.
     fn reserve_ids(&mut self) {
-        let (mut writer, state) = (self.writer.lock(), &mut self.cache.state);
+        let mut writer = self.writer.lock();
+        let state = &mut self.cache.state;
         writer.highest_id = writer.highest_id.max(state.highest_id());
         if self.cache.origin.is_some_and(|(status, _)| status.was_mirrored) {
             writer.highest_id = writer.highest_id.max(FIRST_ID_AFTER_MIRROR - 1);
@@ -275,7 +277,8 @@ impl Cache {
         let position = Position { partition, topic_id, offset: self.next_offset };
         for record in fetch::records(&position, batch)? {
             let record = record?;
-            let (offset, key) = (record.offset.0, record.key.unwrap_or_default());
+            let offset = record.offset.0;
+            let key = record.key.unwrap_or_default();
             self.next_offset = offset + 1;
             if key == NO_OP_KEY {
                 continue;

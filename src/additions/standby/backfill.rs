@@ -193,7 +193,8 @@ impl<'a> Backfill<'a> {
         let Backfill { context, partitions, .. } = &mut self;
         // An open transaction is only a warning here, because the real run waits for it.
         if let Some(id) = comparison.open_transaction.take() {
-            let (topic, partition) = (id.topic.to_string(), id.partition.0);
+            let topic = id.topic.to_string();
+            let partition = id.partition.0;
             context.warn(FailbackNote::TransactionStillOpen { topic, partition });
         }
         let mut refusals = comparison.refusals();

@@ -148,7 +148,8 @@ impl Status<'_> {
         let readiness = readiness
             .with_context(|| format!("Cannot check the standby at {}", connection.servers))?;
         // These only choose the advice, so the status does not fail without them.
-        let (mut usage, mut unrestorable) = (None, None);
+        let mut usage = None;
+        let mut unrestorable = None;
         if readiness.verdict == Verdict::FailedOver {
             usage = if_known(usage::find(admin, mirror)).await;
         }

@@ -191,7 +191,8 @@ impl Admin {
             let peer = "The cluster".to_owned();
             let mut last = net::Error::Unreachable { peer, reason: "it lists no brokers".into() };
             for node in nodes {
-                let (client, request) = (&self.client, request.clone());
+                let client = &self.client;
+                let request = request.clone();
                 // A preview compares logs over the link to the source, which may be slow.
                 let outcome = if request.api_key() == ApiKey::PreviewMirrorStart {
                     Box::pin(client.call_while_alive(node, request, self.timeout)).await
@@ -245,7 +246,8 @@ impl Admin {
     /// Waits until the cluster lists a broker, and reports why it does not. False if it still
     /// lists none after the timeout.
     pub async fn wait_for_brokers(&self) -> Result<bool> {
-        let (wait, mut notice) = (Wait::new(self.timeout, RETRY_PAUSE), self.retry_notice());
+        let wait = Wait::new(self.timeout, RETRY_PAUSE);
+        let mut notice = self.retry_notice();
         loop {
             let has_brokers = self.brokers().await.map(|brokers| !brokers.is_empty());
             match &has_brokers {

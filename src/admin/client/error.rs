@@ -128,7 +128,8 @@ pub fn check_mirror(subject: &str, code: i16, message: Option<&str>) -> Result<(
     let Some(code) = MirrorErrorCode::known(code) else {
         return check(subject, code, message);
     };
-    let (subject, message) = (subject.to_owned(), message.map(str::to_owned));
+    let subject = subject.to_owned();
+    let message = message.map(str::to_owned);
     Err(Error::MirrorRefused { subject, code, message })
 }
 
@@ -149,7 +150,8 @@ fn text(
 ) -> String {
     let separator = if subject.is_empty() { "" } else { ": " };
     let text = message.as_deref().filter(|message| !message.is_empty()).unwrap_or(meaning);
-    let (subject, text) = (escape(subject), escape(text));
+    let subject = escape(subject);
+    let text = escape(text);
     format!("{subject}{separator}{} ({code}): {text}", upper_snake_case(&format!("{name:?}")))
 }
 

@@ -207,7 +207,8 @@ impl Member {
         let all: Vec<_> = topics.iter().flat_map(TopicDescription::topic_partitions).collect();
         let Subscription::Partition(wanted) = &self.subscription else { return Ok(all) };
         if !all.is_empty() && !all.contains(wanted) {
-            let (topic, last) = (&wanted.topic, all.len() - 1);
+            let topic = &wanted.topic;
+            let last = all.len() - 1;
             let index = wanted.partition;
             let why = format!("Topic '{topic}' has no partition {index}, only 0 to {last}");
             return Err(Error::Failed(why));

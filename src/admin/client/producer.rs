@@ -165,7 +165,8 @@ impl Producer {
         let requests =
             by_leader.into_iter().map(|(leader, data)| self.produce(topic, leader, data));
         let outcomes: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
-        let (mut must_retry, mut refusal) = (false, None);
+        let mut must_retry = false;
+        let mut refusal = None;
         // All outcomes are counted before a refusal is returned.
         for (index, outcome) in outcomes {
             match outcome {
@@ -313,13 +314,15 @@ impl Queue {
             if let Some((id, epoch)) = identity {
                 builder = builder.producer(id, epoch, Sequence(self.sequence));
             }
-            let (mut count, mut size) = (0, 0);
+            let mut count = 0;
+            let mut size = 0;
             for record in &self.records {
                 if count > 0 && size + record.size() > settings.batch_bytes_max {
                     break;
                 }
                 (count, size) = (count + 1, size + record.size());
-                let (key, value) = (record.key.as_deref(), record.value.as_deref());
+                let key = record.key.as_deref();
+                let value = record.value.as_deref();
                 builder.append(record.timestamp, key, value, &record.headers);
             }
             Batch { bytes: builder.build(), count, size, first_sent: Instant::now(), failures: 0 }

@@ -68,7 +68,8 @@ pub struct Topic {
 impl Topic {
     /// Creates the topic, and waits for its leaders.
     pub async fn create(client: &Client, definition: CreatableTopic) -> Result<Topic> {
-        let (name, partitions) = (definition.name.clone(), definition.num_partitions);
+        let name = definition.name.clone();
+        let partitions = definition.num_partitions;
         let admin = Admin::fail_fast(client.clone()).with_timeout(LEADERS_TIMEOUT);
         let created = admin.create_topic(definition).await;
         created.map_err(|error| reworded(&format!("topic {name} was not created: "), error))?;
@@ -95,7 +96,8 @@ impl Topic {
     /// Opens topics whose partitions are all used at once. They share connections, requests, and
     /// a limit on their readers' memory.
     pub async fn open_all(client: &Client, names: &[String]) -> Vec<Result<Topic>> {
-        let (admin, slots) = (&Admin::new(client.clone(), TIMEOUT), &slots::pool());
+        let admin = &Admin::new(client.clone(), TIMEOUT);
+        let slots = &slots::pool();
         let described = &admin.topics_once(names, false).await.unwrap_or_default();
         let topics = names.iter().zip((0..SHARED_LANES).cycle()).map(|(name, lane)| async move {
             let topic = match find(described, name) {
@@ -161,7 +163,8 @@ impl Topic {
     /// Writes one batch with acks=all and returns the offset of its first record.
     pub async fn write(&self, partition: i32, batch: Bytes) -> Result<i64> {
         let request = self.produce_request(partition, batch, CALL_TIMEOUT);
-        let (leader, lane) = (self.leader(partition)?, self.lane(partition));
+        let leader = self.leader(partition)?;
+        let lane = self.lane(partition);
         let call = self.admin.client().call_on(leader, lane, request, CALL_TIMEOUT);
         base_offset(&self.name, Box::pin(call).await?)
     }
@@ -267,7 +270,8 @@ impl Topic {
     /// Sends a query to the partition's leader. On the partition's lane, even a small response may
     /// arrive behind the large ones of other partitions.
     async fn call_leader(&self, partition: i32, request: Request) -> Result<Response> {
-        let (client, leader) = (self.admin.client(), self.leader(partition)?);
+        let client = self.admin.client();
+        let leader = self.leader(partition)?;
         if self.merges_queries
             && matches!(request, Request::ListOffsets(_) | Request::OffsetForLeaderEpoch(_))
         {

@@ -546,7 +546,8 @@ mod tests {
         let refused = StartPreview { error_code: 42, problem, ..allowed.clone() };
         assert_eq!(TopicPreview::from(allowed).outcome.notes, [Problem::OlderRecordsSkipped]);
         let outcome = TopicPreview::from(refused).outcome;
-        let (error, cause) = ("INVALID_REQUEST".to_owned(), Problem::LogNotOpen.into());
+        let error = "INVALID_REQUEST".to_owned();
+        let cause = Problem::LogNotOpen.into();
         assert_eq!(outcome.failure, Some(Problem::RequestRefused { error, code: 42, cause }));
         assert_eq!(outcome.notes, []);
     }

@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn partition_under_load_stays_caught_up_once_it_has_caught_up() {
-        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);
         assert_eq!((status.lag, status.done, status.total), (Count::Exact(7), 1, 2));
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn partition_has_caught_up_only_once_its_high_watermark_has() {
-        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
         let unreplicated = row("a", 0, 0).with(|row| row.destination.high_watermark = Some(60));
         assert!(!progress.status(&["a"], &[unreplicated], now).is_over);
         assert!(progress.status(&["a"], &[row("a", 0, 0)], now).is_over);
@@ -230,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_topic_that_is_not_described_yet_is_not_complete() {
-        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
         assert!(!progress.status(&["a"], &[], now).is_over);
         assert!(!progress.status(&["a", "b"], &[row("a", 0, 0)], now).is_over);
         let unknown = [row("a", 0, 0), row("b", 0, -1)];
@@ -239,7 +242,8 @@ mod tests {
 
     #[test]
     fn failed_partitions_get_time_for_a_retry() {
-        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
         let rows = [row("a", 0, 0), failed("a", 1)];
         let status = progress.status(&["a"], &rows, now);
         assert!(!status.is_over);
@@ -257,7 +261,8 @@ mod tests {
 
     #[test]
     fn topics_that_others_pause_or_delete_are_not_waited_for() {
-        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let mut progress = CatchUp::default();
+        let now = Instant::now();
         assert!(
             !progress.status(&["a", "b", "c"], &[row("a", 0, 0), row("b", 0, 5)], now).is_over
         );

@@ -84,7 +84,8 @@ impl Filter<'_> {
     /// The matching partitions, and the names and patterns that match none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
         let mut description = admin.describe_with_ports(self.mirror).await?;
-        let (rows, mut not_found) = (&mut description.rows, Vec::new());
+        let rows = &mut description.rows;
+        let mut not_found = Vec::new();
         source_status::mark(admin, rows).await;
         if let Some(topics) = self.topics {
             let patterns = PatternSet::new(&topics.patterns)?;

@@ -67,7 +67,8 @@ impl JsonSchema {
                 error.kind(),
                 ClassUnclosed | GroupUnclosed | GroupUnopened | RepetitionMissing
             ) {
-                let (pattern, why) = (shorten(pattern), error.kind());
+                let pattern = shorten(pattern);
+                let why = error.kind();
                 return Err(Error::schema(format!(
                     "the pattern {pattern} is no regular expression: {why}"
                 )));

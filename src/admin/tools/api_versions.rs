@@ -80,7 +80,9 @@ pub(crate) async fn print(admin: &Admin) -> ExitCode {
     let calls = brokers.keys().map(|id| admin.call::<ApiVersionsResponse>(*id, request.clone()));
     let responses = join_all(calls).await;
     for (broker, response) in brokers.values().zip(&responses) {
-        let (host, port, id) = (&broker.host, broker.port, broker.node_id);
+        let host = &broker.host;
+        let port = broker.port;
+        let id = broker.node_id;
         let rack = broker.rack.as_deref().unwrap_or("null");
         let name = format!("{host}:{port} (id: {id} rack: {rack} isFenced: false)");
         let text = match response {
@@ -106,7 +108,9 @@ fn lines(response: &ApiVersionsResponse) -> Vec<String> {
     let mut lines: BTreeMap<i16, String> = names.iter().map(unsupported).collect();
     names.extend(OTHER_CONTROLLER_APIS);
     for api in &response.api_keys {
-        let (key, min, max) = (api.api_key, api.min_version, api.max_version);
+        let key = api.api_key;
+        let min = api.min_version;
+        let max = api.max_version;
         let known = ApiKey::from_i16(key).filter(|key| mirrors || !key.is_mirroring());
         let name = known.map(ApiKey::name).or(names.get(&key).copied()).unwrap_or("UNKNOWN");
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };

@@ -205,7 +205,8 @@ fn altered(plural: &str, name: &str) -> String {
 
 /// A heading, and a line for each setting, sorted by name.
 fn described(entity: &Entity, settings: Vec<DescribeConfigsResourceResult>, all: bool) -> String {
-    let (kind, name) = (entity.kind, &entity.name);
+    let kind = entity.kind;
+    let name = &entity.name;
     let mut text = if name.is_empty() {
         format!("Default configs for {} in the cluster are:\n", kind.plural())
     } else {

@@ -222,7 +222,8 @@ impl Arguments {
             ("read_committed", Isolation::Committed),
         ];
         let isolation = client.take_choice("isolation.level", &levels)?.unwrap_or(levels[0].1);
-        let (earliest, latest) = (Some(OffsetSpec::Earliest), Some(OffsetSpec::Latest(isolation)));
+        let earliest = Some(OffsetSpec::Earliest);
+        let latest = Some(OffsetSpec::Latest(isolation));
         let policies = [("earliest", earliest), ("latest", latest), ("none", None)];
         let policy = client.take_choice("auto.offset.reset", &policies)?;
         if self.from_beginning && policy.is_some_and(|policy| policy != earliest) {

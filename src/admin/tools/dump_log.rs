@@ -69,7 +69,8 @@ pub struct Arguments {
 
 /// Prints the files and returns the exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let (mut text, mut faults) = (BufWriter::new(io::stdout().lock()), io::stderr());
+    let mut text = BufWriter::new(io::stdout().lock());
+    let mut faults = io::stderr();
     let mut output = Output::new(&mut text, &mut faults);
     let printed = dump(arguments, &mut output).and_then(|()| output.text.flush());
     match printed {

@@ -369,7 +369,8 @@ mod tests {
         assert_eq!(done, ("a was downgraded to 0.\nb was downgraded to 0.\n".to_owned(), 0));
         let possible = outcome(change("disable", true), UpdateFeaturesResponse::default());
         assert_eq!(possible, ("a can be disabled.\nb can be disabled.\n".to_owned(), 0));
-        let (error_code, error_message) = (42, Some("No.".to_owned()));
+        let error_code = 42;
+        let error_message = Some("No.".to_owned());
         let no = UpdateFeaturesResponse { error_code, error_message, ..Default::default() };
         let refused = outcome(change("disable", false), no);
         assert_eq!(refused.0, "Could not disable a. No.\nCould not disable b. No.\n");

@@ -102,7 +102,9 @@ async fn elect(
 ) -> Result<ExitCode> {
     let response = admin.elect_leaders(request).await?;
     let kind = format!("{:?}", arguments.election_type).to_uppercase();
-    let (mut elected, mut unchanged, mut code) = (Vec::new(), Vec::new(), ExitCode::SUCCESS);
+    let mut elected = Vec::new();
+    let mut unchanged = Vec::new();
+    let mut code = ExitCode::SUCCESS;
     for topic in &response.replica_election_results {
         for result in &topic.partition_result {
             let name = format!("{}-{}", printable(&topic.topic), result.partition_id);

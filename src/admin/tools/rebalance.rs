@@ -220,7 +220,8 @@ async fn scan(admin: &Admin) -> Result<ClusterScan> {
     }
     // In this order: a reassignment that ends in between is then known from both.
     let running = admin.reassignments().await?;
-    let (mut replicas, mut leaderless) = (BTreeMap::new(), BTreeSet::new());
+    let mut replicas = BTreeMap::new();
+    let mut leaderless = BTreeSet::new();
     for topic in admin.all_topics().await? {
         for (name, partition) in topic.topic_partitions().zip(&topic.partitions) {
             if partition.leader.is_none() {
@@ -331,7 +332,8 @@ mod tests {
     #[test]
     fn cluster_is_called_balanced_only_if_no_move_remains() {
         let conclusion = |replicas: &[&[i32]]| {
-            let (mut scan, drained) = (scan_of(replicas), BTreeSet::new());
+            let mut scan = scan_of(replicas);
+            let drained = BTreeSet::new();
             let (moves, _) = next_moves(&mut scan, &drained).unwrap();
             report::conclusion(&scan, &moves, &drained)
         };

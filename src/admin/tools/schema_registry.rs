@@ -163,7 +163,8 @@ impl SchemaRegistry {
                 if nearest.is_chosen(name) {
                     continue;
                 }
-                let (subject, version) = (text(&reference, "subject")?, &reference["version"]);
+                let subject = text(&reference, "subject")?;
+                let version = &reference["version"];
                 let path = format!("{}/versions/{version}?deleted=true", subject_path(subject));
                 let found = match fetched.remove(&path) {
                     Some(found) => found,

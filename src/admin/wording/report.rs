@@ -108,7 +108,8 @@ fn uncompared(report: &Report) -> Option<Notice> {
 
 fn rewinds(report: &Report) -> Option<Notice> {
     let rewinds = report.losses.iter().filter_map(|loss| {
-        let (partition, offset) = (loss.partition, loss.rewind_offset()?);
+        let partition = loss.partition;
+        let offset = loss.rewind_offset()?;
         Some(Notice::PartitionRewind { topic: loss.topic.clone(), partition, offset })
     });
     Some(Notice::OffsetsReused { rewinds: List::abbreviated(rewinds).non_empty()? })
@@ -121,7 +122,8 @@ fn aborted_transactions(report: &Report, topic: &str, losses: &[Loss]) -> Option
     }
     let producers = List::complete(ids).non_empty()?;
     let (records, minimum) = losses.iter().map(|loss| loss.aborted).sum::<Count>().bound();
-    let (topic, preview) = (topic.to_owned(), !losses[0].is_stopped());
+    let topic = topic.to_owned();
+    let preview = !losses[0].is_stopped();
     Some(Notice::TransactionsAborted { topic, producers, records, minimum, preview })
 }
 
@@ -190,7 +192,8 @@ pub fn warnings(report: &Report) -> Vec<Notice> {
         if let Some(error) = &sync.last_error
             && (is(SyncStep::Groups) || is_alive && needs_source)
         {
-            let (step, cause) = (sync.name.clone(), error.clone().into());
+            let step = sync.name.clone();
+            let cause = error.clone().into();
             let cause = Problem::SyncIncomplete { step, cause }.into();
             warnings.push(Notice::MirrorProblem { cause });
         }

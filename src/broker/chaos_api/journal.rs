@@ -311,7 +311,8 @@ impl PartitionEntry {
 /// Formats an entry's `time_ms` as the time of day in UTC, such as `12:30:05.123`.
 pub(crate) fn time_of_day(time_ms: f64) -> String {
     let time = std::time::Duration::try_from_secs_f64(time_ms / 1000.0).unwrap_or_default();
-    let (seconds, millis) = (time.as_secs() % 86_400, time.subsec_millis());
+    let seconds = time.as_secs() % 86_400;
+    let millis = time.subsec_millis();
     format!("{:02}:{:02}:{:02}.{millis:03}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 

@@ -66,7 +66,8 @@ impl fmt::Display for RecordRef {
 impl RecordRef {
     /// Selects the requests that [`RecordRef::story`] needs.
     pub fn filter(&self) -> RequestFilter {
-        let (topic, partition) = (Some(self.topic.clone()), Some(self.partition));
+        let topic = Some(self.topic.clone());
+        let partition = Some(self.partition);
         RequestFilter { topic, partition, ..RequestFilter::default() }
     }
 
@@ -145,7 +146,8 @@ impl<'a> Teller<'a> {
 
     /// Tells only of the commits that try to take a group past the record, or back before it.
     fn add_commit(&mut self, request: &'a RequestEntry, entry: &PartitionEntry) {
-        let (Some(group), Some(offset)) = (&request.group, entry.offset) else { return };
+        let Some(group) = &request.group else { return };
+        let Some(offset) = entry.offset else { return };
         self.groups.insert(group);
         let is_past = offset > self.record.offset;
         if is_past == self.story.committed_by.contains(group) {

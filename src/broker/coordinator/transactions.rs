@@ -290,7 +290,8 @@ impl TransactionMachine {
         if let Some(to) = transition.to {
             self.reply(to, next.response());
         }
-        let (phase, timeout_ms) = (next.phase, next.timeout_ms);
+        let phase = next.phase;
+        let timeout_ms = next.timeout_ms;
         if let Phase::Prepare(end) = phase {
             self.events.add(|| Event::TransactionOutcome {
                 transactional_id: id.to_owned(),

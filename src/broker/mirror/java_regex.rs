@@ -13,7 +13,8 @@ const POSIX_CLASSES: [&str; 13] = [
 /// The pattern in the syntax of the `regex` crate.
 pub(crate) fn translate(pattern: &str) -> String {
     let mut translated = String::with_capacity(pattern.len());
-    let (mut rest, mut class_depth) = (pattern, 0usize);
+    let mut rest = pattern;
+    let mut class_depth = 0usize;
     while let Some(first) = take_char(&mut rest) {
         if first == '\\' {
             translated.push_str(&escape(&mut rest));

@@ -142,7 +142,8 @@ mod tests {
         assert_eq!(overlap(&batch(10, 3, &["a", "b", "x"]), &ours, END), Overlap::Different);
         assert_eq!(overlap(&batch(10, 2, &["a", "b", "c"]), &ours, END), Overlap::Different);
         let producer = |id| {
-            let (epoch, first) = (ProducerEpoch(0), Sequence(0));
+            let epoch = ProducerEpoch(0);
+            let first = Sequence(0);
             batch(10, 3, &["a"]).producer(ProducerId(id), epoch, first)
         };
         assert_eq!(overlap(&producer(7), &producer(8), END), Overlap::Different);

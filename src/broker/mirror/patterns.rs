@@ -181,7 +181,8 @@ fn match_cost(regex: &Regex, name: &str) -> usize {
 }
 
 fn is_match(regex: &Regex, name: &str) -> bool {
-    let (cost, before) = (match_cost(regex, name), QUICK_COST.take());
+    let cost = match_cost(regex, name);
+    let before = QUICK_COST.take();
     if cost > QUICK_MATCH_MAX || before > QUICK_MATCHES_MAX {
         return run_slow(|| regex.is_match(name));
     }

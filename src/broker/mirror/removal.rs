@@ -30,7 +30,8 @@ impl RecordCount {
             return;
         }
         self.count += count;
-        let (first, last) = (header.base_timestamp, header.max_timestamp);
+        let first = header.base_timestamp;
+        let last = header.max_timestamp;
         let (oldest, newest) = self.times.unwrap_or((first, last));
         self.times = Some((oldest.min(first), newest.max(last)));
     }
@@ -147,7 +148,8 @@ mod tests {
             let base_offset = Offset(first);
             BatchHeader { base_offset, last_offset_delta: delta, record_count: count, ..header }
         };
-        let (mut records, all) = (RecordCount::default(), Offset(0)..Offset(1_000));
+        let mut records = RecordCount::default();
+        let all = Offset(0)..Offset(1_000);
         // Compaction has removed all records, or all but two.
         records.add(&header(0, 99, 0), &all);
         assert_eq!(records, RecordCount::default());
@@ -161,9 +163,11 @@ mod tests {
 
     #[test]
     fn commit_is_matched_by_its_epoch_or_else_by_timestamps() {
-        let (first, last) = (TimestampMs(100), TimestampMs(200));
+        let first = TimestampMs(100);
+        let last = TimestampMs(200);
         let part = AbortedPart { epoch: ProducerEpoch(5), first, last };
-        let (certain, possible) = (Some(Certainty::Certain), Some(Certainty::Possible));
+        let certain = Some(Certainty::Certain);
+        let possible = Some(Certainty::Possible);
         let cases = [
             // An epoch for each transaction: this one, the one before and the one after.
             (6, 0, Some((5, 0)), certain),

@@ -198,7 +198,8 @@ impl Grant {
 
     async fn wait_for(&mut self, amount: usize) {
         let account = self.account.clone();
-        let (waiter, budget) = (account.enqueue(), &account.budget);
+        let waiter = account.enqueue();
+        let budget = &account.budget;
         let can_fit = amount <= budget.ledger.lock().total;
         let grown = async {
             let _turn = waiter.turn.acquire().await;
@@ -222,7 +223,8 @@ impl Grant {
         if amount <= self.amount {
             return true;
         }
-        let (mut ledger, owner) = (self.account.budget.ledger.lock(), &self.account.owner);
+        let mut ledger = self.account.budget.ledger.lock();
+        let owner = &self.account.owner;
         let fits = amount - self.amount <= ledger.room(owner)
             && (has_turn || !ledger.queues.contains_key(owner));
         if fits {
@@ -330,7 +332,8 @@ mod tests {
     async fn waiters_delay_only_their_own_account() {
         let budget = Budget::new(900);
         let [greedy, modest] = [1, 2].map(|id| account(&budget, id));
-        let (first, second) = (take(&greedy, 800).await, take(&greedy, 800).await);
+        let first = take(&greedy, 800).await;
+        let second = take(&greedy, 800).await;
         assert!(second.overdraws() && !first.overdraws());
         let mut third = pin!(take(&greedy, 500));
         assert!(third.as_mut().now_or_never().is_none());

@@ -327,7 +327,8 @@ impl Connection {
         request: impl Into<Request>,
         timeout: Duration,
     ) -> Result<Response, Error> {
-        let (request, until) = (request.into(), Instant::now() + timeout);
+        let request = request.into();
+        let until = Instant::now() + timeout;
         let version = self.supported_version(request.api_key())?;
         self.send_now(&self.inner.client_id, &request, version, until, None).await
     }
@@ -450,7 +451,8 @@ async fn open_link(
     timeout: Duration,
 ) -> Result<(), Error> {
     let node = request.node_id;
-    let (request, until) = (request.into(), Instant::now() + timeout);
+    let request = request.into();
+    let until = Instant::now() + timeout;
     let sent = connection.send_now(&connection.inner.client_id, &request, 0, until, None);
     let peer = connection.peer().to_owned();
     let Ok(response) = timeout_at(until, sent).await else {
@@ -522,7 +524,8 @@ async fn read_responses<R: AsyncRead + Unpin>(
     let reads = async {
         let hang = pin!(wait_for_hang(&link, hang_timeout));
         let mut hang = when_woken(hang);
-        let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
+        let mut ticks = keepalive::ticks();
+        let mut silence = Silence::default();
         loop {
             let frame = tokio::select! {
                 biased;

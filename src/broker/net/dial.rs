@@ -86,7 +86,8 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(literal) = address.parse() {
         return Ok(vec![literal]);
     }
-    let (address, (sender, resolved)) = (address.to_owned(), oneshot::channel());
+    let address = address.to_owned();
+    let (sender, resolved) = oneshot::channel();
     std::thread::Builder::new()
         .name("resolver".to_owned())
         .spawn(move || drop(sender.send(address.to_socket_addrs().map(Vec::from_iter))))?;

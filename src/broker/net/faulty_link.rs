@@ -128,9 +128,11 @@ impl Faults {
 
     fn draw(&self) -> (Duration, Fate) {
         let mut plan = self.shared.plan.lock();
-        let (min, max) = (plan.delay_min, plan.delay_max);
+        let min = plan.delay_min;
+        let max = plan.delay_max;
         let delay = if max.is_zero() { max } else { plan.jitter.between(min, max) };
-        let (drop_chance, duplicate_chance) = (plan.drop_chance, plan.duplicate_chance);
+        let drop_chance = plan.drop_chance;
+        let duplicate_chance = plan.duplicate_chance;
         let fate = if drop_chance > 0.0 && plan.jitter.chance(drop_chance) {
             if plan.jitter.chance(0.5) { Fate::RequestLost } else { Fate::ResponseLost }
         } else if duplicate_chance > 0.0 && plan.jitter.chance(duplicate_chance) {

@@ -245,7 +245,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             return false;
         }
         let (granted_at, arrived) = self.granted_at;
-        let (took, more) = (granted_at.elapsed(), self.buffer.len().saturating_sub(arrived));
+        let took = granted_at.elapsed();
+        let more = self.buffer.len().saturating_sub(arrived);
         took > self.stall_timeout
             && (more as f64) < took.as_secs_f64() * SLOW_BYTES
             && self.decoder.missing(&self.buffer).is_ok_and(|missing| missing > 0)

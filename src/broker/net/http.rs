@@ -45,8 +45,10 @@ pub async fn serve_http(
     caller: impl Clone + Send + Sync + 'static,
     limits: HttpLimits,
 ) {
-    let (caller, request_timeout) = (&caller, limits.keep_alive.unwrap_or(REQUEST_TIMEOUT));
-    let (router, is_handled) = (&TowerToHyperService::new(router), &watch::Sender::new(false));
+    let caller = &caller;
+    let request_timeout = limits.keep_alive.unwrap_or(REQUEST_TIMEOUT);
+    let router = &TowerToHyperService::new(router);
+    let is_handled = &watch::Sender::new(false);
     let service = service_fn(|request: Request<Incoming>| async move {
         is_handled.send_replace(false);
         let (mut head, body) = request.into_parts();

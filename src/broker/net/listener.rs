@@ -88,7 +88,8 @@ impl AcceptLimits {
         make_room: &(impl Fn(IpAddr) -> Room + Sync),
         on_accept: &mut impl FnMut(Accepted),
     ) -> Vec<Newcomer> {
-        let (mut overtaken, mut refused) = (Vec::new(), BTreeSet::new());
+        let mut overtaken = Vec::new();
+        let mut refused = BTreeSet::new();
         for Newcomer { stream, peer } in waiting {
             if !refused.contains(&peer.ip())
                 && let Some(permit) = self.acquire(|| make_room(peer.ip())).await
@@ -305,7 +306,8 @@ impl BoundListener {
         mut on_accept: impl FnMut(Accepted),
     ) -> Infallible {
         let mut listeners: Vec<&TcpListener> = self.listeners.iter().collect();
-        let (mut waiting, mut changes) = (Vec::new(), limits.connections.subscribe());
+        let mut waiting = Vec::new();
+        let mut changes = limits.connections.subscribe();
         loop {
             changes.mark_unchanged();
             // Not before the accept, because the limit may change while that waits.

@@ -60,7 +60,8 @@ impl Outbox {
         if state.is_blocked || state.queued.is_empty() {
             return;
         }
-        let (_runtime, task) = (self.runtime.enter(), state.task.clone());
+        let _runtime = self.runtime.enter();
+        let task = state.task.clone();
         if let Poll::Ready(Err(error)) = state.poll_flush(&mut Context::from_waker(&task)) {
             state.failure = Some(error);
             task.wake();

@@ -367,7 +367,8 @@ mod tests {
             assert!(lookups.fetch_add(1, Ordering::Relaxed) < 100, "the caller is spinning");
             None
         });
-        let (options, backoff) = (ConnectionOptions::default(), Backoff::new(1, 1));
+        let options = ConnectionOptions::default();
+        let backoff = Backoff::new(1, 1);
         let link = Reconnecting::new(TcpConnector::shared(), address, options, backoff, 0);
         let timeout = Duration::from_secs(60);
         assert!(link.connection(timeout).now_or_never().is_none());

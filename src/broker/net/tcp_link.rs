@@ -100,8 +100,12 @@ impl TcpLink {
                 jitter.next_u64(),
             )
         };
-        let (fetches, raft, heartbeats, rest) = (lane(), lane(), lane(), lane());
-        let (address, mut options) = (address.clone(), options.clone());
+        let fetches = lane();
+        let raft = lane();
+        let heartbeats = lane();
+        let rest = lane();
+        let address = address.clone();
+        let mut options = options.clone();
         options.connection.link_to = Some(to);
         TcpLink { to, address, options, fetches, raft, heartbeats, rest }
     }

@@ -108,7 +108,8 @@ impl TlsConnector {
     }
 
     async fn prepare(&self) -> io::Result<Arc<ClientConfig>> {
-        let (config, trusts_system) = (self.current_config().await?, self.trusts_system);
+        let config = self.current_config().await?;
+        let trusts_system = self.trusts_system;
         let prepared = spawn_blocking(move || client_config(&config, trusts_system)).await?;
         prepared.map(Arc::new).map_err(io::Error::other)
     }

@@ -84,7 +84,8 @@ mod tests {
 
     #[tokio::test]
     async fn future_is_not_polled_when_another_branch_wakes_the_task() {
-        let ((sender, mut receiver), polls) = (oneshot::channel(), Cell::new(0));
+        let (sender, mut receiver) = oneshot::channel();
+        let polls = Cell::new(0);
         let quiet = pin!(poll_fn(|context| {
             polls.set(polls.get() + 1);
             receiver.poll_unpin(context)

@@ -217,7 +217,8 @@ impl BatchHeader {
         };
         let header = BatchHeader::from_bytes(header);
         if header.batch_length < HEADER_LENGTH_MIN {
-            let (base_offset, length) = (header.base_offset, header.batch_length);
+            let base_offset = header.base_offset;
+            let length = header.batch_length;
             return Err(Error::TooSmall { base_offset, length });
         }
         Ok(header)
@@ -373,7 +374,8 @@ impl RecordBatch {
         let header = BatchHeader::parse(&bytes)?;
         let needed = header.size_in_bytes();
         if needed != bytes.len() {
-            let (base_offset, available) = (header.base_offset, bytes.len());
+            let base_offset = header.base_offset;
+            let available = bytes.len();
             return Err(Error::Torn { base_offset, needed, available });
         }
         Ok(RecordBatch { header, bytes })
@@ -396,7 +398,8 @@ impl RecordBatch {
         if computed == self.header.crc {
             return Ok(());
         }
-        let (base_offset, stored) = (self.header.base_offset, self.header.crc);
+        let base_offset = self.header.base_offset;
+        let stored = self.header.crc;
         Err(Error::WrongChecksum { base_offset, stored, computed })
     }
 
@@ -526,7 +529,8 @@ impl Split {
         let header = BatchHeader::parse(&self.rest)?;
         let needed = header.size_in_bytes();
         if needed > self.rest.len() {
-            let (base_offset, available) = (header.base_offset, self.rest.len());
+            let base_offset = header.base_offset;
+            let available = self.rest.len();
             return Err(Error::Torn { base_offset, needed, available });
         }
         self.position += needed;

@@ -205,7 +205,8 @@ pub fn mirror_gap(gap: &Range<Offset>, leader_epoch: LeaderEpoch) -> Bytes {
 }
 
 fn key(kind: i16) -> [u8; 4] {
-    let ([a, b], [c, d]) = (KEY_VERSION.to_be_bytes(), kind.to_be_bytes());
+    let [a, b] = KEY_VERSION.to_be_bytes();
+    let [c, d] = kind.to_be_bytes();
     [a, b, c, d]
 }
 

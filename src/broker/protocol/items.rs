@@ -243,7 +243,8 @@ mod tests {
 
     fn refused(request: impl Into<Request>, error: ErrorCode) -> Response {
         let request: Request = request.into();
-        let (code, version) = (error.code(), *request.api_key().versions().end());
+        let code = error.code();
+        let version = *request.api_key().versions().end();
         request.refused(ItemRefusal { code, message: error.message(), version, by_item: false })
     }
 

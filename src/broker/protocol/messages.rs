@@ -123,7 +123,8 @@ mod generated {
         if M::VERSIONS.contains(&version) {
             return Ok(());
         }
-        let (first, last) = (*M::VERSIONS.start(), *M::VERSIONS.end());
+        let first = *M::VERSIONS.start();
+        let last = *M::VERSIONS.end();
         Err(Error::UnsupportedVersion { message: M::NAME, version, first, last })
     }
 

@@ -316,7 +316,8 @@ impl<R: BufRead> RecordScan<R> {
                 false => Err(Error::Trailing { count: self.count }),
             };
         }
-        let (index, count) = (self.index, self.count);
+        let index = self.index;
+        let count = self.count;
         let announced = i64::from(self.varint("length").map_err(|fault| fault.at(index, count))?);
         if announced > self.record_bytes_max {
             return Err(Error::TooLong { index, announced, max: self.record_bytes_max });

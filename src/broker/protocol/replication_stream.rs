@@ -254,7 +254,8 @@ fn read_append(input: &mut Reader) -> Result<Append, Error> {
             Ok(EpochStart { leader_epoch: input.i32()?, start_offset: input.i64()? })
         })?,
         compaction_reaches: read_list(input, |input| {
-            let (end_offset, leader_epoch) = (input.i64()?, input.i32()?);
+            let end_offset = input.i64()?;
+            let leader_epoch = input.i32()?;
             Ok(CompactionReach { end_offset, leader_epoch, at_source: input.bool()? })
         })?,
     })
@@ -305,7 +306,8 @@ mod tests {
         let bounds = LogBounds { start: Offset(3), end: Offset(9) };
         let topic_id = TopicId(uuid::Uuid::from_u128(77));
         let id = TopicIdPartition { topic_id, partition: PartitionIndex(4) };
-        let (leader_epoch, last_epoch) = (LeaderEpoch(6), LeaderEpoch(5));
+        let leader_epoch = LeaderEpoch(6);
+        let last_epoch = LeaderEpoch(5);
         let hello = Hello {
             follower: NodeId(2),
             broker_epoch: BrokerEpoch(8),

@@ -170,7 +170,8 @@ impl ActiveSegment {
             self.first_timestamp = Some(header.max_timestamp);
         }
         if self.bytes_since_entry > u64::from(config.index_interval_bytes) {
-            let (position, largest) = (self.bytes, self.largest);
+            let position = self.bytes;
+            let largest = self.largest;
             self.segment.change_indexes(|indexes| {
                 indexes.offsets.push(header.last_offset(), position);
                 indexes.times.maybe_push(largest);
@@ -225,7 +226,8 @@ impl ActiveSegment {
         let position = self.staged_position();
         self.check_staged(position);
         self.unshare(files, position)?;
-        let (file, chunks) = (self.segment.file(files)?, std::mem::take(&mut self.staged));
+        let file = self.segment.file(files)?;
+        let chunks = std::mem::take(&mut self.staged);
         let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
         Ok(Arc::clone(self.pending.insert(write)))
     }
@@ -373,7 +375,9 @@ impl ActiveSegment {
     /// and the largest timestamp to the time index. Returns the entries of both indexes that are
     /// not in their files yet, and how many entries there are.
     fn new_entries(&self) -> (Vec<u8>, Vec<u8>, Persisted) {
-        let (largest, from, last) = (self.largest, self.persisted, self.last_batch);
+        let largest = self.largest;
+        let from = self.persisted;
+        let last = self.last_batch;
         self.segment.set_max_timestamp(largest.timestamp);
         self.segment.change_indexes(|indexes| {
             // The first batch has no entry.

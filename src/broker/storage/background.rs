@@ -291,7 +291,8 @@ impl Threads {
 
     fn start(&self, kind: ThreadKind, files: &Files) -> io::Result<Worker> {
         let (sender, jobs) = mpsc::channel::<Job>();
-        let (queue, files) = (Weak::clone(&self.queue), files.clone());
+        let queue = Weak::clone(&self.queue);
+        let files = files.clone();
         let is_stopping = Arc::clone(&self.is_stopping);
         let run = move || {
             for job in jobs {

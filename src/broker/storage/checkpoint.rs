@@ -109,7 +109,8 @@ impl PartitionMetadata {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let (mut topic_id, mut incarnation) = (None, None);
+        let mut topic_id = None;
+        let mut incarnation = None;
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             match line.split_once(':').map(|(name, value)| (name.trim(), value.trim())) {
                 Some(("version", VERSION)) => {}

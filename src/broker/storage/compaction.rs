@@ -138,7 +138,9 @@ impl CompactionJob {
             self.config.compaction.map_or(i64::MAX, |config| config.delete_retention_ms);
         rules.tombstones_kept_from =
             self.config.compaction.and_then(|compaction| compaction.tombstones_kept_from);
-        let (mut bytes_before, mut bytes_after, mut done) = (0, 0, Offset::ZERO);
+        let mut bytes_before = 0;
+        let mut bytes_after = 0;
+        let mut done = Offset::ZERO;
         loop {
             // The first ones may have been deleted since.
             let segments = self.segments_from(done);

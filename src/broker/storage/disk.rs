@@ -491,7 +491,8 @@ mod tests {
 
     #[test]
     fn injected_faults_hit_open_files_until_they_are_removed() {
-        let (directory, switch) = (tempfile::tempdir().unwrap(), Arc::<FaultSwitch>::default());
+        let directory = tempfile::tempdir().unwrap();
+        let switch = Arc::<FaultSwitch>::default();
         let disk = Disk::os().with_faults(Arc::clone(&switch));
         let file = disk.create(&directory.path().join("a")).unwrap();
         file.write_at(0, b"old").unwrap();

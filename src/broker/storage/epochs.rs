@@ -347,7 +347,9 @@ mod tests {
         fn epochs_are_those_of_the_batches(steps in proptest::collection::vec(step(), 0..40)) {
             let mut epochs = Epochs::new();
             let mut model: Vec<(i64, i32)> = Vec::new();
-            let (mut newest, mut log_start, mut log_end) = (0, 0i64, 0i64);
+            let mut newest = 0;
+            let mut log_start = 0i64;
+            let mut log_end = 0i64;
             for step in steps {
                 match step {
                     EpochAction::Append(bump) => {

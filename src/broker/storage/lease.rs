@@ -33,7 +33,8 @@ pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 /// file. Ids are random, so no other topic's id comes that close.
 #[must_use]
 pub fn is_damaged_id(found: TopicId, known: TopicId) -> bool {
-    let (found, known) = (found.to_string(), known.to_string());
+    let found = found.to_string();
+    let known = known.to_string();
     found.len() == known.len()
         && found.bytes().zip(known.bytes()).filter(|(one, other)| one != other).count() == 1
 }

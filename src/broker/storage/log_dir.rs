@@ -433,7 +433,8 @@ impl LogDir {
                 if pending.0.len() < count {
                     return;
                 }
-                let (results, reply) = (std::mem::take(&mut pending.0), pending.1.take());
+                let results = std::mem::take(&mut pending.0);
+                let reply = pending.1.take();
                 drop(pending);
                 reply.expect("only the last writer replies")(results.into_iter().collect());
             }))

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn name_is_numbered_while_another_case_of_it_exists() {
-        let (topic, partition) = (TopicName::from("foo"), PartitionIndex(0));
+        let topic = TopicName::from("foo");
+        let partition = PartitionIndex(0);
         let log = LogId { topic, topic_id: TopicId::ZERO, partition, incarnation: None };
         let beside = |names: &[&str]| {
             let entry = |name: &&str| DirectoryEntry { name: (*name).to_owned(), is_dir: true };

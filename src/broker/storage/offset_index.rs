@@ -183,7 +183,8 @@ mod tests {
     #[test]
     fn an_entry_that_does_not_fit_is_left_out() {
         let mut index = index();
-        let (base, far) = (100, 1 << 31);
+        let base = 100;
+        let far = 1 << 31;
         index.push(Offset(base + far), 9_000);
         index.push(Offset(base - 1), 9_000);
         index.push(Offset(119), 9_000);

@@ -121,7 +121,8 @@ fn raised_limit() -> usize {
 
 /// A system may refuse a limit below the maximum that it reports, so this tries lower ones too.
 fn raise(now: Rlimit, set: impl Fn(Rlimit) -> rustix::io::Result<()>) -> u64 {
-    let (highest, current) = (now.maximum.unwrap_or(OPEN_MAX), now.current.unwrap_or(u64::MAX));
+    let highest = now.maximum.unwrap_or(OPEN_MAX);
+    let current = now.current.unwrap_or(u64::MAX);
     let halved = std::iter::successors(Some(highest), |limit| Some(limit / 2));
     let mut higher = halved.take_while(|limit| *limit > current);
     let raised = higher.find(|limit| set(Rlimit { current: Some(*limit), ..now }).is_ok());

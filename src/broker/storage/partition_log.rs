@@ -469,7 +469,8 @@ impl PartitionLog {
 
     /// Asserts the log's invariants.
     pub(crate) fn check_invariants(&self) {
-        let (start, end) = (self.view.log_start(), self.view.log_end());
+        let start = self.view.log_start();
+        let end = self.view.log_end();
         let high_watermark = self.view.high_watermark();
         assert!(start <= high_watermark, "{}: start {start} above {high_watermark}", self.id);
         assert!(high_watermark <= end, "{}: {high_watermark} above end {end}", self.id);

@@ -106,7 +106,8 @@ impl SavedStates {
         let mut rest = file.slice(..content.len());
         let mut states = BTreeMap::new();
         while !rest.is_empty() {
-            let (name, identity) = (take_field(&mut rest)?, take_field(&mut rest)?);
+            let name = take_field(&mut rest)?;
+            let identity = take_field(&mut rest)?;
             let extent = Summary::parse(&take_field(&mut rest)?)?.extent;
             let has_aborts = *take_field(&mut rest)?.first()? != 0;
             let producers = take_field(&mut rest)?;

@@ -127,7 +127,8 @@ impl Indexes {
         let last_of = |file: SegmentFile, entry| last_entries(files, &file.path(dir, base), entry);
         let offsets = last_of(SegmentFile::OffsetIndex, offset_index::ENTRY_BYTES)?;
         let times = last_of(SegmentFile::TimeIndex, time_index::ENTRY_BYTES)?;
-        let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(None) };
+        let Some(offsets) = offsets else { return Ok(None) };
+        let Some(times) = times else { return Ok(None) };
         // A position beyond the batches means that those were damaged, not the index.
         let offsets = OffsetIndex::parse(base, &offsets, u64::MAX);
         let Some((offsets, times)) = offsets.zip(TimeIndex::parse(base, &times)) else {

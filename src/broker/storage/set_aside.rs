@@ -51,7 +51,9 @@ fn keep_once(
     create: impl FnOnce(&Path) -> Result<(), Error>,
 ) -> Result<PathBuf, Error> {
     let is_synced = |path: &Path| disk.open(path).and_then(|file| file.sync_data()).is_ok();
-    let (mut name, mut number, mut shorter) = (extended(stem, suffix), 1, None);
+    let mut name = extended(stem, suffix);
+    let mut number = 1;
+    let mut shorter = None;
     while disk.exists(&name).unwrap_or(false) {
         match compare(disk, &name, source, position) {
             Ok(Some(Ordering::Less)) => shorter = Some(name),
@@ -76,9 +78,13 @@ fn compare(
     source: &Path,
     position: u64,
 ) -> io::Result<Option<Ordering>> {
-    let (kept, source) = (disk.open(kept)?, disk.open(source)?);
-    let (kept_bytes, source_bytes) = (kept.size()?, source.size()?.saturating_sub(position));
-    let (mut old, mut new, mut compared) = (vec![0; COPY_BYTES], vec![0; COPY_BYTES], 0);
+    let kept = disk.open(kept)?;
+    let source = disk.open(source)?;
+    let kept_bytes = kept.size()?;
+    let source_bytes = source.size()?.saturating_sub(position);
+    let mut old = vec![0; COPY_BYTES];
+    let mut new = vec![0; COPY_BYTES];
+    let mut compared = 0;
     while compared < kept_bytes.min(source_bytes) {
         let read = kept.read_at(compared, &mut old, ReadMode::MayBlock)?;
         let read = source.read_at(position + compared, &mut new[..read], ReadMode::MayBlock)?;
@@ -157,7 +163,8 @@ pub(crate) fn keep_segments(
 
 /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
 pub(crate) fn copy_damaged(files: &Files, segment: &Segment) -> Result<(), Error> {
-    let (path, dir) = (segment.path(), directory_of(segment));
+    let path = segment.path();
+    let dir = directory_of(segment);
     let kept =
         keep_once(&files.disk, (path, 0), (path, DAMAGED), |to| copy(files, segment, 0, to))?;
     files.set_aside.add(&kept);
@@ -194,7 +201,8 @@ fn directory_of(segment: &Segment) -> &Path {
 
 /// Copies a segment from `position` on. The caller syncs the directory.
 fn copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<(), Error> {
-    let (disk, dir) = (&files.disk, directory_of(segment));
+    let disk = &files.disk;
+    let dir = directory_of(segment);
     let free = disk.free_bytes(dir).map_err(|error| Error::io("free space check", dir, &error))?;
     let needed = segment.bytes().saturating_sub(position) + SPARE_BYTES;
     if free < needed {

@@ -64,7 +64,8 @@ mod tests {
 
     #[test]
     fn a_stray_is_kept_for_a_month() {
-        let (disk, dir) = (Disk::memory(), Path::new("/logs"));
+        let disk = Disk::memory();
+        let dir = Path::new("/logs");
         let now = TimestampMs(1_700_000_000_000);
         let names = || -> Vec<String> {
             disk.list(dir).unwrap().into_iter().map(|entry| entry.name).collect()

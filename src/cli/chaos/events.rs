@@ -97,11 +97,14 @@ impl Arguments {
 /// Prints the newest entries, and with `--follow` those that come later.
 pub async fn print(processes: &Processes, arguments: &Arguments, output: Output) -> Result<()> {
     let interrupt = arguments.follow.then(|| Interrupt::listen(|| {})).transpose()?;
-    let (event_filter, request_filter) = (arguments.event_filter(), arguments.request_filter());
+    let event_filter = arguments.event_filter();
+    let request_filter = arguments.request_filter();
     let mut reader = Reader::new(processes);
     let mut last = Some(arguments.last);
     loop {
-        let (mut lines, mut dropped, mut warnings) = (Vec::new(), false, Vec::new());
+        let mut lines = Vec::new();
+        let mut dropped = false;
+        let mut warnings = Vec::new();
         if let Some(filter) = &event_filter {
             let page = reader.events(&EventFilter { last, ..filter.clone() }).await?;
             lines.extend(page.entries.iter().map(|entry| (entry.time_ms, line(entry, output))));
@@ -164,7 +167,8 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn new(processes: &Processes) -> Reader<'_> {
         let start = vec![0; processes.count()];
-        let (event_positions, request_positions) = (start.clone(), start);
+        let event_positions = start.clone();
+        let request_positions = start;
         Reader { processes, event_positions, request_positions, changes_seen: BTreeSet::new() }
     }
 

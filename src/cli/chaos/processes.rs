@@ -74,7 +74,9 @@ impl Processes {
     /// A process has a port for each of its nodes, but must get a command only once. One that does
     /// not respond stays listed: the command will report it, and still reach the others.
     async fn distinct_urls(&self) -> anyhow::Result<Vec<JsonApi>> {
-        let (mut clusters, mut hosted, mut urls) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        let mut clusters = BTreeSet::new();
+        let mut hosted = BTreeSet::new();
+        let mut urls = Vec::new();
         for (url, status) in self.urls.iter().zip(self.query::<Status>(API, &[]).await) {
             if let Ok(status) = status {
                 clusters.extend(status.cluster_id);

@@ -68,7 +68,8 @@ fn rule_row(RuleInfo { rule, hits }: &RuleInfo) -> [String; 5] {
 pub fn select(actors: Vec<ActorInfo>, pattern: Option<&str>) -> Vec<ActorInfo> {
     let Some(pattern) = pattern else { return actors };
     let pattern: Vec<WildMatch> = pattern.split_terminator('/').map(WildMatch::new).collect();
-    let (mut paths, mut selected) = (BTreeSet::new(), Vec::new());
+    let mut paths = BTreeSet::new();
+    let mut selected = Vec::new();
     for (_, actor) in depth_first(&actors) {
         let mut segments = actor.path.split('/');
         if pattern.iter().all(|part| segments.next().is_some_and(|name| part.matches(name)))

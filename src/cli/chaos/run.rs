@@ -115,7 +115,8 @@ async fn apply(
     interrupt: &Interrupt,
     output: Output,
 ) -> Result<()> {
-    let (mut due, mut previous_ms) = (Instant::now(), 0);
+    let mut due = Instant::now();
+    let mut previous_ms = 0;
     for step in steps {
         // Catching up after a slow recovery would cut the next faults short.
         due = Instant::now().max(due + Duration::from_millis((step.at_ms - previous_ms).into()));

@@ -111,7 +111,8 @@ fn a_single_node_listens_on_all_that_it_advertises() {
 #[test]
 fn zookeeper_is_refused_by_its_variable_unless_roles_are_set() {
     for name in ["KAFKA_ZOOKEEPER_CONNECT", "KAFKA_CFG_ZOOKEEPER_CONNECT"] {
-        let (root, zookeeper) = (root_with(&[]), (name, "zookeeper:2181"));
+        let root = root_with(&[]);
+        let zookeeper = (name, "zookeeper:2181");
         let error = translate(&root, &[zookeeper]).unwrap_err().to_string();
         assert!(error.starts_with(name) && error.contains("remove it"), "{error}");
         translate(&root, &[zookeeper, ("KAFKA_PROCESS_ROLES", "broker")]).unwrap();

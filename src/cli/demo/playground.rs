@@ -62,7 +62,8 @@ pub async fn run(stage: &Stage, shell: &mut Shell<'_>) -> Result<Infallible> {
 
 /// Writes at a rate that rises and falls, about 100 records a second.
 async fn produce(topic: &Topic, partition: i32) {
-    let (began, mut number) = (Instant::now(), 0_u64);
+    let began = Instant::now();
+    let mut number = 0_u64;
     loop {
         tokio::time::sleep(WRITE_PERIOD).await;
         let mut batch = BatchBuilder::new();

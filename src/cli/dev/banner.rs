@@ -26,7 +26,8 @@ pub struct Facts {
 
 impl Facts {
     pub fn of(cluster: &Cluster, ready: Ready) -> Facts {
-        let (first, directory) = (cluster.nodes.brokers().values().next(), &cluster.directory);
+        let first = cluster.nodes.brokers().values().next();
+        let directory = &cluster.directory;
         let factor = first.map(|broker| broker.host.config.default_replication_factor);
         let factor = factor.and_then(|factor| usize::try_from(factor).ok());
         Facts {

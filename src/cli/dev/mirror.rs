@@ -124,7 +124,8 @@ async fn start_requested(
     if topics == TopicSelector::default() {
         return Ok(continued_text(footer, source, &known));
     }
-    let (mut names, mut last_problem) = (Vec::new(), String::new());
+    let mut names = Vec::new();
+    let mut last_problem = String::new();
     let mut from = spec.from;
     loop {
         let request = TopicRequest { from, ..TopicRequest::new(MIRROR, &topics) };
@@ -185,7 +186,8 @@ fn started_and_absent(
     source: &str,
     outcomes: Vec<TopicOutcome>,
 ) -> Result<(Vec<String>, Vec<String>)> {
-    let (mut started, mut absent) = (Vec::new(), Vec::new());
+    let mut started = Vec::new();
+    let mut absent = Vec::new();
     for TopicOutcome { topic, code, failure, .. } in outcomes {
         match failure {
             None => started.push(topic),
@@ -240,7 +242,8 @@ fn continued_text(footer: &str, source: &str, known: &[PartitionRow]) -> String 
 }
 
 fn watch(cluster: &Cluster, bootstrap: &str) -> String {
-    let (program, login) = (program(), command_config(cluster.client_files()));
+    let program = program();
+    let login = command_config(cluster.client_files());
     format!(
         "Watch it:\n  {program} kafka-mirrors --bootstrap-server {bootstrap} --describe --mirror \
          {MIRROR}{login}\n"
@@ -252,7 +255,8 @@ fn watch(cluster: &Cluster, bootstrap: &str) -> String {
 /// # Errors
 /// One sentence, when its settings are refused or an earlier run has mirrored another cluster.
 pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
-    let (admin, source) = (cluster.mirror_admin(bootstrap, CLIENT_ID), &spec.source);
+    let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
+    let source = &spec.source;
     let existing = admin.list().await.context("cannot list the mirrors")?;
     match existing.iter().find(|row| row.mirror == MIRROR) {
         None => {}

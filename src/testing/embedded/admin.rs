@@ -49,7 +49,8 @@ impl AdminClient {
     }
 
     pub async fn execute(&self, command: AdminCommand) -> Result<AdminReport> {
-        let (admin, mut report) = (self.connect(), AdminReport::default());
+        let admin = self.connect();
+        let mut report = AdminReport::default();
         match command {
             AdminCommand::CreateMirror { mirror, configs } => {
                 report.warnings.extend(admin.create(&mirror, &configs).await?);
@@ -179,7 +180,8 @@ fn losses(preview: &TopicPreview) -> impl Iterator<Item = String> {
         (preview.copied_again, "that must be copied again"),
     ];
     kinds.into_iter().filter(|(count, _)| count.minimum() > 0).map(|(count, kind)| {
-        let (topic, records) = (&preview.outcome.topic, plural(count, "record"));
+        let topic = &preview.outcome.topic;
+        let records = plural(count, "record");
         format!("Topic '{topic}' would lose {records} {kind}.\n")
     })
 }
@@ -202,7 +204,8 @@ fn sorted(mut rows: Vec<PartitionRow>) -> Vec<MirrorPartition> {
 
 /// The topics that were paused or resumed, unless any was refused or a pattern selects none.
 fn changed(outcome: Outcome) -> Result<Vec<String>> {
-    let (mut code, mut lines) = (None, Vec::new());
+    let mut code = None;
+    let mut lines = Vec::new();
     for failure in outcome.failures {
         if let OperationError::Topic(topic) = failure {
             code.get_or_insert(topic.code);

@@ -58,7 +58,8 @@ impl ClientSpec<'_> {
     /// # Errors
     /// A file cannot be written.
     pub fn write(&self, directory: &Path) -> io::Result<ClientFiles> {
-        let (servers, protocol) = (self.bootstrap, self.protocol.name());
+        let servers = self.bootstrap;
+        let protocol = self.protocol.name();
         let mut java = format!("bootstrap.servers={servers}\nsecurity.protocol={protocol}\n");
         let mut native = java.clone();
         if let Some(path) = self.truststore.map(Path::display) {
@@ -70,7 +71,8 @@ impl ClientSpec<'_> {
             native += &format!("ssl.certificate.location={path}\nssl.key.location={path}\n");
         }
         if let Some(user) = self.user {
-            let (name, password) = (&user.username, user.password.reveal());
+            let name = &user.username;
+            let password = user.password.reveal();
             java +=
                 &format!("sasl.mechanism=PLAIN\nsasl.jaas.config={}\n", plain_module(user, &[]));
             native +=

@@ -111,7 +111,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if it exists or is invalid; [`Error::Unavailable`] if no node responds.
     pub fn create_topic(&self, name: &str, partitions: u32) -> Result<()> {
-        let (nodes, brokers) = (self.status().nodes, self.nodes.handle().brokers());
+        let nodes = self.status().nodes;
+        let brokers = self.nodes.handle().brokers();
         let mut running = nodes.iter().filter(|node| node.state == NodeState::Running);
         let broker = running.find_map(|node| brokers.get(&NodeId(node.id)));
         let broker = broker.ok_or_else(|| Error::Unavailable("no node is running".to_owned()))?;

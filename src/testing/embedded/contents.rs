@@ -79,7 +79,9 @@ impl Cluster {
                 contents.has_schema_ids = had_registry.map_err(Error::start)?;
             }
             let client = TestClient::new(self.nodes.handle());
-            let (image, mut missing, mut warnings) = (client.image()?, Vec::new(), Vec::new());
+            let image = client.image()?;
+            let mut missing = Vec::new();
+            let mut warnings = Vec::new();
             for declared in &contents.topics {
                 match image.topics.by_name(&declared.topic.name) {
                     Some(existing) => {

@@ -113,7 +113,8 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if no link joins `from` and `to`.
     pub fn cut(&self, from: impl Display, to: impl Display) -> Result<Report> {
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: false })
     }
 
@@ -122,7 +123,8 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if no link joins `from` and `to`.
     pub fn cut_one_way(&self, from: impl Display, to: impl Display) -> Result<Report> {
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         self.execute(Command::Cut { from, to, one_way: true, reset: false, dial: false })
     }
 
@@ -131,7 +133,8 @@ impl Cluster {
     /// # Errors
     /// `Invalid` unless the link joins two nodes.
     pub fn cut_dial(&self, from: impl Display, to: impl Display) -> Result<Report> {
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: true })
     }
 
@@ -140,7 +143,8 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if no link joins `from` and `to`.
     pub fn cut_with_reset(&self, from: impl Display, to: impl Display) -> Result<Report> {
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         self.execute(Command::Cut { from, to, one_way: false, reset: true, dial: false })
     }
 
@@ -149,7 +153,8 @@ impl Cluster {
     /// # Errors
     /// `Invalid` if no link joins `from` and `to`, or if `delay` is below 1 ms or above one hour.
     pub fn slow(&self, from: impl Display, to: impl Display, delay: Duration) -> Result<Report> {
-        let (from, to) = (parse(from)?, parse(to)?);
+        let from = parse(from)?;
+        let to = parse(to)?;
         let delay_ms = delay.as_millis().try_into().unwrap_or(u32::MAX);
         self.execute(Command::Slow { from, to, one_way: false, delay_ms })
     }
@@ -394,7 +399,8 @@ impl Cluster {
         topic: &str,
         count: impl Into<Option<u64>>,
     ) -> Result<Vec<StoredRecord>> {
-        let (topic, count) = (topic.to_owned(), count.into());
+        let topic = topic.to_owned();
+        let count = count.into();
         Ok(self
             .execute(Command::Consume { topic, count, base64: false, timeout_ms: None })?
             .records)
@@ -405,7 +411,8 @@ impl Cluster {
     /// # Errors
     /// `TimedOut` after 30 seconds, with what was still missing.
     pub fn await_group(&self, group: &str, members: impl Into<Option<u32>>) -> Result<Report> {
-        let (group, members) = (group.to_owned(), members.into());
+        let group = group.to_owned();
+        let members = members.into();
         self.execute(Command::AwaitGroup { group, members, timeout_ms: None })
     }
 

@@ -92,7 +92,8 @@ impl DataDirectory {
         let held = ids.last().map_or(0, |last| last + 1 - first);
         if let Some(missing) = (first..first + held).find(|id| !ids.contains(id)) {
             let found: Vec<String> = ids.iter().map(|id| format!("node-{id}")).collect();
-            let (path, found) = (path.display(), found.join(", "));
+            let path = path.display();
+            let found = found.join(", ");
             bail!(
                 "directory {path} holds {found}, but not node-{missing}: restore \
                  node-{missing}'s directory, or choose an empty directory with --dir{}",
@@ -119,7 +120,8 @@ impl DataDirectory {
         }
         // Only voters store metadata, and two voters mean that there were three.
         if held == 2 && has_metadata(first + 1) {
-            let (path, last) = (path.display(), first + 2);
+            let path = path.display();
+            let last = first + 2;
             bail!(
                 "directory {path} lacks node-{last}: restore its directory, or choose another \
                  --dir"

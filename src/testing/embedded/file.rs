@@ -136,7 +136,8 @@ impl ClusterFile {
     pub fn add_security(&mut self, given: SecurityOptions) {
         self.security.tls |= given.tls;
         self.security.acls |= given.acls;
-        let (declared, users) = (self.security.users.len(), &mut self.security.users);
+        let declared = self.security.users.len();
+        let users = &mut self.security.users;
         for user in given.users {
             match users[..declared].iter_mut().find(|known| known.username == user.username) {
                 Some(known) => *known = user,

@@ -94,7 +94,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a named topic is not in it.
     pub fn stop_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let (mirror, topics) = (mirror.into(), owned(topics));
+        let mirror = mirror.into();
+        let topics = owned(topics);
         Ok(self.administer(AdminCommand::StopMirrorTopics { mirror, topics })?.hit)
     }
 
@@ -103,7 +104,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn pause_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let (mirror, topics) = (mirror.into(), owned(topics));
+        let mirror = mirror.into();
+        let topics = owned(topics);
         Ok(self.administer(AdminCommand::PauseMirrorTopics { mirror, topics })?.hit)
     }
 
@@ -112,7 +114,8 @@ impl Cluster {
     /// # Errors
     /// [`Error::Refused`] if the mirror does not exist, or a topic is not in it or is stopped.
     pub fn resume_mirror_topics(&self, mirror: &str, topics: &[&str]) -> Result<Vec<String>> {
-        let (mirror, topics) = (mirror.into(), owned(topics));
+        let mirror = mirror.into();
+        let topics = owned(topics);
         Ok(self.administer(AdminCommand::ResumeMirrorTopics { mirror, topics })?.hit)
     }
 

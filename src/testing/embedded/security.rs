@@ -170,8 +170,8 @@ impl Security {
     /// A file cannot be written.
     pub fn write_client_files(&mut self, bootstrap: &str) -> Result<()> {
         let write = |user| {
-            let (truststore, keystore) =
-                (self.ca_certificate.as_deref(), self.client_keystore.as_deref());
+            let truststore = self.ca_certificate.as_deref();
+            let keystore = self.client_keystore.as_deref();
             let spec =
                 ClientSpec { bootstrap, protocol: self.protocol, truststore, keystore, user };
             spec.write(&self.directory).context("cannot write the files for clients")
@@ -216,7 +216,8 @@ impl Security {
         let link = host.peers.link(host.node_id(), Plane::Data);
         if !self.former_users.is_empty() {
             // One of them may have logged in already, and a connection outlives its credentials.
-            let (from, to) = (Endpoint::Node(NodeRef::All), Endpoint::Clients);
+            let from = Endpoint::Node(NodeRef::All);
+            let to = Endpoint::Clients;
             let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
             cluster.chaos().execute(cut).await?;
         }

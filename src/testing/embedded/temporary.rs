@@ -82,7 +82,8 @@ pub fn remove_abandoned(parent: &Path) {
 /// # Errors
 /// `path` does not exist, or the lock file cannot be removed.
 pub fn adopt(path: &Path) -> io::Result<()> {
-    let (path, user) = (path.canonicalize()?, rustix::process::geteuid().as_raw());
+    let path = path.canonicalize()?;
+    let user = rustix::process::geteuid().as_raw();
     path.ancestors()
         .filter(|path| has_prefix(path) && owner(path, user) == Some(Owner::Gone))
         .try_for_each(|path| fs::remove_file(lock_path(path)))
@@ -114,7 +115,8 @@ fn remove(path: &Path) -> io::Result<()> {
 /// `None` unless `path` is a temporary directory that nobody but `user` can have written to.
 /// Symbolic links are not followed.
 fn owner(path: &Path, user: u32) -> Option<Owner> {
-    let (found, lock) = (fs::symlink_metadata(path).ok()?, lock_path(path));
+    let found = fs::symlink_metadata(path).ok()?;
+    let lock = lock_path(path);
     let is_private = found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0;
     if !is_private || !fs::symlink_metadata(&lock).ok()?.is_file() {
         return None;
@@ -176,7 +178,8 @@ mod tests {
     #[test]
     fn directories_of_other_users_are_ignored() {
         let parent = tempfile::tempdir().unwrap();
-        let (path, user) = (abandoned(parent.path()), rustix::process::geteuid().as_raw());
+        let path = abandoned(parent.path());
+        let user = rustix::process::geteuid().as_raw();
         assert_eq!(owner(&path, user), Some(Owner::Gone));
         assert_eq!(owner(&path, user + 1), None);
     }

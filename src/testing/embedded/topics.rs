@@ -83,7 +83,8 @@ pub async fn create(host: &Host, topics: &[NewTopic]) -> Result<()> {
     let Some(refused) = response.topics.iter().find(|topic| topic.error_code != 0) else {
         return Ok(());
     };
-    let (name, code) = (&refused.name, refused.error_code);
+    let name = &refused.name;
+    let code = refused.error_code;
     let why = refused.error_message.as_deref().unwrap_or(ErrorCode::from_code(code).message());
     Err(Error::Refused { code, message: format!("cannot create topic '{name}': {why}") })
 }

@@ -418,7 +418,8 @@ fn configs(of: &Inputs) -> Vec<Case> {
 }
 
 fn cluster(of: &Inputs) -> Vec<Case> {
-    let (describe, alter) = ([(Cluster, Describe)], [(Cluster, Alter)]);
+    let describe = [(Cluster, Describe)];
+    let alter = [(Cluster, Alter)];
     let quorum = build(|request: &mut DescribeQuorumRequest| {
         each(&mut request.topics, ["__cluster_metadata"], |topic, name| {
             (topic.topic_name, topic.partitions) = (name.to_owned(), vec![Default::default()]);
@@ -478,8 +479,8 @@ fn cluster(of: &Inputs) -> Vec<Case> {
 
 fn mirrors(_: &Inputs) -> Vec<Case> {
     let name = || missing(MIRROR);
-    let (describe, change) =
-        ([(ClusterMirror, Describe)], [(ClusterMirror, Alter), (Topic, AlterConfigs)]);
+    let describe = [(ClusterMirror, Describe)];
+    let change = [(ClusterMirror, Alter), (Topic, AlterConfigs)];
     let named = || {
         build(|request: &mut DescribeMirrorsRequest| {
             request.mirror_names = Some(vec![MIRROR.to_owned()])
@@ -487,7 +488,8 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
     };
     let with_operations =
         DescribeMirrorsRequest { include_authorized_operations: true, ..named() };
-    let (mut pause, mut resume) = (commands::pause(TOPIC), commands::resume(TOPIC));
+    let mut pause = commands::pause(TOPIC);
+    let mut resume = commands::resume(TOPIC);
     (pause.mirror_name, resume.mirror_name) = (name(), name());
     let create = CreateMirrorRequest { mirror_name: name(), ..Default::default() };
     vec![
@@ -599,7 +601,8 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         RecordMirrorQuotasRequest RecordMirrorStatusRequest FailOverMirrorRequest
         RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
     };
-    let (broker_id, topics) = (1, vec![Default::default()]);
+    let broker_id = 1;
+    let topics = vec![Default::default()];
     let stale: [Request; 3] = [
         AlterPartitionRequest { broker_id, topics, ..Default::default() }.into(),
         BrokerHeartbeatRequest { broker_id, ..Default::default() }.into(),

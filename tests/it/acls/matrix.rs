@@ -243,7 +243,8 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
 }
 
 fn is_expected(case: &Case, permissions: &[Grant], kind: &str, outcome: &Outcome) -> bool {
-    let (api, denials) = (case.request.api_key(), outcome.denials());
+    let api = case.request.api_key();
+    let denials = outcome.denials();
     let lacks_mirror = case
         .needs
         .iter()

@@ -88,7 +88,8 @@ async fn topic_whose_denials_may_be_missing_cannot_be_changed_at_the_source() {
     // The source has no authorizer, so the topic's ACLs never arrive.
     let (source, standby) = clusters("acl-awaited", &[("mirror.acl.include", "*")]).await;
     grant(&standby, "alice", &[(Topic, All)]).await;
-    let (alice, before) = (caller(standby.any(), "alice", false), changes_received(&source));
+    let alice = caller(standby.any(), "alice", false);
+    let before = changes_received(&source);
     for api in [ApiKey::DeleteRecords, ApiKey::CreatePartitions] {
         let response = call(&alice, 2, sample(&standby, api, 2)).await;
         assert!(format!("{response:?}").contains("error_code: 29"), "{response:?}");

@@ -92,7 +92,8 @@ impl<'a> Log<'a> {
     /// Lets the partition run with this log.
     async fn give_back(self) {
         let id = self.cluster.id("t", 0);
-        let (end, incarnation) = (self.lease.view.log_end(), self.lease.incarnation);
+        let end = self.lease.view.log_end();
+        let incarnation = self.lease.incarnation;
         self.cluster.node(NODE).partitions.get(&id).unwrap().cell().kill();
         eventually("the partition leads with its new log", async || {
             let running = self.cluster.node(NODE).partitions.get(&id);

@@ -37,7 +37,8 @@ pub struct Disguise {
 
 impl Disguise {
     pub async fn start(cluster: &Fixture, implementation: Implementation) -> Arc<Disguise> {
-        let (mut ports, mut listeners) = (BTreeMap::new(), Vec::new());
+        let mut ports = BTreeMap::new();
+        let mut listeners = Vec::new();
         for broker in cluster.cluster.brokers().values() {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             ports.insert(broker.host.node_id().0, listener.local_addr().unwrap().port());
@@ -64,7 +65,8 @@ impl Disguise {
         loop {
             let mut input = Reader::new(read_frame(&mut client).await?);
             let header = RequestHeader::decode(&mut input).unwrap();
-            let (key, version) = (ApiKey::from_i16(header.api_key).unwrap(), header.api_version);
+            let key = ApiKey::from_i16(header.api_key).unwrap();
+            let version = header.api_version;
             let is_from_kip = key.is_mirroring() || (key, version) == (ApiKey::Fetch, 19);
             let is_kafka = self.implementation == Implementation::FutureKafka;
             if key.is_private() || (is_from_kip && is_kafka) {

@@ -123,7 +123,8 @@ async fn wait_until_equal(from: &Fixture, to: &Fixture, topic: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ten failovers with restarts of three nodes"]
 async fn topic_fails_over_and_back_ten_times() {
-    let (mut from, mut to) = (start("a").await, start("b").await);
+    let mut from = start("a").await;
+    let mut to = start("b").await;
     for topic in ["t", "steady"] {
         from.create(topic, PARTITIONS, 3).await;
     }

@@ -149,7 +149,8 @@ async fn fetch_position(cluster: &Fixture, node: NodeId, group: &str) -> Result<
         topic_id: cluster.id("t", 0).topic_id.0,
         partition_indexes: vec![0],
     };
-    let (group_id, topics) = (group.to_owned(), Some(vec![topic]));
+    let group_id = group.to_owned();
+    let topics = Some(vec![topic]);
     let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
     let request = OffsetFetchRequest { groups, require_stable: true, ..Default::default() };
     let response: OffsetFetchResponse = cluster.call(node.0, request).await;
@@ -257,7 +258,8 @@ async fn group_of_a_drill_is_rewound_once_its_members_are_gone(links: LinkMode) 
 
     let member =
         MemberIdentity { group_instance_id: Some("one".to_owned()), ..Default::default() };
-    let (group_id, members) = ("billing".to_owned(), vec![member]);
+    let group_id = "billing".to_owned();
+    let members = vec![member];
     let request = LeaveGroupRequest { group_id, members, ..Default::default() };
     let left: LeaveGroupResponse = pair.standby.call(1, request).await;
     assert_eq!(left.members[0].error_code, 0, "{left:?}");
@@ -282,7 +284,8 @@ async fn truncation_lowers_only_earlier_commits(links: LinkMode) {
 }
 
 async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkMode) {
-    let (mut pair, node) = (Pair::start(links, &[]).await, NodeId(1));
+    let mut pair = Pair::start(links, &[]).await;
+    let node = NodeId(1);
     for (group, offset) in [("behind", 2), ("ahead", 7)] {
         pair.source.commit(group, "t", offset).await;
         assert_eq!(pair.copied(group).await, offset);

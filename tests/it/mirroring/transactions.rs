@@ -88,7 +88,8 @@ async fn early_transaction_waits_for_the_failover_and_an_empty_one_does_not_bloc
 
     // To the coordinator, a slow stop looks like one that its metadata does not have yet.
     let restarted = Producer::start(&new, APPLICATION, OLDER).await;
-    let (chaos, actors) = (new.cluster.chaos(), "node/1/partition/t-0".to_owned());
+    let chaos = new.cluster.chaos();
+    let actors = "node/1/partition/t-0".to_owned();
     chaos.execute(Command::Pause { actors: actors.clone() }).await.unwrap();
     new.stop_mirroring("t").await;
     let early = tokio::time::timeout(Duration::from_millis(200), restarted.add(id)).await;
@@ -145,7 +146,8 @@ async fn wait_until_equal(one: &Fixture, other: &Fixture) {
 async fn fail_over_and_back(versions: Versions) {
     let (mut old, mut new) = tokio::join!(cluster("old"), cluster("new"));
     old.create("t", 1, 1).await;
-    let (id, local) = (old.id("t", 0), old.id("local", 0));
+    let id = old.id("t", 0);
+    let local = old.id("local", 0);
     let mut first = Producer::start(&old, APPLICATION, versions).await;
     process(&mut first, &[id, local], "committed", 1).await;
     first.end(true).await.unwrap();
@@ -200,7 +202,8 @@ async fn nothing_local_touches_a_mirror_topic(
     id: TopicIdPartition,
     remote: &Producer<'_>,
 ) {
-    let (open, log) = (destination.open_transactions(id).await, destination.log(NodeId(1), "t"));
+    let open = destination.open_transactions(id).await;
+    let log = destination.log(NodeId(1), "t");
     assert_eq!(open, [(remote.id, 2)]);
     let refused = ErrorCode::PolicyViolation;
     assert_eq!(destination.write_marker(id, remote.abort_marker()).await, Err(refused));

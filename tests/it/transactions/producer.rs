@@ -87,7 +87,8 @@ impl Fixture {
 
     /// The producers with an open transaction in a partition, each with its first offset.
     pub async fn open_transactions(&self, id: TopicIdPartition) -> Vec<(i64, i64)> {
-        let (name, partition_indexes) = (self.name_of(id), vec![id.partition.0]);
+        let name = self.name_of(id);
+        let partition_indexes = vec![id.partition.0];
         let topics = vec![describe_producers_request::TopicRequest { name, partition_indexes }];
         let request = (0, DescribeProducersRequest { topics }.into());
         let code =
@@ -106,7 +107,8 @@ impl Fixture {
             partition_max_bytes: 1 << 20,
             ..Default::default()
         };
-        let (topic_id, partitions) = (id.topic_id.0, vec![partition]);
+        let topic_id = id.topic_id.0;
+        let partitions = vec![partition];
         let topics =
             vec![fetch_request::FetchTopic { topic_id, partitions, ..Default::default() }];
         let fetch = FetchRequest { isolation_level: 1, topics, ..Default::default() };
@@ -148,9 +150,11 @@ impl Fixture {
         id: TopicIdPartition,
         require_stable: bool,
     ) -> Result<i64, ErrorCode> {
-        let (name, partition_indexes) = (self.name_of(id), vec![id.partition.0]);
+        let name = self.name_of(id);
+        let partition_indexes = vec![id.partition.0];
         let topic = offset_fetch_request::OffsetFetchRequestTopic { name, partition_indexes };
-        let (group_id, topics) = (group.to_owned(), Some(vec![topic]));
+        let group_id = group.to_owned();
+        let topics = Some(vec![topic]);
         let request =
             OffsetFetchRequest { group_id, topics, require_stable, ..Default::default() };
         let coordinator = async || self.coordinator_of(0, group).await;
@@ -171,7 +175,8 @@ impl Fixture {
 impl<'a> Producer<'a> {
     /// Starts a producer, which fences its predecessor.
     pub async fn start(cluster: &'a Fixture, name: &str, versions: Versions) -> Producer<'a> {
-        let (name, sequences) = (name.to_owned(), BTreeMap::new());
+        let name = name.to_owned();
+        let sequences = BTreeMap::new();
         let mut producer = Producer { id: -1, epoch: -1, versions, cluster, name, sequences };
         let request = InitProducerIdRequest {
             transactional_id: Some(producer.name.clone()),
@@ -197,7 +202,8 @@ impl<'a> Producer<'a> {
 
     /// Adds a partition, as the older protocol demands.
     pub async fn add(&self, id: TopicIdPartition) -> Result<(), ErrorCode> {
-        let (name, partitions) = (self.cluster.name_of(id), vec![id.partition.0]);
+        let name = self.cluster.name_of(id);
+        let partitions = vec![id.partition.0];
         let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic { name, partitions };
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.name.clone(),

@@ -120,7 +120,8 @@ async fn wait_for_stable_offset(
 }
 
 async fn offsets_commit_with_the_output_in_every_version(cluster: &Fixture, id: TopicIdPartition) {
-    let (mut outputs, mut offset) = (Vec::new(), -1);
+    let mut outputs = Vec::new();
+    let mut offset = -1;
     for offset_commit in ApiKey::TxnOffsetCommit.versions() {
         let is_older = offset_commit <= OLDER.offset_commit;
         let versions = Versions { offset_commit, ..if is_older { OLDER } else { NEWEST } };
@@ -167,7 +168,8 @@ async fn a_new_group_coordinator_knows_the_open_transaction(
 
 async fn rules_hit_the_markers_of_coordinators(cluster: &Fixture, id: TopicIdPartition) {
     let mut producer = Producer::start(cluster, "injected", NEWEST).await;
-    let (chaos, mut committed) = (cluster.cluster.chaos(), Vec::new());
+    let chaos = cluster.cluster.chaos();
+    let mut committed = Vec::new();
     for effect in [Effect::Close, Effect::LoseResponse, Effect::DelayMs(1)] {
         let rule = Command::Inject(Rule::new("WriteTxnMarkers", effect));
         let rule = chaos.execute(rule).await.unwrap().hit.remove(0);

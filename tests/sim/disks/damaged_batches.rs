@@ -76,7 +76,8 @@ async fn filled(simulation: &Simulation) -> ([NodeId; 3], History) {
 /// Flips a bit at the end of one of the first batches of a node's log.
 fn damage(simulation: &Simulation, node: NodeId, batch: usize) {
     let path = format!("/simulated/node-{node}/data/{TOPIC}-0/00000000000000000000.log");
-    let (disk, path) = (Disk::Memory(simulation.disk(node).clone()), PathBuf::from(path));
+    let disk = Disk::Memory(simulation.disk(node).clone());
+    let path = PathBuf::from(path);
     let bytes = disk.read(&path).unwrap();
     let batches = protocol::batch::split(bytes.clone().into()).take(batch + 1);
     let last = batches.map(|batch| batch.unwrap().bytes.len()).sum::<usize>() - 1;
@@ -86,7 +87,8 @@ fn damage(simulation: &Simulation, node: NodeId, batch: usize) {
 /// Flips a bit in the header of the last batch of a node's log.
 fn damage_last_header(simulation: &Simulation, node: NodeId, byte: usize) {
     let path = format!("/simulated/node-{node}/data/{TOPIC}-0/00000000000000000000.log");
-    let (disk, path) = (Disk::Memory(simulation.disk(node).clone()), PathBuf::from(path));
+    let disk = Disk::Memory(simulation.disk(node).clone());
+    let path = PathBuf::from(path);
     let bytes = disk.read(&path).unwrap();
     let last = protocol::batch::split(bytes.clone().into()).last().unwrap().unwrap();
     let position = bytes.len() - last.bytes.len() + byte;
@@ -200,7 +202,8 @@ async fn the_minimum_needs_the_damaged_replica(simulation: &mut Simulation) {
 
 /// A clean restart reads no batch, and here no consumer does either.
 async fn the_only_replica_restarts(simulation: &mut Simulation) {
-    let (admin, node) = (client(simulation, "admin"), simulation.nodes()[0]);
+    let admin = client(simulation, "admin");
+    let node = simulation.nodes()[0];
     admin.create(TOPIC, 1, 1, &[]).await;
     admin.wait_for_topic(TOPIC, 1).await;
     write(simulation, "first").await;

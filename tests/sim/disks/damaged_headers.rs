@@ -104,7 +104,8 @@ impl Story {
             Kind::Mirrored | Kind::FormerlyMirrored => Some(start_site(!seed, false, trace).await),
             Kind::Ordinary | Kind::Compacted | Kind::Transactional => None,
         };
-        let (first, random) = (source.as_ref().unwrap_or(&site), site.cluster.random.clone());
+        let first = source.as_ref().unwrap_or(&site);
+        let random = site.cluster.random.clone();
         let settings = [
             ("min.insync.replicas", "2"),
             ("cleanup.policy", if kind == Kind::Compacted { "compact" } else { "delete" }),
@@ -136,7 +137,8 @@ impl Story {
         let now = self.site.brokers()[0].host.clock.wall_time();
         let mut batch = BatchBuilder::new();
         for value in self.next_value..self.next_value + count {
-            let (key, value) = (key_of(value).to_be_bytes(), value.to_be_bytes());
+            let key = key_of(value).to_be_bytes();
+            let value = value.to_be_bytes();
             batch = batch.record(now, Some(&key[..]), Some(&value[..]));
         }
         self.next_value += count;
@@ -145,7 +147,8 @@ impl Story {
 
     /// Writes one batch with acks=all.
     async fn write(&mut self, count: u64) {
-        let (values, batch) = (self.next_value..self.next_value + count, self.next_batch(count));
+        let values = self.next_value..self.next_value + count;
+        let batch = self.next_batch(count);
         let write = async || {
             let (code, offset) = self.writable().produce(0, batch.clone(), None).await?;
             accepted(code.code()).map(|()| offset)
@@ -214,7 +217,8 @@ impl Story {
     /// Puts a bad link before the leader. Returns it, the leader and its followers.
     async fn intercept(&mut self) -> (Arc<BadLink>, NodeId, [NodeId; 2]) {
         self.settle().await;
-        let (cluster, (leader, _)) = (&self.site.cluster, self.site.leader(0).await);
+        let cluster = &self.site.cluster;
+        let (leader, _) = self.site.leader(0).await;
         let broker = Arc::clone(&cluster.running.lock().unwrap()[&leader]);
         let link = BadLink::before(broker, cluster.random.clone());
         self.links.push(Arc::clone(&link));
@@ -235,7 +239,8 @@ impl Story {
             self.write(count).await;
             return self.wait_for_copy().await;
         }
-        let (topic_id, batch) = (self.site.topic_id().unwrap(), self.next_batch(count));
+        let topic_id = self.site.topic_id().unwrap();
+        let batch = self.next_batch(count);
         let request = ProduceRequest::for_partition(TOPIC, topic_id, 0, batch, 5_000);
         let response: ProduceResponse =
             self.site.call(leader, ProduceRequest { acks: 1, ..request }).await.unwrap();
@@ -245,7 +250,8 @@ impl Story {
     /// Waits, and checks that the leader's last batch is neither copied nor committed.
     async fn check_uncommitted_after(&self, pause: Duration) {
         sleep(pause).await;
-        let (replicas, (_, leader)) = (self.site.replicas(0), self.site.leader(0).await);
+        let replicas = self.site.replicas(0);
+        let (_, leader) = self.site.leader(0).await;
         let end = leader.log_end();
         assert_eq!(replicas.iter().filter(|(_, log)| log.log_end() == end).count(), 1);
         assert!(leader.high_watermark() < end);
@@ -296,7 +302,8 @@ impl Story {
     /// Causes the damage, and returns the node whose disk has it.
     async fn cause_damage(&mut self, place: Place) -> Option<NodeId> {
         let (link, leader, followers) = self.intercept().await;
-        let (follower, end) = (self.pick(&followers), self.site.leader(0).await.1.log_end());
+        let follower = self.pick(&followers);
+        let end = self.site.leader(0).await.1.log_end();
         let victim = match place {
             Place::UncommittedBatch => {
                 link.block(&followers);
@@ -492,12 +499,14 @@ fn lowered_offset_and_a_crash_of_the_leader_lose_no_committed_record() {
 /// Twenty consecutive seeds have every place in every kind of log.
 fn damage_a_header(seed: u64) {
     let number = usize::try_from(seed).unwrap();
-    let (kind, place) = (KINDS[number % KINDS.len()], PLACES[number % PLACES.len()]);
+    let kind = KINDS[number % KINDS.len()];
+    let place = PLACES[number % PLACES.len()];
     run(seed, kind, async |story| {
         story.site.cluster.trace.note(&format!("{kind:?} log, {place:?}"));
         Box::pin(story.fill()).await;
         let victim = Box::pin(story.cause_damage(place)).await;
-        let (all, (leader, _)) = (story.site.cluster.nodes(), story.site.leader(0).await);
+        let all = story.site.cluster.nodes();
+        let (leader, _) = story.site.leader(0).await;
         let killed = story.pick(&[vec![], vec![leader], vec![story.pick(&all)], all]);
         Box::pin(story.recover(victim, &killed)).await;
     });

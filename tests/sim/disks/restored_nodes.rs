@@ -39,7 +39,8 @@ fn client(simulation: &Simulation, name: &str) -> Client {
 
 /// Creates the topic with a replica on every node.
 async fn create(simulation: &Simulation, min_isr: &str) {
-    let (admin, nodes) = (client(simulation, "admin"), simulation.nodes().len());
+    let admin = client(simulation, "admin");
+    let nodes = simulation.nodes().len();
     let settings = [("min.insync.replicas", min_isr), ("flush.messages", "1")];
     admin.create(TOPIC, 1, i16::try_from(nodes).unwrap(), &settings).await;
     admin.wait_for_topic(TOPIC, 1).await;
@@ -90,7 +91,8 @@ async fn check_kept(simulation: &mut Simulation, acknowledged: Vec<Acknowledged>
 /// The nodes stop one by one, and the last is put back from a snapshot taken while it ran.
 async fn restore_the_last_leader(simulation: &mut Simulation, min_isr: &str, reboots: bool) {
     create(simulation, min_isr).await;
-    let (nodes, early) = (simulation.nodes(), write(simulation, "early").await);
+    let nodes = simulation.nodes();
+    let early = write(simulation, "early").await;
     let snapshot = simulation.snapshot(nodes[2]);
     let late = write_everywhere(simulation, "late").await;
     for node in &nodes {

@@ -73,7 +73,8 @@ pub fn compare(
     let logs: Vec<Log> = nodes.iter().map(|node| read(node, topic, partition)).collect();
     for (node, log) in nodes.iter().zip(&logs) {
         if *log != logs[0] {
-            let (one, other) = (nodes[0].host.node_id(), node.host.node_id());
+            let one = nodes[0].host.node_id();
+            let other = node.host.node_id();
             return Err(format!("{topic}-{partition}: nodes {one} and {other} differ"));
         }
         for acknowledged in &history.acknowledged {

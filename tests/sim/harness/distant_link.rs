@@ -63,7 +63,8 @@ impl DistantLink {
         let (sender, mut in_flight) = mpsc::unbounded_channel();
         let link = &self;
         let send = async move {
-            let (mut buffer, mut sent_at) = (vec![0; CHUNK_BYTES], Instant::now());
+            let mut buffer = vec![0; CHUNK_BYTES];
+            let mut sent_at = Instant::now();
             while let Ok(length @ 1..) = responses.read(&mut buffer).await {
                 let began = sent_at;
                 sent_at = link.occupy(began, length);
@@ -94,7 +95,8 @@ impl DistantLink {
 
     /// When a connection that is busy until `free_at` has sent `length` more bytes.
     fn occupy(&self, free_at: Instant, length: usize) -> Instant {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         let length = u32::try_from(length).unwrap();
         let time =
             |limit: Option<u32>| limit.map_or(Duration::ZERO, |limit| ROUND_TRIP * length / limit);

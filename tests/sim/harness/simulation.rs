@@ -180,7 +180,8 @@ impl Simulation {
         settings: &[(&str, &str)],
         trace: &Trace,
     ) -> Simulation {
-        let (trace, to_source) = (trace.clone(), Arc::<Route>::default());
+        let trace = trace.clone();
+        let to_source = Arc::<Route>::default();
         let ids = || (1..=i32::try_from(nodes).unwrap()).map(NodeId);
         let disks: BTreeMap<_, _> = ids().map(|id| (id, MemoryDisk::new())).collect();
         let stores: BTreeMap<_, _> = ids().map(|id| (id, MemoryStore::new())).collect();
@@ -281,7 +282,8 @@ impl Simulation {
     /// Gives a node that is down an empty disk, without its logs and its metadata.
     pub fn replace_disk(&self, node: NodeId) {
         self.trace.note(&format!("node {node} gets a new disk"));
-        let (disk, root) = (Disk::Memory(self.disks[&node].clone()), PathBuf::from("/simulated"));
+        let disk = Disk::Memory(self.disks[&node].clone());
+        let root = PathBuf::from("/simulated");
         disk.remove_dir(&root.join(format!("node-{node}"))).unwrap();
         disk.sync_dir(&root).unwrap();
         self.stores[&node].wipe();
@@ -293,7 +295,8 @@ impl Simulation {
         self.crash(&self.nodes(), Crash::Kill).await;
         for (node, broker) in brokers {
             self.replace_disk(node);
-            let (disk, host) = (Disk::Memory(self.disks[&node].clone()), &broker.host);
+            let disk = Disk::Memory(self.disks[&node].clone());
+            let host = &broker.host;
             let quorum = InitialQuorum::default();
             MetaProperties::format(&disk, &host.config, cluster_id, quorum, &host.entropy)
                 .unwrap();
@@ -305,7 +308,8 @@ impl Simulation {
     pub fn snapshot(&self, node: NodeId) -> Snapshot {
         self.trace.note(&format!("snapshot of node {node}"));
         let disk = Disk::Memory(self.disks[&node].clone());
-        let (mut files, mut directories) = (BTreeMap::new(), vec![log_directory(node)]);
+        let mut files = BTreeMap::new();
+        let mut directories = vec![log_directory(node)];
         while let Some(directory) = directories.pop() {
             for entry in disk.list(&directory).unwrap() {
                 let path = directory.join(entry.name);
@@ -321,7 +325,8 @@ impl Simulation {
     /// Replaces the log directory of a node that is down with a snapshot of it.
     pub fn restore(&self, Snapshot { node, files }: &Snapshot) {
         self.trace.note(&format!("node {node} is restored from its snapshot"));
-        let (disk, root) = (Disk::Memory(self.disks[node].clone()), log_directory(*node));
+        let disk = Disk::Memory(self.disks[node].clone());
+        let root = log_directory(*node);
         disk.remove_dir(&root).unwrap();
         for (path, bytes) in files {
             disk.create_dir(path.parent().unwrap()).unwrap();

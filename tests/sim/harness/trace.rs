@@ -104,13 +104,15 @@ impl Trace {
         if self.hash() == other.hash() {
             return None;
         }
-        let (one, two) = (self.state.lock().unwrap(), other.state.lock().unwrap());
+        let one = self.state.lock().unwrap();
+        let two = other.state.lock().unwrap();
         let hashes = one.hashes.iter().zip(&two.hashes);
         let at = hashes.take_while(|(one, two)| one == two).count();
         let around = |lines: &[String]| {
             lines[at.saturating_sub(8).min(lines.len())..(at + 4).min(lines.len())].join("\n")
         };
-        let (one, two) = (around(&one.lines), around(&two.lines));
+        let one = around(&one.lines);
+        let two = around(&two.lines);
         Some(format!("line {at}, or in {WITHOUT_TEXT} before it:\n{one}\n--- but ---\n{two}"))
     }
 }

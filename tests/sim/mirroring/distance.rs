@@ -59,7 +59,8 @@ fn log(site: &Site, index: i32) -> Option<Arc<ReadView>> {
 impl Distant<'_> {
     async fn write(&self, index: i32, records: usize, record_bytes: usize) {
         let source = &self.pair.source;
-        let (now, value) = (source.brokers()[0].host.clock.wall_time(), vec![7; record_bytes]);
+        let now = source.brokers()[0].host.clock.wall_time();
+        let value = vec![7; record_bytes];
         let batch = (0..records)
             .fold(BatchBuilder::new(), |builder, _| builder.record(now, None, Some(&value[..])));
         source.write(&TopicPartition::new(TOPIC, index), batch, &[]).await.unwrap();
@@ -160,7 +161,8 @@ fn first_copy_fills_many_connections_and_closes_them_afterwards() {
     for partitions in [1, 12] {
         run(1, partitions, async |far| {
             far.start_with(500).await;
-            let (windows, carried) = (windows_at_peak(&far.copy().await), far.take_batches());
+            let windows = windows_at_peak(&far.copy().await);
+            let carried = far.take_batches();
             assert!(windows >= 12 && carried < 550, "{windows} windows, {carried} batches");
             sleep(Duration::from_secs(15)).await;
             assert!(far.link.state().connections < USUAL_CONNECTIONS);
@@ -225,8 +227,8 @@ fn uneven_copy(seed: u64) {
     let partitions = 1 + i32::try_from(seed % 4).unwrap();
     run(seed, partitions, async |far| {
         for index in (0..partitions).cycle().take(24) {
-            let (record_bytes, batch_bytes) =
-                (1_000 << far.pair.below(8), far.pair.below(200_000));
+            let record_bytes = 1_000 << far.pair.below(8);
+            let batch_bytes = far.pair.below(200_000);
             let records_max = 1 + batch_bytes / record_bytes;
             for _ in 0..12 {
                 let sizes = [1 + far.pair.below(records_max), record_bytes];

@@ -23,7 +23,8 @@ const LATENCY: Duration = Duration::from_millis(800);
 #[test]
 fn bulk_call_times_out_if_no_byte_arrives() {
     pair::run_without_mirror(1, async |pair| {
-        let (site, partitions) = (&pair.source, vec![FetchPartition::default()]);
+        let site = &pair.source;
+        let partitions = vec![FetchPartition::default()];
         let topic_id = site.topic_id().unwrap().0;
         let topics = vec![FetchTopic { topic_id, partitions, ..Default::default() }];
         let long_poll =
@@ -37,9 +38,11 @@ fn bulk_call_times_out_if_no_byte_arrives() {
 #[test]
 fn comparisons_wait_for_as_long_as_the_source_sends_bytes() {
     pair::run_with_kafka(1, async |pair| {
-        let (primary, standby) = (&pair.source, &pair.standby);
+        let primary = &pair.source;
+        let standby = &pair.standby;
         primary.create_topic(TOPIC, PARTITIONS).await;
-        let (now, value) = (primary.brokers()[0].host.clock.wall_time(), vec![7; BATCH_BYTES]);
+        let now = primary.brokers()[0].host.clock.wall_time();
+        let value = vec![7; BATCH_BYTES];
         for index in 0..PARTITIONS {
             let batch = BatchBuilder::new().record(now, None, Some(&value[..]));
             primary.write(&TopicPartition::new(TOPIC, index), batch, &[]).await.unwrap();

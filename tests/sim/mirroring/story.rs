@@ -94,7 +94,8 @@ impl Story {
         };
         // The second cluster's default must never apply to the topic.
         let sites = [site(0, RETENTION_MS).await, site(1, 1).await];
-        let (random, is_compacted) = (Entropy::seeded(seed), seed.is_multiple_of(5));
+        let random = Entropy::seeded(seed);
+        let is_compacted = seed.is_multiple_of(5);
         let configs = [
             ("cleanup.policy", if is_compacted { "compact" } else { "delete" }),
             ("min.cleanable.dirty.ratio", "0.01"),
@@ -122,7 +123,8 @@ impl Story {
             site.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
         }
         sites[1].start(Start::Keep).await;
-        let (trace, phase) = (trace.clone(), Phase::Mirroring);
+        let trace = trace.clone();
+        let phase = Phase::Mirroring;
         Story {
             random,
             trace,
@@ -305,7 +307,8 @@ impl Story {
         let first = usize::try_from(self.below(3)).unwrap();
         for site in self.sites.iter_mut().filter(|site| site.cluster.nodes().len() == 3) {
             site.cluster.heal().await;
-            let (mover, mut nodes) = (Mover::new(&site.cluster), site.cluster.nodes());
+            let mover = Mover::new(&site.cluster);
+            let mut nodes = site.cluster.nodes();
             nodes.rotate_left(first);
             for target in [&nodes[1..2], &nodes[..1], &nodes] {
                 Box::pin(mover.move_everything(target)).await;
@@ -337,7 +340,8 @@ impl Story {
         let rows = self.sites[standby].wait_for("STOPPED", |row| row.state == "STOPPED").await;
         self.check_figures(&rows).await;
         for (partition, row) in self.partitions.iter_mut().zip(rows) {
-            let (index, end) = (partition.index, row.last_mirrored_offset + 1);
+            let index = partition.index;
+            let end = row.last_mirrored_offset + 1;
             self.trace.note(&format!("site {standby}: t-{index} stopped at {end}"));
             partition.model.stop(end, &self.sites[standby].records(index).await);
             partition.records_truncated[standby] = row.records_truncated;
@@ -354,7 +358,8 @@ impl Story {
 
     /// For each partition, the values that only the standby has.
     async fn local_values(&self) -> Vec<Vec<u64>> {
-        let (standby, mut local) = (1 - self.primary, Vec::new());
+        let standby = 1 - self.primary;
+        let mut local = Vec::new();
         for Partition { index, model, .. } in &self.partitions {
             let held = self.sites[standby].records(*index).await;
             local.push(model.local(standby, held).into_values().collect());
@@ -375,7 +380,8 @@ impl Story {
     /// For each partition, how many of the standby's other records are not past the retention and
     /// below the source's log start, and how many are not below it.
     async fn common_records(&self) -> Vec<(i64, i64)> {
-        let (standby, mut counts) = (1 - self.primary, Vec::new());
+        let standby = 1 - self.primary;
+        let mut counts = Vec::new();
         for Partition { index, model, .. } in &self.partitions {
             let mut held = self.sites[standby].records(*index).await;
             let local = model.local(standby, held.clone());
@@ -408,8 +414,9 @@ impl Story {
         };
         let (before, found, after) = loop {
             let leaders = self.leaders(1 - self.primary).await;
-            let (before, it, after) =
-                (figures().await, standby.preview_start().await, figures().await);
+            let before = figures().await;
+            let it = standby.preview_start().await;
+            let after = figures().await;
             let found =
                 [it.records_to_truncate, it.records_deleted_at_source, it.records_copied_again];
             if leaders == self.leaders(1 - self.primary).await {
@@ -527,7 +534,8 @@ impl Story {
             site.cluster.heal().await;
         }
         let standby = 1 - self.primary;
-        let (source, copy) = (&self.sites[self.primary], &self.sites[standby]);
+        let source = &self.sites[self.primary];
+        let copy = &self.sites[standby];
         if std::mem::replace(&mut self.phase, Phase::Mirroring) == Phase::Paused {
             copy.resume().await;
         }
@@ -625,7 +633,8 @@ fn compare(original: &ReadView, copy: &ReadView, is_compacted: bool) -> Result<(
     if copy.log_end() != original.log_end() {
         return Err(format!("it ends at {}, not {}", copy.log_end(), original.log_end()));
     }
-    let (original, copy) = (batches(original), batches(copy));
+    let original = batches(original);
+    let copy = batches(copy);
     let mut pairs = original.iter().rev().zip(copy.iter().rev());
     match pairs.find(|(one, other)| !is_compacted && one.bytes != other.bytes) {
         Some((batch, _)) => Err(format!("the bytes differ at {}", batch.header.base_offset)),

@@ -172,7 +172,8 @@ fn tools_do_not_take_a_topic_without_leaders_for_a_missing_one() {
         let source = tool.source().with_timeout(Duration::from_secs(1));
         let commit = Commit { offset: 1, leader_epoch: -1 };
         let commits = Commits::from([(TopicPartition::new(TOPIC, 0), commit)]);
-        let (group, committer) = (source.group(GROUP), Committer::OUTSIDER);
+        let group = source.group(GROUP);
+        let committer = Committer::OUTSIDER;
         let listed = Box::pin(source.all_topics()).await.map(drop);
         let opened = Box::pin(Topic::open(source.client(), TOPIC)).await.map(drop);
         let committed = Box::pin(group.commit(&committer, &commits)).await;

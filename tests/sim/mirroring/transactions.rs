@@ -50,7 +50,8 @@ fn replay(log: &[RecordBatch]) -> Vec<Record> {
             records.extend(batch.records().unwrap().map(Result::unwrap).map(|record| {
                 let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
                 let transaction = value.split('.').next().unwrap().to_owned();
-                let (offset, time) = (record.offset.0, batch.header.max_timestamp.0);
+                let offset = record.offset.0;
+                let time = batch.header.max_timestamp.0;
                 Record { offset, time, producer, transaction, marker: None }
             }));
         } else if let Some(ControlRecord::EndTransaction { end, .. }) =
@@ -176,7 +177,8 @@ impl Story {
     async fn run(&mut self, seed: u64, trace: &Trace) {
         let stops = Arc::new(AtomicBool::new(false));
         let applications = Vec::from_iter((0..3).map(|number| {
-            let (name, random) = (format!("application-{number}"), self.random.next_u64());
+            let name = format!("application-{number}");
+            let random = self.random.next_u64();
             let running = &self.source.cluster.running;
             let client = Client::new(&name, running, Entropy::seeded(random), trace);
             let application = Application::new(client, name, number > 0, 30);
@@ -274,7 +276,8 @@ impl Story {
         let previewed = expired().await;
         standby.stop().await;
         let rows = standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
-        let (stopped_at, counted) = (tokio::time::Instant::now(), expired().await);
+        let stopped_at = tokio::time::Instant::now();
+        let counted = expired().await;
         let expired_before = now() + 1_000 - i64::try_from(retention).unwrap();
         let start = async |index: usize| {
             let start = standby.leader(index.try_into().unwrap()).await.1.log_start().0;
@@ -307,8 +310,9 @@ impl Story {
         let ends = Box::pin(self.stop()).await;
         // The last transactions may time out meanwhile.
         let lost = async || Logs::of(&self.source).await.lost_after(&ends);
-        let (before, preview, after) =
-            (lost().await, self.source.preview_start().await, lost().await);
+        let before = lost().await;
+        let preview = self.source.preview_start().await;
+        let after = lost().await;
         let is_true =
             (after..=before).contains(&preview.records_to_truncate) && !preview.is_minimum;
         assert!(is_true, "{after} to {before} records would be lost: {preview:?}");

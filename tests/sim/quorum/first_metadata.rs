@@ -15,7 +15,8 @@ use crate::harness::simulation::{self, Crash, Simulation, WAIT_TIMEOUT};
 
 /// The brokers that a node lists to a client that connects as soon as it can.
 async fn listed_by(simulation: &Simulation, node: NodeId, request: MetadataRequest) -> Vec<i32> {
-    let (route, address) = (Route::default(), address_of(node.0));
+    let route = Route::default();
+    let address = address_of(node.0);
     route.lead_to(&simulation.running, Duration::ZERO);
     let stream = loop {
         match route.connect(&address).await {
@@ -33,7 +34,8 @@ async fn listed_by(simulation: &Simulation, node: NodeId, request: MetadataReque
 #[test]
 fn restarted_brokers_serve_clients_only_once_they_are_unfenced() {
     simulation::run(1, 3, async |simulation| {
-        let (nodes, delay) = (simulation.nodes(), Duration::from_millis(10));
+        let nodes = simulation.nodes();
+        let delay = Duration::from_millis(10);
         for (from, to) in simulation.pairs() {
             simulation.faults(from, to).delay(delay, delay);
         }

@@ -44,7 +44,8 @@ fn crashed_broker_is_fenced_within_its_session() {
     for phase in PHASES {
         simulation::run(phase, 3, async |simulation| {
             let (_, others) = idle(simulation, phase).await;
-            let (victim, deadline) = (others[0].node_id(), Duration::from_secs(1));
+            let victim = others[0].node_id();
+            let deadline = Duration::from_secs(1);
             let crashed_at = Instant::now();
             simulation.crash(&[victim], Crash::Kill).await;
             let is_fenced = |image: &MetadataImage| image.cluster.broker(victim).unwrap().fenced;
@@ -60,7 +61,8 @@ fn election_starts_within_the_longest_timeout_after_a_crash_of_the_controller() 
         simulation::run(phase, 3, async |simulation| {
             let (leader, others) = idle(simulation, phase).await;
             let term = |host: &Arc<Host>| host.consensus().unwrap().metrics().term;
-            let (before, crashed_at) = (term(&others[0]), Instant::now());
+            let before = term(&others[0]);
+            let crashed_at = Instant::now();
             simulation.crash(&[leader], Crash::Kill).await;
             tokio::time::sleep_until(crashed_at + Duration::from_millis(300)).await;
             assert!(others.iter().any(|host| term(host) > before));

@@ -78,7 +78,8 @@ fn calls_to_a_silent_controller_move_on_to_its_successor() {
         }
         let mut calls = tokio::task::JoinSet::new();
         for (id, node) in nodes {
-            let (broker_id, broker_epoch) = (id.0, node.host.broker_epoch().0);
+            let broker_id = id.0;
+            let broker_epoch = node.host.broker_epoch().0;
             let request = AllocateProducerIdsRequest { broker_id, broker_epoch }.into();
             calls.spawn(async move {
                 controller_client::call(&node.host, request, WAIT_TIMEOUT).await

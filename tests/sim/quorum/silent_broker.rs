@@ -15,9 +15,11 @@ async fn read_from_silent_coordinator(simulation: &mut Simulation) {
     let client = Client::new("admin", &simulation.running, Entropy::seeded(1), &simulation.trace);
     client.create_topic("t", 1, &[]).await;
     client.wait_for_topic("t", 1).await;
-    let (any, kind) = (client.any_node().await, ShardKind::MirrorState);
+    let any = client.any_node().await;
+    let kind = ShardKind::MirrorState;
     locate::ensure_topic(&any.host, kind, WAIT_TIMEOUT).await.unwrap();
-    let (image, at) = (any.host.image(), partition_id(&any, "t", 0));
+    let image = any.host.image();
+    let at = partition_id(&any, "t", 0);
     let partition = locate::mirror_partition(&image, "dr", at).unwrap();
     let silent = locate::leader(&image, ShardId { kind, partition }).unwrap();
     let caller = simulation.nodes().into_iter().find(|node| *node != silent).unwrap();

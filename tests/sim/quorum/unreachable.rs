@@ -22,7 +22,8 @@ fn is_fenced(image: &MetadataImage, node: NodeId) -> bool {
 async fn serves_without(simulation: &mut Simulation, victim: NodeId, is_silent: bool) {
     let client =
         |name| Client::new(name, &simulation.running, Entropy::seeded(1), &simulation.trace);
-    let (admin, nodes) = (client("admin"), simulation.nodes());
+    let admin = client("admin");
+    let nodes = simulation.nodes();
     let writers: Vec<_> = (0..3).map(|at| Writer::start(client("writer"), TOPIC, at)).collect();
     let witness = admin.node(*nodes.iter().find(|node| **node != victim).unwrap()).unwrap();
     block(simulation, victim, is_silent);

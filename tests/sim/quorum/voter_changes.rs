@@ -92,7 +92,8 @@ pub(super) async fn wait_in_sync(simulation: &Simulation) {
 
 /// Runs `faults` under a writer, and checks that every replica has what was acknowledged.
 async fn under_load(simulation: &mut Simulation, faults: impl AsyncFnOnce(&mut Simulation)) {
-    let (admin, nodes) = (client(simulation, "admin"), simulation.nodes());
+    let admin = client(simulation, "admin");
+    let nodes = simulation.nodes();
     let replicas = i16::try_from(nodes.len()).unwrap();
     admin.create(TOPIC, 1, replicas, &[("min.insync.replicas", "2")]).await;
     admin.wait_for_topic(TOPIC, 1).await;
@@ -175,7 +176,8 @@ fn every_voter_loses_its_disk_in_turn_while_nodes_crash() {
 #[test]
 fn leaders_are_removed_down_to_one_voter_and_go_on_as_observers() {
     simulation::run(1, 3, async |simulation| {
-        let (admin, mut voters) = (client(simulation, "admin"), CONTROLLERS.to_vec());
+        let admin = client(simulation, "admin");
+        let mut voters = CONTROLLERS.to_vec();
         for expected in [ErrorCode::None, ErrorCode::None, ErrorCode::VoterNotFound] {
             let leader = host(simulation, voters[0]).quorum_leader().unwrap();
             assert_eq!(send(&admin, removal(&host(simulation, leader))).await, Some(expected));

@@ -86,7 +86,8 @@ fn run(seed: u64, options: Options) -> Trace {
 fn same_seed_gives_the_same_run() {
     let options = Options { faults: 4, power_cuts: true };
     for seed in seeds(1) {
-        let (one, two) = (run(seed, options), run(seed, options));
+        let one = run(seed, options);
+        let two = run(seed, options);
         if let Some(difference) = one.difference(&two) {
             panic!("two runs of seed {seed} diverge at {difference}");
         }
@@ -124,7 +125,8 @@ fn faults_lose_nothing_with_brokers_that_do_not_vote() {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn a_lost_disk_among_other_faults_loses_nothing() {
-    let (options, brokers) = (Options { faults: 6, power_cuts: true }, [NodeId(4), NodeId(5)]);
+    let options = Options { faults: 6, power_cuts: true };
+    let brokers = [NodeId(4), NodeId(5)];
     for seed in seeds(1) {
         simulate(5_000 + seed, 5, async |cluster| {
             Box::pin(story(cluster, options, &brokers)).await;

@@ -63,7 +63,8 @@ async fn write(client: &Client) -> BTreeSet<i32> {
 
 /// Whether the follower has all records of a partition. It must be in the ISR only then.
 fn is_copied(client: &Client, index: i32) -> bool {
-    let (leader, follower) = (client.node(LEADER).unwrap(), client.node(FOLLOWER).unwrap());
+    let leader = client.node(LEADER).unwrap();
+    let follower = client.node(FOLLOWER).unwrap();
     let id = partition_id(&leader, TOPIC, index);
     let [written, copied] = [&leader, &follower]
         .map(|node| node.partitions.get(&id).unwrap().shared().view().unwrap().log_end());
@@ -99,7 +100,8 @@ fn paused_fetcher_delays_only_its_own_partitions() {
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn run_with_several_fetchers_repeats() {
-    let (one, two) = (run(pause_each_fetcher), run(pause_each_fetcher));
+    let one = run(pause_each_fetcher);
+    let two = run(pause_each_fetcher);
     if let Some(difference) = one.difference(&two) {
         panic!("two runs diverge at {difference}");
     }

@@ -29,7 +29,8 @@ fn client(simulation: &Simulation) -> Client {
 
 /// Creates one partition on `replicas`.
 async fn create(simulation: &Simulation, replicas: &[NodeId]) -> Mover {
-    let (admin, mover) = (client(simulation), Mover::new(simulation));
+    let admin = client(simulation);
+    let mover = Mover::new(simulation);
     admin.create(TOPIC, 1, 1, &[("min.insync.replicas", "2")]).await;
     admin.wait_for_topic(TOPIC, 1).await;
     mover.move_everything(replicas).await;

@@ -73,7 +73,8 @@ fn after_outage(setup: Setup, rest: impl AsyncFnOnce(&mut Story)) {
 /// Tries the incidents with the numbers from 0 up, each on new clusters, until a run ends first.
 fn at_each_step(setup: Setup, outage: Outage, incident: impl Fn(u16) -> Incident) {
     for step in 0.. {
-        let (incident, mut is_reached) = (incident(step), false);
+        let incident = incident(step);
+        let mut is_reached = false;
         eprintln!("{setup:?}, {outage:?}, {incident:?}");
         story::run(1, setup, async |story| {
             Box::pin(story.go_through(outage)).await;

@@ -422,7 +422,8 @@ fn failover_or_restore_outdates_the_plan_of_a_drop() {
         run("", async |story| {
             story.empty_kafka(true).await;
             story.await_status("kafka-lost-data", "source-lost-topics").await;
-            let (admin, topics) = (story.tool.standby(), TopicSelector::parse(OTHER));
+            let admin = story.tool.standby();
+            let topics = TopicSelector::parse(OTHER);
             let plan = Box::pin(DropPlan::read(&admin, MIRROR, &topics)).await.unwrap();
             assert!(Box::pin(plan.is_current(&admin, MIRROR, &topics)).await.unwrap());
             story.succeed(command).await;

@@ -420,7 +420,8 @@ fn consumer_of_a_partition_from_the_outage_is_not_sent_back_after_the_swap() {
         assert_eq!(response.results[0].error_code, 0);
         Producer::default().write(site, 1, &[100, 101]).await;
         trip.run("failback").await;
-        let (mut first, mut second) = (Consumer::default(), Consumer::default());
+        let mut first = Consumer::default();
+        let mut second = Consumer::default();
         first.poll(site, 1).await;
         second.position = first.position;
         second.poll(site, 1).await;

@@ -122,7 +122,8 @@ fn frozen_topic_ignores_its_retention_and_its_source_until_it_is_unfrozen() {
         pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.local.retention", "true").await;
         pair.write(5).await;
         let copy = pair.converge().await;
-        let (admin, topics) = (MirrorAdmin::new(pair.standby.client.clone()), [TOPIC.to_owned()]);
+        let admin = MirrorAdmin::new(pair.standby.client.clone());
+        let topics = [TOPIC.to_owned()];
         binding::freeze(&admin, MIRROR, &topics).await.unwrap();
         let image = pair.standby.brokers()[0].host.image();
         assert!(image.suspends_retention(pair.standby.topic_id().unwrap()));

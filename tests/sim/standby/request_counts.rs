@@ -122,7 +122,8 @@ fn merged_queries_each_get_their_own_result() {
 #[ignore = "slow: seconds of processor time"]
 fn failback_queries_the_offsets_of_all_partitions_together() {
     desk::run(Setup::Plain, async |desk| {
-        let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+        let kafka = &desk.pair.source;
+        let standby = &desk.pair.standby;
         kafka.create_topic(WIDE_TOPIC, PARTITIONS.into()).await;
         write_everywhere(kafka, 1).await;
         desk.create("").await;

@@ -194,7 +194,8 @@ fn seed_is_compared_by_content_if_the_source_uses_an_epoch_again() {
         pair.write(2).await;
         let source = &mut pair.source.cluster;
         source.crash(&[node], Crash::Kill).await;
-        let (logs, metadata) = (source.snapshot(node), source.store(node).backup());
+        let logs = source.snapshot(node);
+        let metadata = source.store(node).backup();
         source.heal().await;
         fail_over(pair).await;
         let epoch = pair.source.leader(0).await.1.last_epoch();
@@ -307,7 +308,8 @@ fn clients_reach_neither_a_staging_topic_nor_a_sealed_one() {
         assert!(logs.results[0].topics.iter().all(|topic| *topic.name != *hidden.name));
 
         let admin = MirrorAdmin::new(standby.client.clone());
-        let (staging, live_id) = (Staging::new(&admin, MIRROR, RUN_ID), hidden.live_id());
+        let staging = Staging::new(&admin, MIRROR, RUN_ID);
+        let live_id = hidden.live_id();
         assert_eq!(read_errors(standby, TOPIC, live_id).await, [ErrorCode::None; 2]);
         staging.seal().await.unwrap();
         assert_eq!(

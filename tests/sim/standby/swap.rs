@@ -41,8 +41,8 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             await_staged(&pair.standby, &expected).await;
             sleep(SETTLING).await;
             let admin = MirrorAdmin::new(pair.standby.client.clone());
-            let (staging, id) =
-                (Staging::new(&admin, MIRROR, RUN_ID), TopicPartition::new(TOPIC, 0));
+            let staging = Staging::new(&admin, MIRROR, RUN_ID);
+            let id = TopicPartition::new(TOPIC, 0);
             let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
             assert_eq!((log.start_offset, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);

@@ -84,7 +84,8 @@ impl Application {
 
     /// Checks that the group's stable offset is the number of the last committed transaction.
     async fn check_offset(&mut self, may_commit: bool) {
-        let (name, partition_indexes) = (TOPIC.to_owned(), vec![0]);
+        let name = TOPIC.to_owned();
+        let partition_indexes = vec![0];
         let request = OffsetFetchRequest {
             group_id: self.name.clone(),
             topics: Some(vec![offset_fetch_request::OffsetFetchRequestTopic {

@@ -75,7 +75,8 @@ impl Consumer {
             partition_max_bytes: 1_000,
             ..FetchPartition::default()
         };
-        let (topic_id, partitions) = (leader.id.topic_id.0, vec![partition]);
+        let topic_id = leader.id.topic_id.0;
+        let partitions = vec![partition];
         FetchRequest {
             max_wait_ms: 50,
             min_bytes: 1,
@@ -91,7 +92,8 @@ impl Consumer {
         let mut aborting = BTreeSet::new();
         for batch in protocol::batch::split(data.records.unwrap_or_default()) {
             let batch = batch.expect("whole batches");
-            let (header, producer) = (batch.header, batch.header.producer_id.0);
+            let header = batch.header;
+            let producer = batch.header.producer_id.0;
             assert!(header.next_offset().0 <= data.last_stable_offset, "{header:?} is not stable");
             let begun = ahead
                 .extract_if(.., |transaction| transaction.first_offset <= header.last_offset().0);

@@ -80,7 +80,8 @@ pub(super) async fn read_partition(
     due: &DuePartition,
     room: Room,
 ) -> Result<Read, ErrorCode> {
-    let (id, spec) = (handle.shared().id(), &due.partition.spec);
+    let id = handle.shared().id();
+    let spec = &due.partition.spec;
     if options.replica.is_none() && must_consumer_wait(context, &handle, &view, spec.offset) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }

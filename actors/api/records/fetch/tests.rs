@@ -264,7 +264,8 @@ async fn follower_position_is_sent_again_only_if_it_is_new_or_the_leader_may_hav
     let nodes = TestNodes::start(2, "").await;
     let context = RequestContext::of_peer(Arc::clone(nodes.node(1)), NodeId(2), 18);
     let (actor, mut messages) = record::<PartitionMsg>().await;
-    let (name, index) = (TopicName::from("t"), PartitionIndex(0));
+    let name = TopicName::from("t");
+    let index = PartitionIndex(0);
     let incarnation = MirrorIncarnation::NONE;
     let shared = PartitionShared::new(name, TopicId::ZERO, index, incarnation, Arc::default());
     let leader = PartitionHandle::new(actor, Arc::new(shared));

@@ -60,7 +60,8 @@ pub(super) async fn verify(
     }
     let verdicts = transaction.verify(&context.broker.host, &unverified).await;
     let verified = batches.iter().zip(begun).map(|(batch, begun)| {
-        let (begun, shared) = (begun?, batch.partition.shared());
+        let begun = begun?;
+        let shared = batch.partition.shared();
         match verdicts.of(&shared.topic, shared.partition) {
             code if begun.needs_coordinator && code != ErrorCode::None => {
                 Err(refusal(code, protocol))

@@ -63,9 +63,10 @@ pub(super) struct SentPartition {
 impl SentPartition {
     /// Begins to stream, if this node leads in the follower's epoch, and has all of its log.
     pub(super) fn begin(follower: &StreamContext, follow: &Follow) -> Option<SentPartition> {
-        let (broker, Follow { number, id, leader_epoch, last_epoch, bounds }) =
-            (&follower.context.broker, *follow);
-        let (running, image) = (broker.partitions.get(&id), broker.host.image());
+        let broker = &follower.context.broker;
+        let Follow { number, id, leader_epoch, last_epoch, bounds } = *follow;
+        let running = broker.partitions.get(&id);
+        let image = broker.host.image();
         let ServingReplica { handle, view, serving } =
             serving_replica(running, &image, id, leader_epoch, AllowedReplicas::Leader).ok()?;
         let truncations = view.truncations();
@@ -111,7 +112,8 @@ impl SentPartition {
 
     /// Sends the follower's position to the leader's actor. Returns false if that is gone.
     fn report_position(&self, follower: &StreamContext) -> bool {
-        let (replica, leader_epoch) = (follower.hello.follower, self.serving.leader_epoch);
+        let replica = follower.hello.follower;
+        let leader_epoch = self.serving.leader_epoch;
         if follower.serves_consumers() {
             let offsets = self.bounds.start..=self.bounds.end;
             self.handle.shared().follower_ranges.record(replica, leader_epoch, offsets);
@@ -145,7 +147,8 @@ impl SentPartition {
         if !matches!(self.stage, Stage::Waiting) {
             return Due::Nothing;
         }
-        let (view, knows) = (&self.view, self.sent_high_watermark);
+        let view = &self.view;
+        let knows = self.sent_high_watermark;
         if view.log_end() > self.bounds.end
             || view.log_start() > self.sent_log_start
             || follower.serves_consumers() && view.high_watermark() > knows
@@ -187,7 +190,8 @@ impl SentPartition {
         }
         let from = self.bounds.end;
         let bytes_max = room.min(usize::try_from(follower.hello.partition_bytes_max).unwrap_or(0));
-        let (mut batches, view) = (Vec::new(), &self.view);
+        let mut batches = Vec::new();
+        let view = &self.view;
         let mut next = self.tail.read(view, from, bytes_max, &mut batches);
         if next == from && from < view.log_end() {
             let read = FetchRead { from, up_to: ReadUpTo::LogEnd, bytes_max, is_first: true };
@@ -198,7 +202,8 @@ impl SentPartition {
             next = read.next_offset;
             batches.push(read.bytes);
         }
-        let (log_start, high_watermark) = (view.log_start(), view.high_watermark());
+        let log_start = view.log_start();
+        let high_watermark = view.high_watermark();
         let (newer_epochs, compaction_reaches) = history_from(view, from);
         if !self.is_same_log() || from < log_start {
             return Err(MustEnd);

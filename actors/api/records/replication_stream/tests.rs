@@ -88,7 +88,8 @@ fn ends_at(end: i64) -> LogBounds {
 }
 
 fn follow(number: FollowNumber, id: TopicIdPartition) -> Follow {
-    let (leader_epoch, last_epoch) = (LeaderEpoch(0), LeaderEpoch::NONE);
+    let leader_epoch = LeaderEpoch(0);
+    let last_epoch = LeaderEpoch::NONE;
     Follow { number, id, leader_epoch, last_epoch, bounds: ends_at(0) }
 }
 
@@ -227,7 +228,8 @@ async fn new_epoch_or_smaller_isr_ends_the_streaming_of_an_idle_partition() {
 async fn position_that_does_not_fit_the_log_is_refused_and_commits_nothing() {
     let leader = Leader::start().await;
     leader.write(0).await;
-    let (mut peer, fits) = (leader.open(HELLO).await, follow(0, leader.ids[0]));
+    let mut peer = leader.open(HELLO).await;
+    let fits = follow(0, leader.ids[0]);
     for refused in [
         Follow { bounds: ends_at(2), last_epoch: LeaderEpoch(0), ..fits },
         Follow { bounds: ends_at(1), last_epoch: LeaderEpoch(1), ..fits },
@@ -250,7 +252,8 @@ async fn position_that_does_not_fit_the_log_is_refused_and_commits_nothing() {
 #[tokio::test]
 async fn stream_is_only_for_the_registered_follower_on_a_listener_for_brokers() {
     let mut leader = Leader::start().await;
-    let (node, address) = (Arc::clone(leader.nodes.node(1)), [127, 0, 0, 1].into());
+    let node = Arc::clone(leader.nodes.node(1));
+    let address = [127, 0, 0, 1].into();
     let client = RequestContext::of_client(node, ListenerPurpose::Client, "L".into(), address);
     assert_eq!(leader.open_as(client, HELLO).await.receive().await, None);
     let outdated = Hello { broker_epoch: BrokerEpoch(0), ..HELLO };

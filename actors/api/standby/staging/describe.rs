@@ -24,8 +24,10 @@ pub async fn describe(
     context: &RequestContext,
     mut request: DescribeStagedTopicsRequest,
 ) -> DescribeStagedTopicsResponse {
-    let (host, mirror) = (&context.broker.host, &request.mirror_name);
-    let (image, mut seen) = (host.image(), BTreeSet::new());
+    let host = &context.broker.host;
+    let mirror = &request.mirror_name;
+    let image = host.image();
+    let mut seen = BTreeSet::new();
     request.topics.retain(|topic| seen.insert(topic.topic_name.clone()));
     let mut response = DescribeStagedTopicsResponse::default();
     if request.only_space {
@@ -57,7 +59,8 @@ pub async fn describe(
 }
 
 fn unknown_log(topic: &str, partition_index: i32) -> DescribedLog {
-    let (topic_name, state) = (topic.to_owned(), MirroringState::Unknown.as_i8());
+    let topic_name = topic.to_owned();
+    let state = MirroringState::Unknown.as_i8();
     DescribedLog { topic_name, partition_index, state, ..DescribedLog::default() }
 }
 
@@ -100,7 +103,8 @@ async fn measure_space(
         let request =
             InspectStagingLogsRequest { only_space: true, queries, ..Default::default() };
         let response = call(host, broker, request).await?;
-        let (needed_bytes, free_bytes) = (response.needed_bytes, response.free_bytes);
+        let needed_bytes = response.needed_bytes;
+        let free_bytes = response.free_bytes;
         Some(StagingSpace { broker_id: broker.0, needed_bytes, free_bytes })
     });
     join_all(calls).await.into_iter().flatten().collect()

@@ -36,7 +36,8 @@ pub async fn inspect(
     request: InspectStagingLogsRequest,
 ) -> InspectStagingLogsResponse {
     let InspectStagingLogsRequest { image_version, sync, only_space, queries } = request;
-    let (host, mut response) = (&broker.host, InspectStagingLogsResponse::default());
+    let host = &broker.host;
+    let mut response = InspectStagingLogsResponse::default();
     let has_caught_up = |_: &MetadataImage| host.image_version().cast_signed() >= image_version;
     if !host.wait_for_image(IMAGE_WAIT, has_caught_up).await {
         response.error_code = ErrorCode::RequestTimedOut.code();
@@ -103,7 +104,8 @@ async fn inspect_replica(
     }
     // The state is read before the log. A truncation that begins later raises the leader epoch.
     let id = partition_of(query.staging_id, &query);
-    let (image, me) = (broker.host.image(), broker.host.node_id());
+    let image = broker.host.image();
+    let me = broker.host.node_id();
     let Some(partition) = image.topics.partition(id) else { return log };
     let view = view_of(broker, query.staging_id, &query);
     log.is_seeding = view.is_none() && partition.fault_of(me).is_none();

@@ -34,7 +34,8 @@ pub async fn swap(
     context: &RequestContext,
     mut request: SwapMirrorTopicsRequest,
 ) -> SwapMirrorTopicsResponse {
-    let (host, began) = (&context.broker.host, Instant::now());
+    let host = &context.broker.host;
+    let began = Instant::now();
     let obstacles = loop {
         let Findings { obstacles, has_lagging_replicas } =
             Box::pin(verify(host, &mut request)).await;
@@ -58,7 +59,8 @@ async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings 
     // Never trust the verification that a client sends.
     partitions(request).for_each(|required| required.verification = Verification::default());
     // The image is read before the logs, so that its epochs reveal any later change of them.
-    let (image, mut findings) = (host.image(), Findings::default());
+    let image = host.image();
+    let mut findings = Findings::default();
     let Ok(topics) = image.topics_to_swap(request) else { return findings };
     let mut inspections = Vec::from_iter(topics.into_iter().flat_map(Inspection::of));
     for (inspection, required) in inspections.iter_mut().zip(partitions(request)) {
@@ -68,8 +70,8 @@ async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings 
     }
     inspect(host, &mut inspections, true).await;
     for (inspection, required) in inspections.iter().zip(partitions(request)) {
-        let (logs, replicas_min) =
-            (inspection.current_logs(), inspection.replicas_min(host, &image));
+        let logs = inspection.current_logs();
+        let replicas_min = inspection.replicas_min(host, &image);
         match verified_replicas(required, inspection.staged.leader, &logs, replicas_min) {
             Ok(replicas) => {
                 findings.has_lagging_replicas |= inspection.count_lagging(&replicas) > 0;

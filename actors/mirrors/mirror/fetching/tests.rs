@@ -58,7 +58,8 @@ pub async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> Mir
     };
     let mut mirror = MirrorState::start(myself, args).await.unwrap();
     mirror.scans.latest = Some(led_by(nodes, 7));
-    let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
+    let topic = TopicName::from("t");
+    let partition = PartitionIndex(0);
     mirror.on_start_fetching(SourcePartition::new(topic, topic_id, partition), LeaderEpoch(0));
     mirror
 }

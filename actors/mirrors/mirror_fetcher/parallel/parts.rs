@@ -55,7 +55,8 @@ impl PartFetch {
         let mut fetched = FetchedPart::default();
         let mut missing = length.unwrap_or(0);
         for _ in 0..REQUESTS_MAX {
-            let (sent, known) = (Request::from(request.clone()), fetched.pieces.len());
+            let sent = Request::from(request.clone());
+            let known = fetched.pieces.len();
             let response = connection.call_bulk_as(client_id, &sent, SILENCE_MAX).await;
             let Ok(Response::Fetch(response)) = response else { break };
             fetched.add(&request, response, by_id);
@@ -100,7 +101,8 @@ impl Piece {
     fn batches_from(&self, mut end: Offset) -> (Bytes, Offset) {
         // Between the log's end and a later piece, the source may have records.
         let records = self.data.records.clone().filter(|_| self.from <= end).unwrap_or_default();
-        let (mut known, mut length) = (0, 0);
+        let mut known = 0;
+        let mut length = 0;
         for batch in batch::split(records.clone()).map_while(Result::ok) {
             let next = batch.header.next_offset();
             if length == 0 && next <= end {

@@ -121,7 +121,9 @@ impl Backlogs {
         number: u64,
         may_split: impl Fn(TopicIdPartition) -> bool,
     ) -> Plan {
-        let (mut queue, mut backlog_bytes, mut smallest_part) = (Vec::new(), 0, PART_BYTES_MIN);
+        let mut queue = Vec::new();
+        let mut backlog_bytes = 0;
+        let mut smallest_part = PART_BYTES_MIN;
         for (id, backlog) in &self.partitions {
             let Some(extent) = backlog.last_records.or(self.last_records) else { continue };
             let bytes = match usize::try_from(backlog.offsets) {

@@ -148,7 +148,8 @@ pub fn consider_read_ahead(
         source_epoch: assigned.source_epoch,
         timeout: fetcher.config.fetch.request_timeout,
     };
-    let (myself, last_copied) = (fetcher.myself.clone(), last_copied.header);
+    let myself = fetcher.myself.clone();
+    let last_copied = last_copied.header;
     let task = fetcher.host.runtimes.spawn_data(async move {
         let wake = || myself.cast(StandbyMsg::ReaderProgressed.into()).ok();
         let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
@@ -157,7 +158,8 @@ pub fn consider_read_ahead(
         wake();
     });
     tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "reading ahead");
-    let (number, task) = (fetcher.number, AbortOnDrop::new(task));
+    let number = fetcher.number;
+    let task = AbortOnDrop::new(task);
     let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
     fetcher.standby.read_aheads.insert(id, ahead);
     fetcher.session.hold(id, true);

@@ -94,7 +94,8 @@ async fn query_node(context: &MirrorContext, node: NodeId) -> ListGroupsResponse
 }
 
 fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
-    let (owners, image) = (&context.host.standby.offset_owners, context.host.image());
+    let owners = &context.host.standby.offset_owners;
+    let image = context.host.image();
     let own = |names: fn(&ListGroupsResponse) -> Vec<String>| {
         let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names));
         groups.retain(|group| owners.mirrors_of(&image, group).contains(&context.shared.name));

@@ -207,7 +207,8 @@ fn first_id_of_a_topic_that_had_none_is_accepted_and_a_second_is_not() {
     let scanned = |image: &MetadataImage, found| {
         scan(vec![topic("a", found, ErrorCode::None, &[(2, 5)])]).with_local_ids(image)
     };
-    let (mut image, destination) = (MetadataImage::default(), partition("a", 1, 0));
+    let mut image = MetadataImage::default();
+    let destination = partition("a", 1, 0);
     let created = TopicRecord { name: TopicName::from("a"), topic_id: id(1) };
     image.replay_batch(&[MetadataRecord::Topic(created), source_id(TopicId::ZERO)]).unwrap();
     let first = scanned(&image, 7);

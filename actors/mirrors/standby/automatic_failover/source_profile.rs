@@ -78,7 +78,8 @@ impl SourceProfile {
     }
 
     async fn read(&mut self, source: &SourceChecker<'_>) -> Result<(), Error> {
-        let (image, mirror) = (source.host.image(), &source.shared.name);
+        let image = source.host.image();
+        let mirror = &source.shared.name;
         let mut names =
             Vec::from_iter(image.active_topics(mirror).map(|topic| topic.name.clone()));
         names.push(TopicName::from(raft::CONSUMER_OFFSETS));

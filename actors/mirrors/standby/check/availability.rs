@@ -157,7 +157,8 @@ impl Prober<'_> {
         let named = Vec::from_iter(
             topics.filter_map(|topic| Some((TopicName::from(topic.name.as_deref()?), topic))),
         );
-        let (client, until) = (self.client.clone(), Instant::now() + TIMEOUT);
+        let client = self.client.clone();
+        let until = Instant::now() + TIMEOUT;
         let checker = SourceChecker { host: self.host, shared: self.shared, client, until };
         checker.below_min_isr(&named, &mut Vec::new()).await
     }

@@ -104,7 +104,8 @@ pub async fn run(
     )
     .into();
     let mut findings = parts.concat();
-    let (host, tls) = (&context.host, comparer.config.security.tls.clone());
+    let host = &context.host;
+    let tls = comparer.config.security.tls.clone();
     findings.extend(Box::pin(certificates::of_source(host, &context.client, tls, until)).await);
     findings.extend(versions.accepts_older_clients().then(|| Problem::OlderClientsRefused.into()));
     Ok(Comparison { time_ms, source_can_mirror, findings })
@@ -265,7 +266,8 @@ impl Comparer<'_> {
     /// Compares the settings that the last sync has read. Returns the result only if it confirms
     /// the stored comparison, which may be newer.
     fn unchanged_settings(&self, names: &[TopicName]) -> Option<Differences> {
-        let (host, mirror) = (&self.context.host, self.context.mirror());
+        let host = &self.context.host;
+        let mirror = self.context.mirror();
         // The interval of syncs has some jitter.
         let age_max = check_interval(host).saturating_mul(3) / 2;
         let cached: Vec<_> = {

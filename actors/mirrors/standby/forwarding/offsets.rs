@@ -195,7 +195,8 @@ impl SourceGroup<'_> {
         request: impl Fn(&Connection) -> Request,
         first_code: fn(&R) -> Option<i16>,
     ) -> Result<R, OffsetFailure> {
-        let (key, mut retries) = ((GROUP, self.group_id.to_owned()), RETRIES);
+        let key = (GROUP, self.group_id.to_owned());
+        let mut retries = RETRIES;
         loop {
             match Box::pin(self.attempt(&key, &request)).await {
                 Ok((broker, response)) => {

@@ -190,7 +190,8 @@ impl SourceAdmin {
         if !is_readable(group, coordinator.error_code)? {
             return Ok(Vec::new());
         }
-        let (names, allowance) = ([group.to_owned()], Allowance::of(client));
+        let names = [group.to_owned()];
+        let allowance = Allowance::of(client);
         let is_wanted = |topic: &str| topics.contains_key(topic);
         let query =
             share_groups::fetch(client, coordinator.node_id, &names, &is_wanted, None, &allowance);

@@ -162,7 +162,8 @@ impl SourceTransactions {
             }
             _ => return,
         };
-        let (id, limit) = (&call.transactional_id, &self.host.standby.log_limit);
+        let id = &call.transactional_id;
+        let limit = &self.host.standby.log_limit;
         limit.admit((id, code.code()), self.host.clock.now(), || {
             tracing::warn!(
                 mirror = call.mirror, transactional_id = ?Shortened(id),

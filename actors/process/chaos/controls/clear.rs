@@ -33,7 +33,8 @@ impl Chaos {
     /// This is a server, or the topic is unknown, internal, read-only or offline.
     pub fn empty_topic(&self, topic: String) -> BoxFuture<'_, Result<Report, Error>> {
         Box::pin(async move {
-            let (controls, client) = (self.controls()?, &TestClient::new(&self.cluster));
+            let controls = self.controls()?;
+            let client = &TestClient::new(&self.cluster);
             let _lock = controls.command_lock.lock().await;
             select(&*controls.image()?, std::slice::from_ref(&topic))?;
             let partitions = client.partitions_of(&topic)?;

@@ -79,7 +79,8 @@ pub async fn check(
     for (id, (group, description, partitions)) in groups.iter().zip(described) {
         let commits = group.commits(&description).await?;
         for at in &partitions {
-            let (commit, end) = (commits.get(at).copied(), ends[at]);
+            let commit = commits.get(at).copied();
+            let end = ends[at];
             let mut fail = |record: Record| {
                 let commit = commit.map_or("it has no commit there".to_owned(), |offset| {
                     format!("its commit is {offset}")

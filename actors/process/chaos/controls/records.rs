@@ -159,7 +159,8 @@ pub async fn consume(
         None => drop(client.partitions_of(topic).map_err(as_no_match)?),
     }
     let read = || async {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         let mut keep = |at: &TopicPartition, record: Record| {
             let headers =
                 record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));

@@ -74,7 +74,8 @@ impl Controls {
             let why = "with --dir, the next start expects every node: use stop, or omit --dir";
             return refuse(why.to_owned());
         }
-        let (image, running) = (self.image()?, self.running());
+        let image = self.image()?;
+        let running = self.running();
         let others = Vec::from_iter(running.iter().filter(|node| node.host.node_id() != id));
         let Some(config) = others.first().map(|node| &node.host.config) else {
             return refuse(format!("node {id} is the only one that runs"));

@@ -88,12 +88,13 @@ impl Controls {
 
     /// A mirror can be deleted only once the topic that a reset keeps has stopped.
     async fn stop_kept_topic(&self, mirror: &str) -> Result<(), Error> {
-        let (image, kept) =
-            (self.image()?, self.initial_state().and_then(|state| state.kept_topic()));
+        let image = self.image()?;
+        let kept = self.initial_state().and_then(|state| state.kept_topic());
         let mut running = image.mirror_topics(mirror).filter(|topic| topic.is_read_only());
         let Some(topic) = running.find(|topic| Some(&*topic.name) == kept) else { return Ok(()) };
         let topic = StopMirrorTopic { topic_name: topic.name.to_string(), ..Default::default() };
-        let (mirror_name, topics) = (mirror.to_owned(), vec![topic]);
+        let mirror_name = mirror.to_owned();
+        let topics = vec![topic];
         let request = StopMirroringRequest { mirror_name, topics, ..Default::default() };
         let response: StopMirroringResponse = self.submit(request).await?;
         check_code(response.error_code, response.error_message.as_deref()).map_err(not_yet)

@@ -57,7 +57,8 @@ impl Gateway {
             return Err(io::ErrorKind::AddrInUse.into());
         }
         let listener = TcpListener::bind((address, port)).await?;
-        let (port, targets) = (listener.local_addr()?.port(), targets.to_vec());
+        let port = listener.local_addr()?.port();
+        let targets = targets.to_vec();
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {

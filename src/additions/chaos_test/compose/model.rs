@@ -178,7 +178,8 @@ impl Model {
 
     /// The ports that follow these names anywhere in the file, except those of controllers.
     fn ports_named(&self, names: &[String]) -> Vec<u16> {
-        let (mut services, mut ports) = (Value::from(self.originals.clone()), Vec::new());
+        let mut services = Value::from(self.originals.clone());
+        let mut ports = Vec::new();
         let is_internal = |part: &str| {
             part.contains("CONTROLLER://")
                 || part.split_once('@').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
@@ -293,8 +294,8 @@ impl Model {
     /// Returns how the containers call it, and its new address.
     pub fn publish(&mut self, address: &str) -> Result<Option<(Endpoint, String)>> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "80"));
-        let (port, is_local) =
-            (port.parse().ok(), ["localhost", "127.0.0.1", "[::1]"].contains(&host));
+        let port = port.parse().ok();
+        let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host);
         let found = self.originals.iter().find_map(|(name, service)| {
             let names = names_of(name, service);
             let published =
@@ -311,7 +312,8 @@ impl Model {
         let skipped = usize::try_from(RandomState::new().hash_one(0) % 10_000)?;
         let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
         let free = PUBLISHED_PORTS.skip(skipped).find(is_free).context("no port is free")?;
-        let (published, target) = (free.to_string(), endpoint.ports[0]);
+        let published = free.to_string();
+        let target = endpoint.ports[0];
         let mapping = json!({"host_ip": "127.0.0.1", "published": published, "target": target});
         service["ports"] = items(&service["ports"]).cloned().chain([mapping]).collect();
         Ok(Some((endpoint, format!("127.0.0.1:{free}"))))
@@ -368,7 +370,8 @@ impl Model {
                     .for_each(|value| for_each_text(value, &mut replace));
             }
         }
-        let (name, port) = (&endpoint.names[0], endpoint.ports[0]);
+        let name = &endpoint.names[0];
+        let port = endpoint.ports[0];
         ensure!(
             is_told,
             "the test cannot take the place of {name}:{port}, because that port of this machine \
@@ -385,7 +388,8 @@ impl Model {
             let first = self.services[name].clone();
             // One more replaces a frozen instance.
             for replica in 1..=usize::from(plan.instances) + 1 {
-                let (mut service, mut own_name) = (first.clone(), name.clone());
+                let mut service = first.clone();
+                let mut own_name = name.clone();
                 for (variable, value) in addresses.environment(plan, replica) {
                     service["environment"][variable] = value.replace('$', "$$").into();
                 }

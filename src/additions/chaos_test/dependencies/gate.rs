@@ -137,7 +137,8 @@ impl Exchange {
 
 impl Gate {
     pub fn new(ids: Ids, notices: mpsc::Sender<(f64, Notice)>) -> Gate {
-        let (body_budget, is_down) = (Semaphore::new(BODIES_BYTES_MAX), watch::Sender::new(false));
+        let body_budget = Semaphore::new(BODIES_BYTES_MAX);
+        let is_down = watch::Sender::new(false);
         Gate { ids, body_budget, is_down, state: Mutex::default(), notices }
     }
 
@@ -216,7 +217,9 @@ impl Gate {
             (now_ms() - *refused_ms >= REFUSALS_INTERVAL_MS).then(|| *refused_ms = now_ms())
         };
         if is_due.is_some() {
-            let (request, records, failure) = (None, Vec::new(), CallFailure::Disconnected);
+            let request = None;
+            let records = Vec::new();
+            let failure = CallFailure::Disconnected;
             self.notify(Notice::Failed(Call { request, records, failure })).await;
         }
         Err(io::ErrorKind::ConnectionReset.into())
@@ -224,7 +227,8 @@ impl Gate {
 
     /// Notes a connection's next call, or with `is_new` unset further bytes of its current one.
     pub fn note(&self, exchange: &mut Exchange, is_new: bool, records: BTreeSet<Number>) {
-        let (mut state, has_id) = (self.state.lock(), !records.is_empty());
+        let mut state = self.state.lock();
+        let has_id = !records.is_empty();
         if has_id {
             let (earlier, repeats) = &exchange.last_ids;
             let repeats =
@@ -309,7 +313,8 @@ impl Gate {
         let hash = |key| RandomState::hash_one(state.keys.hasher(), key);
         let key = key.map(hash);
         if !records.is_empty() && key.is_none_or(|key| state.keys.insert(key)) {
-            let (records, position) = (records.clone(), state.accepted);
+            let records = records.clone();
+            let position = state.accepted;
             place.send((now_ms(), Notice::Accepted { records, position }));
             state.accepted += 1;
         }

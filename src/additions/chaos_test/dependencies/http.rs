@@ -57,7 +57,8 @@ async fn respond(
     if head.headers.get(header::UPGRADE).is_some_and(|protocol| protocol != "h2c") {
         gate.warn(NOT_HTTP).await;
     }
-    let (target, route) = (head.uri.to_string(), route_of(&head.method, head.uri.path()));
+    let target = head.uri.to_string();
+    let route = route_of(&head.method, head.uri.path());
     let values = head.headers.values().map(HeaderValue::as_bytes);
     let records = gate.ids.find(values.chain([target.as_bytes(), &body]));
     let mut exchange = Exchange::of_route(route);
@@ -104,7 +105,8 @@ async fn read(
     gate: &Gate,
 ) -> io::Result<Option<(Vec<u8>, SemaphorePermit<'_>)>> {
     let take = |bytes: usize| gate.body_budget.try_acquire_many(bytes.try_into().ok()?).ok();
-    let (mut bytes, mut permits) = (Vec::new(), take(0).expect("the budget is never closed"));
+    let mut bytes = Vec::new();
+    let mut permits = take(0).expect("the budget is never closed");
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(io::Error::other)?.into_data().unwrap_or_default();
         let Some(more) = take(data.len()) else { return Ok(None) };

@@ -15,7 +15,8 @@ const BUFFER_BYTES: usize = 16 << 10;
 
 pub async fn relay(client: &mut TcpStream, address: &str, gate: &Gate) -> io::Result<()> {
     let mut server = gate.reach(super::connect(address)).await?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     // The current call, and the side that has last sent bytes.
     let state = Mutex::new((Exchange::default(), Side::Response));
     let copy = async |mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, side: Side| {

@@ -125,9 +125,11 @@ async fn stub_counts_a_key_once_and_only_if_it_has_executed_the_request() {
 
 #[tokio::test]
 async fn stub_tells_routes_apart_and_executes_a_held_request_whose_client_has_left() {
-    let ((stub, address), id) = (start(DependencyKind::Stub).await, Ids::default().of(1));
+    let (stub, address) = start(DependencyKind::Stub).await;
+    let id = Ids::default().of(1);
     let keyed = format!("HTTP/1.1\r\nIdempotency-Key: {id}");
-    let (charge, put) = (format!("POST /charge {keyed}"), format!("PUT /orders/{id} HTTP/1.1"));
+    let charge = format!("POST /charge {keyed}");
+    let put = format!("PUT /orders/{id} HTTP/1.1");
     let mut accepted = Vec::new();
     for head in [&charge, &charge, &format!("POST /receipt {keyed}"), &put, &put] {
         stub.gate.hold_all();

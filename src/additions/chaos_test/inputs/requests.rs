@@ -68,7 +68,8 @@ impl<'a> Caller<'a> {
     /// Sends requests until `count` have got a promise, or the application has declined them for
     /// too long. A sample that it has never accepted gets only one attempt.
     pub(super) async fn send_accepted(&self, count: usize) -> Result<()> {
-        let (stage, first) = (self.stage, self.next_sample());
+        let stage = self.stage;
+        let first = self.next_sample();
         for sample in (first..first + count).map(|turn| turn % stage.subject.samples.len()) {
             let wait = Wait::new(stage.plan.stuck_after, RETRY_INTERVAL);
             while stage.history(|history| history.round.refused.is_none())
@@ -118,13 +119,15 @@ impl<'a> Caller<'a> {
     pub async fn send(&self, sample: usize, lane: usize) -> Result<Result<()>> {
         let record = self.stage.history(|history| history.inputs.len());
         ensure!(record < RECORDS_MAX, "all ids of this run are used up");
-        let (kind, at) = (InputKind::Valid(sample), Input::place_of_requests());
+        let kind = InputKind::Valid(sample);
+        let at = Input::place_of_requests();
         self.stage.record(Event::Offered { kind, at, key: lane.to_string() });
         Ok(self.attempt(record, lane).await)
     }
 
     async fn attempt(&self, record: Number, lane: usize) -> Result<()> {
-        let (stage, id) = (self.stage, self.stage.subject.ids.of(record));
+        let stage = self.stage;
+        let id = self.stage.subject.ids.of(record);
         let sample = stage.history(|history| history.inputs[record].kind.sample());
         let value = stage.subject.samples[sample.expect("requests are valid")].value(&id);
         let instance = (lane % usize::from(stage.plan.instances) + 1).to_string();
@@ -137,7 +140,8 @@ impl<'a> Caller<'a> {
                 }
                 Requests::Feed(command) => {
                     let command = fill(command).replace("{sample}", &shell_word(&value));
-                    let (mut command, line) = (stage.shell(&command), value + "\n");
+                    let mut command = stage.shell(&command);
+                    let line = value + "\n";
                     let finished = Process::run_with_input(&mut command, line.as_bytes()).await;
                     finished.and_then(Finished::check).map(drop)
                 }

@@ -43,8 +43,9 @@ impl Sample {
                 let unique = plan.has_same_ids.then_some(PLACEHOLDER);
                 let split = line.split_once('\t').map(|(key, value)| (Some(key), value));
                 let (key, value) = split.unwrap_or((unique, &line));
-                let (topic, key, value) =
-                    (topic.clone(), key.map(str::to_owned), value.to_owned());
+                let topic = topic.clone();
+                let key = key.map(str::to_owned);
+                let value = value.to_owned();
                 samples.push(Sample { topic, key, value, origin, ..Sample::default() });
             }
         }

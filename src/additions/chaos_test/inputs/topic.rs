@@ -197,7 +197,8 @@ impl<'a> Writer<'a> {
         for (at, (batch, drafts)) in self.batches(drafts, BatchBuilder::transactional) {
             let write = || async {
                 let topic = client::only(&at.topic, admin.topics(&[at.topic.to_string()]).await?)?;
-                let (index, batch) = (at.partition.0, batch.clone());
+                let index = at.partition.0;
+                let batch = batch.clone();
                 let mut request =
                     ProduceRequest::for_partition(&at.topic, topic.id, index, batch, 5000);
                 request.transactional_id.clone_from(&transactional_id);
@@ -224,11 +225,14 @@ impl<'a> Writer<'a> {
     /// Adds the records to the history. Returns the parts that `--same-ids` writes to the other
     /// topics first, and the records themselves.
     pub fn offer(&self, orders: &[Order]) -> Result<(Vec<Draft>, Vec<Draft>)> {
-        let (subject, mut parts, mut records) = (self.stage.subject, Vec::new(), Vec::new());
+        let subject = self.stage.subject;
+        let mut parts = Vec::new();
+        let mut records = Vec::new();
         let first = self.stage.history(|history| history.inputs.len());
         ensure!(first + orders.len() < RECORDS_MAX, "all ids of this run are used up");
         for (order, number) in orders.iter().zip(first..) {
-            let ((sample, at, key), id) = (self.place(order, number), subject.ids.of(number));
+            let (sample, at, key) = self.place(order, number);
+            let id = subject.ids.of(number);
             let value = match order.kind.pattern() {
                 Some(_) => Some(sample.encoded_value(&id)?),
                 None if order.kind == InputKind::Tombstone => None,
@@ -247,7 +251,8 @@ impl<'a> Writer<'a> {
     /// The samples of the topics belong together line by line.
     fn parts_of(&self, record: &Draft, sample: usize) -> Result<Vec<Draft>> {
         let Subject { samples, plan, ids, .. } = self.stage.subject;
-        let (own, id) = (&samples[sample], ids.of(record.number));
+        let own = &samples[sample];
+        let id = ids.of(record.number);
         let line = samples[..sample].iter().filter(|earlier| earlier.topic == own.topic).count();
         let part = |topic: &str| {
             let mut others = samples.iter().filter(|other| other.topic == topic).cycle();
@@ -257,8 +262,10 @@ impl<'a> Writer<'a> {
             let is_alike =
                 own.key(&id).as_ref() == Some(&key) && own.partitions == other.partitions;
             let index = if is_alike { record.at.partition.0 } else { other.partition_of(&key) };
-            let (key, value) = (other.encode_key(&key)?, Some(other.encoded_value(&id)?));
-            let (number, at) = (record.number, TopicPartition::new(topic, index));
+            let key = other.encode_key(&key)?;
+            let value = Some(other.encoded_value(&id)?);
+            let number = record.number;
+            let at = TopicPartition::new(topic, index);
             Ok(Draft { number, at, key, value, is_part: true })
         };
         plan.input_topics().filter(|topic| *topic != own.topic).map(part).collect()
@@ -285,7 +292,8 @@ impl<'a> Writer<'a> {
 
     /// The sample whose schemas a record follows, and the record's place and key.
     fn place(&self, order: &Order, number: Number) -> (&'a Sample, TopicPartition, String) {
-        let (subject, id) = (self.stage.subject, self.stage.subject.ids.of(number));
+        let subject = self.stage.subject;
+        let id = self.stage.subject.ids.of(number);
         let Some(index) = order.kind.pattern() else {
             let at = order.at.clone().expect("it has no sample's topic");
             let sample = self.first_sample(&at.topic);
@@ -295,7 +303,8 @@ impl<'a> Writer<'a> {
                 samples.find_map(|sample| sample.unused_key(number)).or_else(|| sample.key(&id));
             return (sample, at, key.unwrap_or_else(|| generated_key(0)));
         };
-        let (sample, turn) = (&subject.samples[index], number / subject.samples.len());
+        let sample = &subject.samples[index];
+        let turn = number / subject.samples.len();
         let given = order.at.as_ref().map(|at| at.partition.0);
         let mut key = sample.key(&id).unwrap_or_else(|| {
             let wanted =

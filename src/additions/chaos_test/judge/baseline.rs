@@ -23,7 +23,8 @@ pub struct Baseline {
 }
 
 pub(super) fn judge(history: &History) -> Baseline {
-    let (mut warnings, mut obstacles) = (wire_warnings(history), Vec::new());
+    let mut warnings = wire_warnings(history);
+    let mut obstacles = Vec::new();
     for results in &history.results {
         match history.counts_by_sample(results) {
             Ok(_) => obstacles.extend(undeclared(history, results)),
@@ -53,7 +54,8 @@ pub(super) fn judge(history: &History) -> Baseline {
 
 /// A fan-out looks just like an application that writes every result twice.
 fn undeclared(history: &History, results: &Results) -> Option<String> {
-    let (plan, mut counts) = (&history.plan, results.expected.iter().flatten());
+    let plan = &history.plan;
+    let mut counts = results.expected.iter().flatten();
     let count =
         counts.find(|count| **count > 1 && !plan.declared(&results.sink).contains(count))?;
     let topic = results.sink.name().filter(|_| plan.sinks.len() > 1);
@@ -168,8 +170,8 @@ fn advice(history: &History, why: &Unlearnable, sink: &Sink) -> String {
         }
     };
     let advice = advice.replace("--input TOPIC=FILE", history.plan.samples_option());
-    let (reason, stop) =
-        (reason(why, &sink.to_string()), if advice.ends_with('?') { "" } else { "." });
+    let reason = reason(why, &sink.to_string());
+    let stop = if advice.ends_with('?') { "" } else { "." };
     format!("there is nothing to judge by, because {reason}. {advice}{stop}")
 }
 

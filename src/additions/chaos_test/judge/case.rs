@@ -28,7 +28,8 @@ pub struct Case<'a> {
 
 impl<'a> Case<'a> {
     pub fn of(history: &'a History, finding: &Finding) -> Option<Case<'a>> {
-        let (kind, number) = (finding.kind, *finding.records.first()?);
+        let kind = finding.kind;
+        let number = *finding.records.first()?;
         let origin = &history.inputs[number];
         let results = match kind == FindingKind::Duplicated {
             true => history.repeating_sink(number),
@@ -41,8 +42,8 @@ impl<'a> Case<'a> {
         let first_fetch = |hop| history.deliveries(hop).next().map_or(f64::MAX, ended_ms);
         let last_hop = hops.max_by(|one, other| first_fetch(one).total_cmp(&first_fetch(other)));
         let input = last_hop.unwrap_or(origin);
-        let (deliveries, committed_ms) =
-            (history.deliveries(input).collect(), history.committed_ms(input));
+        let deliveries = history.deliveries(input).collect();
+        let committed_ms = history.committed_ms(input);
         Some(Case { history, kind, number, origin, input, results, deliveries, committed_ms })
     }
 

@@ -25,7 +25,8 @@ impl Finding {
 
     /// Such as "81 records were lost".
     pub fn summary(&self) -> String {
-        let (records, is_one) = (plural(self.records.len(), "record"), self.records.len() == 1);
+        let records = plural(self.records.len(), "record");
+        let is_one = self.records.len() == 1;
         let were = if is_one { "was" } else { "were" };
         match self.kind {
             FindingKind::Lost => format!("{records} {were} lost"),
@@ -45,7 +46,8 @@ impl Finding {
 
 /// The findings that are not `reported` yet. Those of earlier rounds' records can show only now.
 pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>) -> Vec<Finding> {
-    let (round, mut findings) = (&history.round, Vec::new());
+    let round = &history.round;
+    let mut findings = Vec::new();
     let mut add = |kind, records: &mut dyn Iterator<Item = Number>| {
         let records =
             Vec::from_iter(records.filter(|record| !reported.contains(&(kind, *record))));

@@ -18,7 +18,8 @@ fn sequences(history: &History) -> impl Iterator<Item = (&Results, Sequences)> {
     history.results.iter().filter(is_judged).map(|results| {
         let mut sequences: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (number, appearances) in &results.by_record {
-            let (input, (partition, position)) = (&history.inputs[*number], appearances.first);
+            let input = &history.inputs[*number];
+            let (partition, position) = appearances.first;
             let sequence = sequences.entry((&input.at, &input.key, partition)).or_default();
             // A caller that has got no promise cannot expect any order.
             let has_order =

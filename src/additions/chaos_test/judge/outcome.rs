@@ -227,13 +227,15 @@ impl Outcome {
 
     /// The verdict, and its line. A bug that was found stands, even if the run ended early.
     pub fn verdict(&self) -> (Status, String) {
-        let (failed, all) = (self.count(Status::Failed), plural(self.scenarios.len(), "scenario"));
+        let failed = self.count(Status::Failed);
+        let all = plural(self.scenarios.len(), "scenario");
         let others = [Status::Accepted, Status::NotExercised, Status::NotChecked];
         let others = others.map(|status| match self.count(status) {
             0 => String::new(),
             count => format!(", {count} {}", status.label()),
         });
-        let (passed, others) = (self.count(Status::Passed), others.concat());
+        let passed = self.count(Status::Passed);
+        let others = others.concat();
         match &self.gap {
             _ if failed > 0 => {
                 (Status::Failed, format!("FAILED: {failed} of {all} found a bug{others}."))

@@ -62,7 +62,8 @@ impl Script {
                 numbers[1..].iter().for_each(|number| self.add_result(numbers[0], *number))
             }
             "post" => {
-                let (kind, at) = (InputKind::Valid(0), Input::place_of_requests());
+                let kind = InputKind::Valid(0);
+                let at = Input::place_of_requests();
                 self.add(Event::Offered { kind, at, key: String::new() });
             }
             "promise" => {
@@ -151,7 +152,8 @@ impl Script {
     }
 
     fn write(&mut self, kind: InputKind) {
-        let (at, record) = (TopicPartition::new("orders", 0), self.judge.history.inputs.len());
+        let at = TopicPartition::new("orders", 0);
+        let record = self.judge.history.inputs.len();
         self.add(Event::Offered { kind, at, key: format!("key-{}", record % 2) });
         self.add(Event::Stored { record, offset: record.try_into().unwrap() });
     }
@@ -167,7 +169,9 @@ impl Script {
     /// An API, and then fields of the request or of its one partition, as `name=value`.
     fn request(&mut self, words: &str) {
         let mut request = RequestEntry::new(self.time_ms, 1, "app".to_owned(), "", 0);
-        let (topic, partition, stored) = ("orders".to_owned(), Some(0), !words.contains("error="));
+        let topic = "orders".to_owned();
+        let partition = Some(0);
+        let stored = !words.contains("error=");
         request.partitions.push(PartitionEntry { topic, partition, stored, ..Default::default() });
         (request.group, request.responded) = (Some("billing".to_owned()), true);
         let mut request = json!(request);

@@ -145,7 +145,9 @@ impl Declared {
         let parser = parser();
         let keys = parser.get_arguments().map(key_of).filter(|key| *key != "file");
         test.check_keys(&Vec::from_iter(keys))?;
-        let (mut settings, mut reasons, mut places) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut settings = Vec::new();
+        let mut reasons = BTreeMap::new();
+        let mut places = Vec::new();
         for Entry { key, place, value } in
             test.entries("")?.iter().filter(|entry| !entry.key.starts_with("x-"))
         {

@@ -38,12 +38,15 @@ pub(super) fn page(plan: &Plan, outcome: &Outcome, logs: &[String]) -> String {
 }
 
 fn row((index, result): (usize, &ScenarioResult)) -> String {
-    let ((status, summary), name) = (result.summary(), escaped(&result.scenario.name));
+    let (status, summary) = result.summary();
+    let name = escaped(&result.scenario.name);
     let name = match result.failures.is_empty() {
         true => name,
         false => format!("<a href=\"#scenario-{index}\">{name}</a>"),
     };
-    let (label, summary, seconds) = (status.label(), escaped(&summary), result.seconds());
+    let label = status.label();
+    let summary = escaped(&summary);
+    let seconds = result.seconds();
     format!("<tr><td>{name}<td class=\"{status:?}\">{label}<td>{summary}<td>{seconds:.1} s\n")
 }
 
@@ -62,7 +65,10 @@ fn section(index: usize, result: &ScenarioResult, links: &str) -> String {
 
 /// An SVG image with a row for each moment of a story, above a time axis.
 fn timeline(moments: &[Moment]) -> String {
-    let (Some(first), Some(last)) = (moments.first(), moments.last()) else {
+    let Some(first) = moments.first() else {
+        return String::new();
+    };
+    let Some(last) = moments.last() else {
         return String::new();
     };
     // Whole milliseconds, and one digit besides zeros.
@@ -70,18 +76,22 @@ fn timeline(moments: &[Moment]) -> String {
     let unit_ms = 10_f64.powf(least_ms.log10().floor());
     let step_ms = (least_ms / unit_ms).ceil() * unit_ms;
     let x = |after_ms: f64| MARGIN + AXIS * after_ms / step_ms / f64::from(INTERVALS);
-    let (bottom, labels) = (ROW * moments.len() as f64, AXIS + 3.0 * MARGIN);
+    let bottom = ROW * moments.len() as f64;
+    let labels = AXIS + 3.0 * MARGIN;
     let ticks = (0..=INTERVALS).map(|index| f64::from(index) * step_ms).map(|after_ms| {
-        let (x, y, seconds) = (x(after_ms), bottom + ROW / 2.0, after_ms.round() / 1000.0);
+        let x = x(after_ms);
+        let y = bottom + ROW / 2.0;
+        let seconds = after_ms.round() / 1000.0;
         format!(
             "<line x1=\"{x:.1}\" x2=\"{x:.1}\" y2=\"{bottom}\"/>\
              <text class=\"tick\" x=\"{x:.1}\" y=\"{y}\">{seconds} s</text>\n"
         )
     });
     let rows = moments.iter().enumerate().map(|(index, moment)| {
-        let (x, y) = (x(moment.time_ms - first.time_ms), ROW * (index as f64 + 0.5));
-        let (class, text) =
-            (if moment.is_fault { "fault" } else { "seen" }, escaped(&moment.text));
+        let x = x(moment.time_ms - first.time_ms);
+        let y = ROW * (index as f64 + 0.5);
+        let class = if moment.is_fault { "fault" } else { "seen" };
+        let text = escaped(&moment.text);
         format!(
             "<line x1=\"{x:.1}\" x2=\"{labels}\" y1=\"{y}\" y2=\"{y}\"/>\
              <circle class=\"{class}\" cx=\"{x:.1}\" cy=\"{y}\" r=\"5\"/>\

@@ -62,7 +62,8 @@ pub async fn run(stage: &Stage<'_>) -> Result<Duration> {
 async fn warm_up(stage: &Stage<'_>) -> Result<(Duration, f64)> {
     let began = Instant::now();
     with_spinner("waiting for the application", start::await_readiness(stage)).await?;
-    let (start, ready_ms) = (began.elapsed(), now_ms());
+    let start = began.elapsed();
+    let ready_ms = now_ms();
     let samples = stage.subject.samples.len();
     let count = samples * RECORDS_PER_SAMPLE.max(6 / samples);
     let work = process(stage, count, History::is_round_committed, QUIET_AFTER_WARM_UP);
@@ -73,8 +74,8 @@ async fn warm_up(stage: &Stage<'_>) -> Result<(Duration, f64)> {
 /// Returns whether the application has to
 /// be restarted, because most consumers look for a missing topic only every five minutes.
 async fn provide_topics(stage: &Stage<'_>) -> Result<bool> {
-    let (admin, unread) =
-        (stage.admin.with_timeout(RECOVERY_TIMEOUT), stage.history(start::unread_topics));
+    let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
+    let unread = stage.history(start::unread_topics);
     let existing = Box::pin(admin.all_topics()).await?;
     let mut needs_restart = !unread.is_empty() && !stage.history(has_all_sinks);
     for name in unread.iter().filter(|name| topics::find(&existing, name).is_none()) {
@@ -136,7 +137,8 @@ async fn process(
     has_committed: fn(&History) -> bool,
     quiet_min: Duration,
 ) -> Result<()> {
-    let (plan, began_ms) = (stage.plan, now_ms());
+    let plan = stage.plan;
+    let began_ms = now_ms();
     stage.write_valid(count).await?;
     let is_over = |history: &History, quiet| {
         has_committed(history) || quiet >= plan.stuck_after || keeps_exiting(stage, began_ms)

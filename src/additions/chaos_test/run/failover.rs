@@ -135,7 +135,8 @@ impl Rehearsal<'_> {
                 .until(is_copied, |is_done| *is_done)
                 .await;
             ensure!(is_copied, Miss::NoMoment("no commit has reached the standby"));
-            let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
+            let from = Endpoint::Mirror(MIRROR.to_owned());
+            let to = Endpoint::Source;
             let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
             self.subject.execute(self.standby, cut).await?;
             stage.note_fault(FaultKind::Mirror, "The standby began to fall behind.");

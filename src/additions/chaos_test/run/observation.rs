@@ -48,10 +48,12 @@ async fn supervise(stage: &Stage<'_>) -> Result<Infallible> {
 }
 
 async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
-    let (chaos, reader) = (stage.cluster.nodes.chaos(), stage.freshness.reader());
+    let chaos = stage.cluster.nodes.chaos();
+    let reader = stage.freshness.reader();
     // What a cluster has seen before a failover is over.
     let after = Some(chaos.requests(&RequestFilter { last: Some(0), ..Default::default() })?.next);
-    let (kind, api) = ("rebalance,rebalance-end,commit,abort", "ListOffsets,Fetch,ShareFetch");
+    let kind = "rebalance,rebalance-end,commit,abort";
+    let api = "ListOffsets,Fetch,ShareFetch";
     let mut events = EventFilter { after, kind: Some(kind.into()), ..Default::default() };
     // Only this filter also selects the fetches that have returned nothing.
     let mut lookups = RequestFilter { after, api: Some(api.into()), ..Default::default() };
@@ -162,8 +164,10 @@ async fn follow_groups(stage: &Stage<'_>) -> Infallible {
 
 /// If several groups read a partition, the application is as far as the slowest that runs.
 async fn read_groups(stage: &Stage<'_>) -> Result<()> {
-    let (mut running, mut stopped) = (Offsets::new(), Offsets::new());
-    let (mut members, mut is_stable) = (0, true);
+    let mut running = Offsets::new();
+    let mut stopped = Offsets::new();
+    let mut members = 0;
+    let mut is_stable = true;
     for id in stage.history(|history| history.habits.groups.clone()) {
         let group = stage.admin.group(&id);
         let Some(description) = group.describe().await? else { continue };

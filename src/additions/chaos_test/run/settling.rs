@@ -114,8 +114,8 @@ async fn await_transactions(stage: &Stage<'_>) -> Result<bool> {
         true => BTreeSet::new(),
         false => stage.open_transactions().await?,
     };
-    let (had_any, wait) =
-        (!open.is_empty(), Wait::new(stage.plan.stuck_after, TRANSACTIONS_INTERVAL));
+    let had_any = !open.is_empty();
+    let wait = Wait::new(stage.plan.stuck_after, TRANSACTIONS_INTERVAL);
     while let Some((id, _)) = open.first().filter(|_| !stage.history(is_decided)) {
         if !wait.pause().await {
             stage.record(Event::TransactionStaysOpen(id.clone()));

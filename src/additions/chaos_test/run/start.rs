@@ -23,7 +23,8 @@ const ACCEPTANCE_INTERVAL: Duration = Duration::from_millis(250);
 const MISTAKE_TIME: Duration = Duration::from_secs(5);
 
 pub async fn await_readiness(stage: &Stage<'_>) -> Result<()> {
-    let (began, began_ms) = (Instant::now(), now_ms());
+    let began = Instant::now();
+    let began_ms = now_ms();
     // Without a health check, a Compose file relies on restarts until its database is up.
     let grace = if stage.plan.has_containers() { stage.plan.wait * 2 } else { Duration::ZERO };
     let has_failed = || began.elapsed() >= grace && keeps_exiting(stage, began_ms);
@@ -57,7 +58,8 @@ async fn await_consumers(
     stage: &Stage<'_>,
     has_failed: &dyn Fn() -> bool,
 ) -> Result<Option<String>> {
-    let (plan, began) = (stage.plan, Instant::now());
+    let plan = stage.plan;
+    let began = Instant::now();
     let names = Vec::from_iter(plan.input_topics().map(str::to_owned));
     let topics = Box::pin(stage.admin.topics(&names)).await?;
     let partitions: BTreeSet<TopicPartition> =
@@ -156,9 +158,10 @@ async fn await_acceptance(
             !history.habits.written_topics.is_empty() && history.plan.checks_only_setup;
         (has_result || is_hidden || is_elsewhere) && !(is_fed && history.requests.is_empty())
     };
-    let (wait, mut suspicion) =
-        (Wait::new(stage.plan.stuck_after, ACCEPTANCE_INTERVAL), Suspicion(None));
-    let (mut error, mut is_accepted) = (anyhow!("no response"), false);
+    let wait = Wait::new(stage.plan.stuck_after, ACCEPTANCE_INTERVAL);
+    let mut suspicion = Suspicion(None);
+    let mut error = anyhow!("no response");
+    let mut is_accepted = false;
     while !has_failed() && wait.pause().await {
         match Box::pin(caller.send(caller.next_sample(), 0)).await? {
             Ok(()) => is_accepted = true,

@@ -33,7 +33,8 @@ pub async fn run(stage: &Stage<'_>) -> Result<()> {
     let wait = Wait::new(stage.plan.wait, INTERVAL);
     loop {
         let finished = Process::run(&mut stage.shell(&command)).await.context("--verify")?;
-        let (status, lines) = (finished.status, finished.last_lines());
+        let status = finished.status;
+        let lines = finished.last_lines();
         let has_run = status.code().is_some_and(|code| !NOT_RUNNABLE.contains(&code));
         ensure!(has_run, "--verify cannot be run ({status})\n{}", lines.join("\n"));
         if status.success() || !wait.pause().await {

@@ -60,7 +60,8 @@ pub async fn retention(stage: &Stage<'_>) -> Result<()> {
 /// A consumer is out of its group once a batch takes longer than its `max.poll.interval.ms`. It
 /// then cannot commit, and gets the same batch again.
 pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
-    let (wait, stuck_after) = (stage.plan.wait, stage.plan.stuck_after);
+    let wait = stage.plan.wait;
+    let stuck_after = stage.plan.stuck_after;
     stage.kill(&[]).await?;
     stage.write_valid(BACKLOG_RECORDS).await?;
     let sentence = format!("The application was started with {BACKLOG_RECORDS} records waiting.");
@@ -68,14 +69,15 @@ pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
     let started_ms = now_ms();
     stage.undo_all().await?;
     stage.until_history(stuck_after, |history| history.has_delivery_since(started_ms)).await;
-    let (began, delivered_ms) = (Instant::now(), now_ms());
+    let began = Instant::now();
+    let delivered_ms = now_ms();
     let interval = stage.history(|history| history.habits.poll_interval);
     // How long it must keep its partitions to count as healthy without a commit.
     let trial = interval.filter(|interval| *interval <= stuck_after).unwrap_or(wait) + wait;
     // Its first batch can be small, so only a later commit shows that it copes.
     let is_healthy = |history: &History| {
-        let (commit_ms, due_ms) =
-            (history.last_commit_ms(), delivered_ms + wait.as_secs_f64() * 1000.0);
+        let commit_ms = history.last_commit_ms();
+        let due_ms = delivered_ms + wait.as_secs_f64() * 1000.0;
         let batch_ms = commit_ms.max(delivered_ms);
         commit_ms > due_ms.max(history.rebalanced_ms)
             || now_ms() - batch_ms >= trial.as_secs_f64() * 1000.0

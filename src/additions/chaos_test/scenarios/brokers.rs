@@ -132,7 +132,8 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     }
     let need = |node: &i32| spared.iter().position(|other| other == node).unwrap_or(usize::MAX);
     let victim = NODES.into_iter().max_by_key(need).expect("there are nodes");
-    let (plan, outputs) = (stage.plan, stage.history(History::written_topics));
+    let plan = stage.plan;
+    let outputs = stage.history(History::written_topics);
     let names = outputs.iter().cloned().chain(plan.input_topics().map(str::to_owned));
     let mut moved_ms = 0.0;
     for topic in Box::pin(stage.admin.topics(&Vec::from_iter(names))).await? {
@@ -143,7 +144,8 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
             .filter(|partition| is_output != (partition.leader == Some(victim)))
         {
             let node = NodeRef::Id(if is_output { victim } else { victim % 3 + 1 });
-            let (topic, partition) = (topic.name.clone(), partition.index);
+            let topic = topic.name.clone();
+            let partition = partition.index;
             stage.execute(Command::MoveLeader { topic, partition, node }).await?;
             moved_ms = now_ms();
         }
@@ -186,13 +188,15 @@ pub async fn outage(stage: &Stage<'_>) -> Result<()> {
 
 /// No connection is closed, so only its own timeouts tell the application.
 pub async fn hang(stage: &Stage<'_>) -> Result<()> {
-    let (from, to) = (Endpoint::Node(NodeRef::All), Endpoint::Clients);
+    let from = Endpoint::Node(NodeRef::All);
+    let to = Endpoint::Clients;
     let cut = Command::Cut { from, to, one_way: false, reset: false, dial: false };
     go_away(stage, cut, "The cluster stopped responding in the middle of its work").await
 }
 
 async fn go_away(stage: &Stage<'_>, command: Command, what: &str) -> Result<()> {
-    let (holds, outage) = (catch_in_batch(stage).await?, stage.plan.outage);
+    let holds = catch_in_batch(stage).await?;
+    let outage = stage.plan.outage;
     let began_ms = now_ms();
     stage.execute(command).await?;
     stage.note_fault(FaultKind::Broker, format!("{what}, for {}.", format_duration(outage)));
@@ -217,7 +221,8 @@ pub async fn slow_down(stage: &Stage<'_>) -> Result<()> {
     let busy = |history: &History| Some(last_work(history, |_| true)?.node);
     stage.until_history(request_timeout(stage), |history| busy(history).is_some()).await;
     let node = stage.history(busy).ok_or(Miss::NoMoment("it has not used any broker"))?;
-    let (from, to) = (Endpoint::Node(NodeRef::Id(node)), Endpoint::Clients);
+    let from = Endpoint::Node(NodeRef::Id(node));
+    let to = Endpoint::Clients;
     stage.execute(Command::Slow { from, to, one_way: false, delay_ms: SLOW_DELAY_MS }).await?;
     stage.note_fault(FaultKind::Broker, format!("Node {node} began to respond slowly."));
     let slowed_ms = now_ms() + f64::from(SLOW_DELAY_MS);
@@ -268,7 +273,8 @@ pub async fn isolate_partition(stage: &Stage<'_>, topic: &str) -> Result<i32> {
     let leader = described.leader(chosen).context("a partition has no leader")?;
     for other in &described.partitions {
         if other.index != chosen && other.leader == Some(leader) {
-            let (topic, node) = (topic.to_owned(), NodeRef::Id(leader % 3 + 1));
+            let topic = topic.to_owned();
+            let node = NodeRef::Id(leader % 3 + 1);
             stage.execute(Command::MoveLeader { topic, partition: other.index, node }).await?;
         }
     }

@@ -59,7 +59,8 @@ async fn catch_work(
     trap: Trap,
     is_due: bool,
 ) -> Result<()> {
-    let (latency, is_work) = (stage.history(History::usual_latency), trap.kind.is_work);
+    let latency = stage.history(History::usual_latency);
+    let is_work = trap.kind.is_work;
     let timeout = if is_due { request_timeout(stage) } else { OPTIONAL_CALL };
     if !catch(stage, dependency, trap, timeout + latency).await {
         let reason = "it has not made the call that the test was waiting for";
@@ -114,7 +115,8 @@ async fn while_down(
 ) -> Result<()> {
     let has_id = catch_id(stage, dependency).await;
     dependency.take_down(&stage.subject.recorder, |text| stage.shell(text)).await?;
-    let (began_ms, end) = (now_ms(), Instant::now() + stage.plan.outage);
+    let began_ms = now_ms();
+    let end = Instant::now() + stage.plan.outage;
     let outage = async {
         sleep_until(end).await;
         let has_hit = has_id || has_held_up(stage, began_ms);
@@ -170,7 +172,8 @@ pub async fn go_down_and_stop(stage: &Stage<'_>, dependency: &Dependency) -> Res
 
 pub async fn hang(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     let has_id = catch_id(stage, dependency).await;
-    let (name, began_ms) = (&dependency.planned.name, now_ms());
+    let name = &dependency.planned.name;
+    let began_ms = now_ms();
     dependency.hang();
     stage.note_fault(FaultKind::Dependency, format!("{name} stopped responding."));
     sleep(stage.plan.outage).await;

@@ -19,7 +19,8 @@ const REACTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
     let group = group(stage)?;
-    let (holds, began_ms) = (catch_in_batch(stage).await?, now_ms());
+    let holds = catch_in_batch(stage).await?;
+    let began_ms = now_ms();
     let has_begun = || stage.history(|history| history.rebalanced_ms) >= began_ms;
     let release = async {
         if stage.until(REACTION_TIMEOUT, has_begun).await {
@@ -90,7 +91,8 @@ fn transactional_ids(history: &History) -> BTreeSet<String> {
 async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)> {
     let known_ids = stage.history(transactional_ids);
     stage.refresh().await?;
-    let (began_ms, timeout) = (now_ms(), stage.plan.stuck_after);
+    let began_ms = now_ms();
+    let timeout = stage.plan.stuck_after;
     let first = stage.history(|history| history.inputs.len());
     // Other instances get on in their own partitions in any case.
     let has_taken_over = || {

@@ -107,9 +107,11 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
     let all = Box::pin(stage.admin.all_topics()).await?;
     // All inputs grow, because a join needs the same number of partitions in each.
     let inputs = all.iter().filter(|topic| stage.plan.is_input(&topic.name));
-    let (mut added, mut topics) = (Vec::new(), Vec::new());
+    let mut added = Vec::new();
+    let mut topics = Vec::new();
     for topic in inputs {
-        let (name, index) = (topic.name.clone(), i32::try_from(topic.partitions.len())?);
+        let name = topic.name.clone();
+        let index = i32::try_from(topic.partitions.len())?;
         added.push(TopicPartition::new(&*name, index));
         topics.push(CreatePartitionsTopic { name, count: index + 1, assignments: None });
     }
@@ -168,7 +170,8 @@ async fn prompt_a_lookup(stage: &Stage<'_>, has_noticed: impl Fn() -> bool) -> R
     };
     if let Some(fetch) = stage.history(|history| history.requests.iter().rfind(is_input).cloned())
     {
-        let (client_id, count) = (Some(fetch.client_id), Some(stage.plan.instances.into()));
+        let client_id = Some(fetch.client_id);
+        let count = Some(stage.plan.instances.into());
         let rule = Rule { client_id, count, ..Rule::new(fetch.api, Effect::Close) };
         let rules = stage.execute(Command::Inject(rule)).await?.hit;
         if stage.await_hit(&rules, METADATA_TIMEOUT).await {

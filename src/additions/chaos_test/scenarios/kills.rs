@@ -181,8 +181,8 @@ pub async fn after_promise(stage: &Stage<'_>) -> Result<()> {
 
 /// The application has received one side of a join, and gets the other after its restart.
 pub async fn in_join(stage: &Stage<'_>) -> Result<()> {
-    let (mut writer, first) =
-        (Writer::new(stage).await?, stage.history(|history| history.inputs.len()));
+    let mut writer = Writer::new(stage).await?;
+    let first = stage.history(|history| history.inputs.len());
     let (parts, records) =
         writer.offer(&writer.valid(stage.subject.samples.len().clamp(12, 60)))?;
     writer.send(parts).await?;

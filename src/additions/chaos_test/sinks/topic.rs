@@ -48,7 +48,8 @@ pub async fn follow(
     name: &str,
     mut add: impl FnMut(Number, Place),
 ) -> Result<Infallible> {
-    let (reader, mut topic) = (stage.freshness.reader(), TopicReader::new(stage, name));
+    let reader = stage.freshness.reader();
+    let mut topic = TopicReader::new(stage, name);
     loop {
         match reader.attempt(topic.read(&mut add)).await {
             Ok(()) => sleep(POLL_INTERVAL).await,
@@ -65,7 +66,8 @@ pub async fn read_all(
     timeout: Duration,
     mut add: impl FnMut(Number, Place),
 ) -> Result<()> {
-    let (wait, mut topic) = (Wait::new(timeout, RETRY_INTERVAL), TopicReader::new(stage, name));
+    let wait = Wait::new(timeout, RETRY_INTERVAL);
+    let mut topic = TopicReader::new(stage, name);
     loop {
         let before = topic.positions.clone();
         match Box::pin(topic.read(&mut add)).await {
@@ -83,7 +85,8 @@ impl<'a> TopicReader<'a> {
 
     /// Fetches once from each leader, and passes each new id to `add`.
     async fn read(&mut self, add: &mut dyn FnMut(Number, Place)) -> Result<()> {
-        let (admin, name) = (&self.stage.admin, self.name);
+        let admin = &self.stage.admin;
+        let name = self.name;
         let described = admin.topics_once(&[name.to_owned()], false).await?;
         let topic = described.first().with_context(|| format!("{name} is missing"))?;
         let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
@@ -96,7 +99,8 @@ impl<'a> TopicReader<'a> {
         }
         let fetches = by_leader.iter().map(|(leader, from)| admin.fetch(*leader, from, FETCH));
         for (position, fetched) in try_join_all(fetches).await?.into_iter().flatten() {
-            let (fetched, mut records) = (fetched?, Vec::new());
+            let fetched = fetched?;
+            let mut records = Vec::new();
             for batch in &fetched.batches {
                 records.extend(fetch::records(&position, batch)?.collect::<Result<Vec<_>, _>>()?);
             }
@@ -120,7 +124,8 @@ impl<'a> TopicReader<'a> {
         at: &TopicPartition,
         record: &Record,
     ) -> Result<BTreeSet<Number>, Undecodable> {
-        let (subject, decoder) = (self.stage.subject, &self.decoder);
+        let subject = self.stage.subject;
+        let decoder = &self.decoder;
         let mut decoded = Vec::from_iter(record.key.iter().flat_map(|key| decoder.decode(key)));
         let needs_schema = subject.encoded_output.iter().any(|name| name == self.name);
         match record.value.as_ref().map(|value| decoder.decode(value)) {

@@ -57,7 +57,8 @@ impl State {
     }
 
     fn judge(&self, subject: &str, new: &Schema, versions: &[&Version]) -> Result<Verdict, Error> {
-        let (level, policy) = (self.level(subject)?, self.policy(subject));
+        let level = self.level(subject)?;
+        let policy = self.policy(subject);
         let count = match level {
             "NONE" => 0,
             "BACKWARD" | "FORWARD" | "FULL" => 1,

@@ -32,7 +32,8 @@ impl State {
     pub(crate) fn parse_version(&self, version: &Version) -> Result<Arc<Schema>, Error> {
         let parse = || {
             let Version { subject, format, text, references, .. } = version;
-            let (text, references) = (text.to_string(), references.clone());
+            let text = text.to_string();
+            let references = references.clone();
             let schema = NewSchema { format: *format, text, references };
             let mut dependencies = BTreeSet::new();
             let mut attempt =
@@ -79,7 +80,8 @@ impl State {
         targets: Targets<'a>,
         visited: &'a mut BTreeSet<VersionKey>,
     ) -> Result<Schema, Error> {
-        let (format, names) = (schema.format, BTreeSet::new());
+        let format = schema.format;
+        let names = BTreeSet::new();
         let mut walk =
             Walk { state: self, format, targets, names, bytes: 0, dependencies: vec![], visited };
         walk.visit(subject, &schema.references, 1)?;
@@ -108,7 +110,8 @@ impl State {
     ) -> Result<(), Error> {
         let mut ids = BTreeMap::new();
         for reference in references {
-            let (name, id) = (&reference.name, self.target(subject, reference)?.id);
+            let name = &reference.name;
+            let id = self.target(subject, reference)?.id;
             if ids.insert(name, id).is_some_and(|other| other != id) {
                 let message =
                     format!("Two references named '{name}' have different schemas. Keep one.");
@@ -147,7 +150,8 @@ impl Walk<'_> {
             };
             self.visited.insert(target.key());
             if target.format != self.format {
-                let (name, found) = (&reference.name, target.format.name());
+                let name = &reference.name;
+                let found = target.format.name();
                 let expected = self.format.name();
                 let message =
                     format!("The reference '{name}' is {found}, but must be {expected}.");
@@ -165,7 +169,8 @@ impl Walk<'_> {
                 return Err(Error::new(INVALID_SCHEMA, message));
             }
             self.visit(&target.subject, &target.references, depth + 1)?;
-            let (name, text) = (reference.name.clone(), target.text.to_string());
+            let name = reference.name.clone();
+            let text = target.text.to_string();
             self.dependencies.push(Dependency { name, text });
         }
         Ok(())

@@ -46,7 +46,8 @@ impl State {
         subject: &str,
         schema: &NewSchema,
     ) -> Result<Decision<Version>, Error> {
-        let (schema, contract) = (schema.clone(), Object::new());
+        let schema = schema.clone();
+        let contract = Object::new();
         let submission =
             Submission { schema, contract, normalize: false, id: None, version: None };
         self.decide_submission(subject, &submission)

@@ -103,7 +103,8 @@ pub async fn compare_logs(
 ) -> Result<()> {
     let forwards_transactions = context.forwards_transactions;
     let searches = partitions.iter_mut().map(async |partition| {
-        let (id, source_end) = (partition.id.clone(), ends.offsets[&partition.id]);
+        let id = partition.id.clone();
+        let source_end = ends.offsets[&partition.id];
         let before = (partition.checkpoint.clone(), partition.totals);
         let compare = async || {
             (partition.checkpoint, partition.totals) = before.clone();

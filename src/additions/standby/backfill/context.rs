@@ -114,7 +114,8 @@ async fn log_offsets<const ON_STANDBY: bool>(
         };
         wait.note_left(ids.len().saturating_sub(found.len()));
         if !wait.pause().await {
-            let (topic, partition) = (missing.topic.to_string(), missing.partition.0);
+            let topic = missing.topic.to_string();
+            let partition = missing.partition.0;
             return Err(FailbackFailure::NoLeader { topic, partition }.into());
         }
     }

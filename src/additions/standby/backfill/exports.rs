@@ -107,7 +107,8 @@ pub async fn save_from(topic: &Topic, index: i32, first: i64, sink: &mut dyn Sin
 
 /// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
 pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
-    let (topic, index) = (&partition.topic.standby, partition.index());
+    let topic = &partition.topic.standby;
+    let index = partition.index();
     let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
     let offsets =
         StandbyOffset::new(tail.start).max(partition.checkpoint.start)..partition.mirrored_end;
@@ -132,7 +133,8 @@ pub async fn export_open_transactions(
         return Ok(0);
     }
     let _step = context.events.begin(ProgressStep::Exporting);
-    let (mut sink, mut records) = (open_sink()?, 0);
+    let mut sink = open_sink()?;
+    let mut records = 0;
     for partition in partitions {
         records += Box::pin(save_open_transactions(partition, sink.as_mut())).await?;
     }
@@ -150,7 +152,8 @@ pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) 
     if due.is_empty() {
         return Ok(0);
     }
-    let (mut sink, mut records) = (open_sink()?, 0);
+    let mut sink = open_sink()?;
+    let mut records = 0;
     for partition in due {
         let Partition { topic, standby, spanning, .. } = partition;
         let mut reader = standby.reader(spanning.offsets(), Isolation::Committed);

@@ -115,7 +115,8 @@ impl Group {
     /// source is back at the higher offset, from which the group would skip backfilled records.
     fn is_move_lost(&self, id: &TopicPartition, at_source: &Commits) -> bool {
         let offset = |commits| source_offset_in(commits, id);
-        let (theirs, moved) = (offset(at_source), offset(&self.moved));
+        let theirs = offset(at_source);
+        let moved = offset(&self.moved);
         let earlier = [offset(&self.replaced), offset(&self.lowered_from)];
         theirs < moved || (theirs > moved && earlier.contains(&theirs))
     }

@@ -100,7 +100,8 @@ pub async fn keep_or_rewind(partition: &mut Partition, now: Fingerprint) -> Resu
         let intact = intact.unwrap_or(IntactRecords { count: 0, source_end: origin });
         let next = Box::pin(search::first_lost(partition, intact)).await?;
         partition.checkpoint.rewind_records(intact, next);
-        let (totals, lost) = (&mut partition.totals, records - intact.count);
+        let totals = &mut partition.totals;
+        let lost = records - intact.count;
         totals.lost_at_source += lost;
         totals.records = totals.records.saturating_sub(lost.try_into()?);
     }

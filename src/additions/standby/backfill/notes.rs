@@ -208,7 +208,8 @@ fn transaction_list(all: &[OpenTransaction]) -> Option<List<Detail>> {
 }
 
 fn transaction_in(id: &TopicPartition, producer: i64, offset: i64) -> Detail {
-    let (topic, partition) = (id.topic.to_string(), id.partition.0);
+    let topic = id.topic.to_string();
+    let partition = id.partition.0;
     Detail::TransactionInPartition { topic, partition, producer, offset }
 }
 

@@ -64,8 +64,8 @@ pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<
     let _step = context.events.begin(ProgressStep::Padding);
     let due = Vec::from_iter(partitions.iter_mut().filter(|partition| is_due(partition)));
     let offsets = due.iter().map(|partition| partition.totals.padding).sum();
-    let (store, meter) =
-        (&context.store, &Meter::new(context.events, offsets, context.options.rate_mb));
+    let store = &context.store;
+    let meter = &Meter::new(context.events, offsets, context.options.rate_mb);
     let tasks = due.into_iter().map(async |partition| {
         let id = partition.id.clone();
         let padded = Box::pin(PaddingWriter { partition, store, meter }.run()).await;
@@ -134,7 +134,8 @@ impl PaddingWriter<'_> {
         // The slots limit how many partitions have a batch in memory, or waiting at the source.
         let slot = self.partition.topic.standby.read_slot();
         slot.acquire().await;
-        let (mut reached, mut wait) = (None, Wait::new(TIMEOUT, RETRY_PAUSE));
+        let mut reached = None;
+        let mut wait = Wait::new(TIMEOUT, RETRY_PAUSE);
         while let Err(error) = Box::pin(self.attempt(&slot)).await {
             let end = self.partition.checkpoint.source_end;
             if reached.replace(end) != Some(end) {
@@ -201,7 +202,8 @@ impl PaddingWriter<'_> {
         mut offsets: Range<SourceOffset>,
         timestamp: TimestampMs,
     ) -> Result<()> {
-        let (topic, index) = (&self.partition.topic, self.partition.index());
+        let topic = &self.partition.topic;
+        let index = self.partition.index();
         let count_max = i64::try_from(topic.batch_bytes_max / RECORD_BYTES_MAX)?.max(1);
         let opening = Pipeline::open(&topic.source, index, WRITE_TIMEOUT);
         let mut pipeline = opening.await.map_err(Error::WriteRecords)?;
@@ -268,7 +270,8 @@ async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
     if limit <= SourceOffset::ZERO {
         return Ok(None);
     }
-    let (mut next, mut end) = (partition.source.start().await?, None);
+    let mut next = partition.source.start().await?;
+    let mut end = None;
     // Usually, the last batch proves that everything below it is padding.
     if next < limit && content_below(partition, limit).await? == Content::Padding {
         return Ok(Some(limit));

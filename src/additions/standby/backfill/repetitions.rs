@@ -52,7 +52,8 @@ pub async fn decide(
     partitions: &mut [Partition],
     confirmed: Option<&Warnings>,
 ) -> Result<Vec<Blocker>> {
-    let (options, candidates) = (&context.options, candidates(partitions));
+    let options = &context.options;
+    let candidates = candidates(partitions);
     if candidates.is_empty() && (options.are_frozen || !context.forwards_transactions) {
         return Ok(Vec::new());
     }

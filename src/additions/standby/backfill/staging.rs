@@ -47,7 +47,8 @@ pub struct StagingTopics {
 /// Returns a blocker for each broker that has no room for its staging logs.
 pub fn missing_space(brokers: &[StagingSpace]) -> impl Iterator<Item = Blocker> {
     brokers.iter().filter_map(|space| {
-        let (needed, free) = (needed_bytes(space), u64::try_from(space.free_bytes).unwrap_or(0));
+        let needed = needed_bytes(space);
+        let free = u64::try_from(space.free_bytes).unwrap_or(0);
         (needed > free).then(|| Blocker::StagingLacksSpace {
             broker: space.broker_id,
             needed: needed.div_ceil(MEGABYTE),
@@ -80,7 +81,8 @@ impl StagingTopics {
         let start = |partition: &Partition| {
             let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
-            let (origin, began_ms) = (partition.checkpoint.origin, partition.checkpoint.began_ms);
+            let origin = partition.checkpoint.origin;
+            let began_ms = partition.checkpoint.began_ms;
             let is_restored = partition.checkpoint.restored_from.is_some();
             let first_new = if is_restored { origin } else { divergence };
             let first_seeded = starts[&partition.id].same_at_source().min(divergence);
@@ -119,7 +121,8 @@ impl StagingTopics {
         {
             self.divergences = Box::pin(StagingTopics::create(backfill)).await?.divergences;
         }
-        let (events, ids) = (backfill.context.events, topics::ids(&backfill.partitions));
+        let events = backfill.context.events;
+        let ids = topics::ids(&backfill.partitions);
         let step = events.begin(ProgressStep::Staging);
         let began = Instant::now();
         let mut source_check_at = began;
@@ -139,7 +142,8 @@ impl StagingTopics {
             let logs = describe(backfill, false).await?;
             blocking.check(&logs, ends, Instant::now())?;
             let idle_time = backlog.update(logs, ends, Instant::now());
-            let (logs, offsets_left) = (&backlog.awaited, backlog.offsets_left);
+            let logs = &backlog.awaited;
+            let offsets_left = backlog.offsets_left;
             if logs.is_empty() {
                 return Ok(true);
             }
@@ -188,7 +192,8 @@ fn divergences(backfill: &Backfill<'_>) -> Vec<StandbyOffset> {
 async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Result<SourceOffset> {
     let divergence = partition.checkpoint.start;
     let limit = CommonPrefix::up_to(partition.mirrored_end.max(divergence).into(), true);
-    let (mut source_start, mut end) = (Offset::from(at_source.start), Offset::from(divergence));
+    let mut source_start = Offset::from(at_source.start);
+    let mut end = Offset::from(divergence);
     // The source's first batch may begin below its log start, where no records could be compared.
     // The staging log has to append that batch whole.
     if (SourceOffset::new(1)..=at_source.start).contains(&divergence.same_at_source())

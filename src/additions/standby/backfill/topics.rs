@@ -47,7 +47,9 @@ pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<Pa
         row.is(MirroringState::Stopped) || (options.are_frozen && !row.has_left_source())
     };
     if let Some(row) = rows.iter().find(|row| !is_usable(row)) {
-        let (topic, partition, state) = (row.topic.clone(), row.partition, row.state.to_string());
+        let topic = row.topic.clone();
+        let partition = row.partition;
+        let state = row.state.to_string();
         return Err(FailbackFailure::PartitionNotStopped { topic, partition, state }.into());
     }
     rows.sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
@@ -186,7 +188,8 @@ pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()>
         let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
         let results = source.grow_topics(vec![grown]).await?;
         if let Some(cause) = results.into_iter().find_map(Result::err) {
-            let (error, message) = (cause.refusal_code(), cause.to_string());
+            let error = cause.refusal_code();
+            let message = cause.to_string();
             return Err(FailbackFailure::CannotAddPartitions { error, message }.into());
         }
         Topic::find(source.client(), name, count).await?;

@@ -82,7 +82,8 @@ mod tests {
             (".*,_redpanda.a", Some(r"__.*,_redpanda\.b")),
             ("ord.*", None),
         ] {
-            let (mut settings, stored) = (Properties::new(), StoredSettings::default());
+            let mut settings = Properties::new();
+            let stored = StoredSettings::default();
             let selector = TopicSelector::parse(topics);
             exclude(&mut settings, &stored, Some(&selector), &available, &[]).unwrap();
             assert_eq!(settings.get(EXCLUDE).map(String::as_str), exclusions, "{topics}");

@@ -162,7 +162,8 @@ pub(super) fn setting_changes(
         let Some(theirs) = at_source.get(&key) else { continue };
         let is_set = ours.is_explicit || theirs.is_explicit;
         if is_set && ours.value != theirs.value && !config::is_never_mirrored(&key) {
-            let (on_standby, at_source) = (ours.value, theirs.value.clone());
+            let on_standby = ours.value;
+            let at_source = theirs.value.clone();
             changes.push(Change::Setting { topic: topic.to_owned(), key, on_standby, at_source });
         }
     }

@@ -108,7 +108,9 @@ impl Creation {
             .existing
             .extend(names.iter().filter(|name| find(&at_source, name).is_some()).cloned());
         let mut their_settings = source.topic_settings(&creation.existing).await?;
-        let (mut absent, mut taken, mut too_wide) = (Vec::new(), Vec::new(), Vec::new());
+        let mut absent = Vec::new();
+        let mut taken = Vec::new();
+        let mut too_wide = Vec::new();
         for topic in standby.topics(&names).await? {
             let ours = our_settings.remove(&topic.name).unwrap_or_default();
             let is_new = topics.new.contains(&topic.name);

@@ -23,7 +23,8 @@ pub const EXCLUDE_TOOLS: &str = "If only Kafka's own tools are left, and your ap
 /// The commands that exclude the topics and groups whose clients a switchover is waiting for.
 pub fn exclusions(mirror: &str, settings: &StoredSettings, active: &[Activity]) -> Vec<Command> {
     use PartitionActivity::{Written, WrittenDirectly};
-    let (mut topics, mut groups) = (BTreeSet::new(), BTreeSet::new());
+    let mut topics = BTreeSet::new();
+    let mut groups = BTreeSet::new();
     for activity in active {
         if let Activity::Partitions(Written | WrittenDirectly, partitions) = activity {
             topics.extend(partitions.iter().map(|partition| partition.topic.as_str()));

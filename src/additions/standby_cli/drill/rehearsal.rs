@@ -286,7 +286,8 @@ impl<'a> Rehearsal<'a> {
         let progress = &mut Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
         let equal = equal_offsets(&self.copy, standby, &self.ends, rate, progress).await?;
         for (topic, counts) in by_topic(&equal) {
-            let (partitions, equal_offsets) = (counts.len(), counts.into_iter().sum());
+            let partitions = counts.len();
+            let equal_offsets = counts.into_iter().sum();
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
         }
         let empty = self.report.topics.iter().filter(|topic| topic.equal_offsets == 0);

@@ -206,7 +206,8 @@ impl<'a> Conversation<'a> {
 
     /// Says how the run has ended, and what to do next.
     pub async fn end(&self, result: Result<Ending, Error<Halt>>) -> DialogResult {
-        let (dialog, phase) = (self.dialog, self.phase.get());
+        let dialog = self.dialog;
+        let phase = self.phase.get();
         self.progress.borrow_mut().hide_spinner();
         let ended = match result {
             Ok(ending) => Box::pin(self.show_ending(ending)).await,
@@ -232,7 +233,8 @@ impl<'a> Conversation<'a> {
                 Conflict::NamesTaken(_) => ("exportFile", self.export_path.clone()),
                 Conflict::ValuesOvertaken(_) => ("discardedFile", self.discard_path()),
             };
-            let (source, file) = (self.kafka().await?.admin.clone(), ExportFile::create(&path)?);
+            let source = self.kafka().await?.admin.clone();
+            let file = ExportFile::create(&path)?;
             let saving = Box::pin(conflict.save(admin, source, mirror, self.now(), file));
             let records = with_spinner("Saving the records", saving).await?;
             self.dialog.say(&export::saved_line(records, &path));
@@ -315,7 +317,8 @@ impl<'a> Conversation<'a> {
     }
 
     async fn confirm_follow(&self, scope: &Scope, plan: &Plan) -> DialogResult {
-        let (dialog, kafka) = (self.dialog, self.kafka().await?);
+        let dialog = self.dialog;
+        let kafka = self.kafka().await?;
         json::set_plan(dialog, plan, self.options);
         // The notes of the preview are about a copy, which will not take place.
         dialog.set("notes", json!([]));

@@ -52,7 +52,8 @@ impl EndedRun<'_> {
             Error::Blocked(blockers) => self.refusal_lines(&blockers),
             Error::Failed(failure) => {
                 let problem = failure.problem(self.connection.kafka_servers());
-                let (code, fields) = (problem.root_cause().code(), problem.root_fields());
+                let code = problem.root_cause().code();
+                let fields = problem.root_fields();
                 let text = self.failure_text(*failure);
                 self.dialog.set("errors", json!([{"code": code, "fields": fields, "text": text}]));
                 vec![text]
@@ -109,7 +110,9 @@ impl EndedRun<'_> {
 
     fn refusal_lines(&self, blockers: &[Blocker]) -> Vec<String> {
         let principal = self.kafka.and_then(Kafka::principal);
-        let (mut lines, mut grants, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut grants = Vec::new();
+        let mut errors = Vec::new();
         // Nobody is told to change a cluster that may be the wrong one.
         let is_accepted =
             !blockers.iter().any(|blocker| matches!(blocker, Blocker::NewCluster { .. }));

@@ -39,7 +39,8 @@ impl<'a> Notes<'a> {
 
     /// Prints what is new since the plan, and saves the report if there is more to say.
     pub fn show_result(&self, report: &Report) {
-        let (notes, mapping) = (report.notes(), report.mapping());
+        let notes = report.notes();
+        let mapping = report.mapping();
         self.show_new(notes.iter().filter(|note| !is_detail(note)).map(FailbackNote::to_string));
         self.show_new(state_advice(report).into_iter());
         if mapping.is_empty() && !notes.iter().any(is_detail) {
@@ -48,7 +49,8 @@ impl<'a> Notes<'a> {
         let paragraph = |note: &FailbackNote| fit(&note.to_string(), Some(REPORT_COLUMNS));
         let mut paragraphs = Vec::from_iter(notes.iter().map(paragraph));
         paragraphs.extend((!mapping.is_empty()).then(|| tables::mapping(&mapping)));
-        let (text, path) = (paragraphs.join("\n"), self.path.display());
+        let text = paragraphs.join("\n");
+        let path = self.path.display();
         // No later run could repeat the table of offsets, so it must not get lost.
         if let Err(error) = std::fs::write(&self.path, &text) {
             return self

@@ -41,7 +41,8 @@ pub fn mapping(mapping: &[(&TopicPartition, MappedRange)]) -> String {
         id == other && low.last + 1 == high.first && conversion(low) == conversion(high)
     });
     let rows = alike.map(|ranges| {
-        let ((id, low), (_, high)) = (&ranges[0], &ranges[ranges.len() - 1]);
+        let (id, low) = &ranges[0];
+        let (_, high) = &ranges[ranges.len() - 1];
         let offsets = match (low.first, high.last) {
             (first, last) if first == last => first.to_string(),
             (first, last) => format!("{first} to {last}"),

@@ -167,7 +167,8 @@ pub(crate) fn committed(
     let mut aborting: BTreeSet<i64> = BTreeSet::new();
     let mut visible = VecDeque::new();
     for batch in batches {
-        let (header, producer) = (&batch.header, batch.header.producer_id.0);
+        let header = &batch.header;
+        let producer = batch.header.producer_id.0;
         while let Some((producer, _)) = aborted.next_if(|(_, at)| *at <= header.last_offset().0) {
             aborting.insert(producer);
         }

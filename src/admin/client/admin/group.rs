@@ -178,7 +178,8 @@ impl Group {
         request: impl FnOnce(i16) -> Request,
     ) -> Result<T> {
         let call = async {
-            let (admin, broker) = (&self.admin, self.coordinator().await?);
+            let admin = &self.admin;
+            let broker = self.coordinator().await?;
             let request = request(admin.version(broker, COORDINATOR_LANE, key).await?);
             let timeout = admin.attempt_timeout() + wait;
             // The requests of hundreds of other groups may be ahead on this connection.

@@ -52,7 +52,8 @@ impl Assignor {
             let mut partitions = (0..).take(size).map(|index| TopicPartition::new(topic, index));
             match self {
                 Assignor::Range => {
-                    let (share, extra) = (size / subscribers.len(), size % subscribers.len());
+                    let share = size / subscribers.len();
+                    let extra = size % subscribers.len();
                     for (rank, member) in subscribers.into_iter().enumerate() {
                         let count = share + usize::from(rank < extra);
                         assigned[member].extend(partitions.by_ref().take(count));

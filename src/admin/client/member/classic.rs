@@ -62,7 +62,9 @@ pub(super) async fn run(
     settings: &Settings,
     rebalance_timeout: Duration,
 ) -> Result<Infallible> {
-    let (topics, assigned_topics, notice) = (Vec::new(), None, member.admin.retry_notice());
+    let topics = Vec::new();
+    let assigned_topics = None;
+    let notice = member.admin.retry_notice();
     let mut session =
         Session { member, group, settings, rebalance_timeout, topics, assigned_topics, notice };
     loop {
@@ -127,7 +129,8 @@ impl Session<'_> {
                 .send_modify(|committer| committer.member_id.clone_from(&joined.member_id));
         }
         self.group.check(joined.error_code, None)?;
-        let (member_id, generation) = (joined.member_id.clone(), joined.generation_id);
+        let member_id = joined.member_id.clone();
+        let generation = joined.generation_id;
         self.member.committer.send_replace(Committer { member_id, generation });
         self.assigned_topics = None;
         let is_leader = joined.leader == joined.member_id;
@@ -208,7 +211,8 @@ impl Session<'_> {
 
     /// Sends heartbeats until it has to join again.
     async fn stay(&mut self) -> Result<()> {
-        let (mut confirmed, mut checked) = (Instant::now(), Instant::now());
+        let mut confirmed = Instant::now();
+        let mut checked = Instant::now();
         tokio::time::sleep(self.settings.heartbeat_interval).await;
         // After a session without contact, other members may have its partitions.
         while confirmed.elapsed() < self.settings.session_timeout {

@@ -42,7 +42,8 @@ pub async fn run(
         server_assignor: assignor,
         ..ConsumerGroupHeartbeatRequest::default()
     };
-    let (mut owned, mut target) = (Owned::new(), Owned::new());
+    let mut owned = Owned::new();
+    let mut target = Owned::new();
     let mut notice = member.admin.retry_notice();
     loop {
         match Box::pin(heartbeat(member, group, &template, &owned, &mut target)).await {

@@ -25,7 +25,8 @@ impl Topic {
             polls.push(self.poll(broker));
             let topics = response.map(|response| response.topics).unwrap_or_default();
             for partition in topics.into_iter().flat_map(|topic| topic.partitions) {
-                let (index, leader) = (partition.partition_index, partition.leader_id);
+                let index = partition.partition_index;
+                let leader = partition.leader_id;
                 let epoch = epochs.entry(index).or_default();
                 if leader >= 0 && partition.leader_epoch >= *epoch {
                     *epoch = partition.leader_epoch;

@@ -111,7 +111,8 @@ impl PartitionReader {
         while self.ready.is_empty() && !self.range.is_empty() {
             if self.slot.try_acquire() || !Box::pin(self.prefetch()).await? {
                 self.slot.acquire().await;
-                let (next, bytes) = (self.range.start, self.slot.share_of(self.fetch_bytes));
+                let next = self.range.start;
+                let bytes = self.slot.share_of(self.fetch_bytes);
                 let data =
                     self.topic.fetch(self.partition, next, self.fetch_isolation(), bytes).await?;
                 self.add(data)?;
@@ -141,7 +142,8 @@ impl PartitionReader {
 
     fn add(&mut self, data: PartitionData) -> Result<()> {
         let isolation = self.fetch_isolation();
-        let (next, end) = (self.range.start, self.range.end);
+        let next = self.range.start;
+        let end = self.range.end;
         let records = data.records.unwrap_or_default();
         let mut batches = whole_batches(records).map_err(|error| self.failure(error))?;
         let sizes = batches.iter().map(|batch| batch.bytes.len());

@@ -43,7 +43,8 @@ impl UnstableTail {
 impl Topic {
     /// Stands in for a topic that the cluster does not have. It has no partitions.
     pub fn absent(client: &Client, name: &str) -> Topic {
-        let (name, id) = (name.to_owned(), TopicId::ZERO);
+        let name = name.to_owned();
+        let id = TopicId::ZERO;
         let topic = TopicDescription { name, id, is_internal: false, partitions: Vec::new() };
         Topic::new(Admin::new(client.clone(), TIMEOUT), &topic)
     }

@@ -370,7 +370,8 @@ fn active_partitions(
             match (at_source.filter(|partition| partition.high_watermark >= 0), at_destination) {
                 (_, None) => Some(PartitionActivity::OnlyAtSource),
                 (_, Some(row)) if !row.is(MirroringState::Mirroring) => {
-                    let (state, reason) = (row.state.to_string(), row.reason.clone());
+                    let state = row.state.to_string();
+                    let reason = row.reason.clone();
                     Some(PartitionActivity::NotMirroring { state, reason })
                 }
                 (None, Some(_)) => Some(PartitionActivity::SourceEndUnknown),

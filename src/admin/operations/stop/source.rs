@@ -61,7 +61,9 @@ impl Observation {
         rows: &[PartitionRow],
         running: &BTreeSet<&str>,
     ) -> Vec<String> {
-        let (mut moved, mut grown, ends) = (BTreeSet::new(), BTreeSet::new(), ends(&self.status));
+        let mut moved = BTreeSet::new();
+        let mut grown = BTreeSet::new();
+        let ends = ends(&self.status);
         for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
             let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
             moved.extend((end != row.stop.mirrored_end()).then_some(row.topic.as_str()));
@@ -183,7 +185,8 @@ pub fn end(partition: &SourcePartitionStatus) -> i64 {
 }
 
 fn growing(first: &SourceStatus, second: &SourceStatus) -> BTreeSet<String> {
-    let (before, mut after) = (ends(first), ends(second));
+    let before = ends(first);
+    let mut after = ends(second);
     after.retain(|key, end| before.get(key).is_some_and(|before| (0..*end).contains(before)));
     after.into_keys().map(|(topic, _)| topic.to_owned()).collect()
 }

@@ -137,7 +137,8 @@ impl Rewriter {
     }
 
     fn union(&mut self, branches: &[Document], namespace: &str) -> Outcome {
-        let (mut texts, mut layouts) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut layouts = Vec::new();
         let mut seen = HashSet::new();
         for branch in branches {
             let (text, layout) = self.any_type(branch, namespace)?;
@@ -249,7 +250,8 @@ impl Rewriter {
         let Some(Document::Array(fields)) = source.get("fields") else {
             return Err(format!("the record {} needs a list of \"fields\"", record.full_name));
         };
-        let (mut texts, mut layouts) = (Vec::new(), Vec::new());
+        let mut texts = Vec::new();
+        let mut layouts = Vec::new();
         for field in fields {
             let (text, layout) = self.field(field, record)?;
             texts.push(text);

@@ -143,13 +143,15 @@ fn invalid_schemas_are_explained() {
 
 #[test]
 fn references_stay_names_and_may_share_a_type() {
-    let (car, bus) = (record("Car", &[COLOR]), record("Bus", &[COLOR]));
+    let car = record("Car", &[COLOR]);
+    let bus = record("Bus", &[COLOR]);
     let with_bus =
         |bus| testing::parse(Format::Avro, "['Car','Bus']", &[("car", &car), ("bus", bus)]);
     let schema = with_bus(&bus).unwrap();
     assert_eq!(schema.text(), r#"["Car","Bus"]"#);
     assert_eq!(schema.decode(&framed(&[2, 0])), Ok(json!({"Bus": {"a": "RED"}})));
-    let (blue, numbered) = (bus.replace("RED", "BLUE"), record("Bus", &["'int'"]));
+    let blue = bus.replace("RED", "BLUE");
+    let numbered = record("Bus", &["'int'"]);
     assert_error(with_bus(&blue), "defines Color differently");
     assert_verdict(&with_bus(&numbered).unwrap(), &schema, "field Bus.a");
 }
@@ -159,7 +161,8 @@ fn compatibility_follows_schema_resolution() {
     let of = |types: &[&str]| record("R", types);
     let red = COLOR.replace(",'SEA-GREEN'", "");
     let extend = |text: &str, attribute: &str| format!("{{{attribute},{}", &text[1..]);
-    let (has_int, has_long) = (record("S", &["'int'"]), record("S", &["'long'"]));
+    let has_int = record("S", &["'int'"]);
+    let has_long = record("S", &["'long'"]);
     // Each row has a reader, a writer, and the problem if there is one.
     for (reader, writer, expected) in [
         ("'double'", "'int'", ""),
@@ -310,7 +313,8 @@ fn deepest_schemas_fit_the_stack() {
 
 #[test]
 fn default_of_a_logical_type_must_fit_its_base_type() {
-    let (date, timestamp) = (logical("int", "date"), logical("long", "timestamp-millis"));
+    let date = logical("int", "date");
+    let timestamp = logical("long", "timestamp-millis");
     for (kind, default, expected) in [
         (&*date, "'2025-01-31'", "default does not fit"),
         (&timestamp, "'2025-01-31T14:30:00Z'", "default does not fit"),
@@ -324,7 +328,8 @@ fn default_of_a_logical_type_must_fit_its_base_type() {
 
 #[test]
 fn logical_types_that_stay_bytes_are_still_compared() {
-    let (big, long) = (logical("bytes", "big-decimal"), DECIMAL.replace('4', "1001"));
+    let big = logical("bytes", "big-decimal");
+    let long = DECIMAL.replace('4', "1001");
     let fixed = MONEY.replace('3', "12");
     let duration = fixed.replace("decimal", "duration");
     let huge = MONEY.replace('4', "18446744073709551615").replace('3', "2000000000");

@@ -106,7 +106,8 @@ impl<'a> Comparison<'a> {
 
     pub fn reads_type(&mut self, read: usize, written: usize, kind: &'static str) -> Verdict {
         self.spend(1)?;
-        let (reader, writer) = (&self.reader.nodes[read], &self.writer.nodes[written]);
+        let reader = &self.reader.nodes[read];
+        let writer = &self.writer.nodes[written];
         if !writer.types.contains(&kind) {
             return Ok(());
         }
@@ -244,7 +245,8 @@ impl<'a> Comparison<'a> {
         read: usize,
         written: usize,
     ) -> Result<(&'a Node, &'a Node), Incompatibility> {
-        let (reader, writer) = (&self.reader.nodes[read], &self.writer.nodes[written]);
+        let reader = &self.reader.nodes[read];
+        let writer = &self.writer.nodes[written];
         self.spend(1 + (reader.bytes + writer.bytes) / STEP_BYTES)?;
         Ok((reader, writer))
     }

@@ -26,7 +26,8 @@ fn chain(length: usize, link: &str, last: &str) -> String {
 /// Each row has a schema, a narrower one, and the reason why the latter cannot read the former.
 fn assert_wider(rows: &[(&str, &str, &str)]) {
     for (wide, narrow, problem) in rows {
-        let (wide, narrow) = (parse(wide).unwrap(), parse(narrow).unwrap());
+        let wide = parse(wide).unwrap();
+        let narrow = parse(narrow).unwrap();
         assert_verdict(&wide, &narrow, "");
         assert_verdict(&narrow, &wide, problem);
     }
@@ -129,7 +130,8 @@ fn properties_are_judged_by_the_content_model() {
 #[test]
 fn lenient_policy_lets_an_open_object_gain_properties() {
     let object = |properties, rest| parse(&format!("{{'properties':{{{properties}}}{rest}}}"));
-    let (a, closed) = ("'a':{'type':'integer'}", ",'additionalProperties':false");
+    let a = "'a':{'type':'integer'}";
+    let closed = ",'additionalProperties':false";
     for (reader, writer, is_compatible) in [
         (object(a, ""), object("", ""), true),
         (object(a, ",'required':['a']"), object("", ""), true),
@@ -139,7 +141,8 @@ fn lenient_policy_lets_an_open_object_gain_properties() {
         (object("", closed), object(a, ""), false),
         (object(a, ""), object("'a':{'type':'number'}", ""), false),
     ] {
-        let (reader, writer) = (reader.unwrap(), writer.unwrap());
+        let reader = reader.unwrap();
+        let writer = writer.unwrap();
         assert!(!reader.check_reads(&writer, Policy::Strict).is_empty());
         let problems = reader.check_reads(&writer, Policy::Lenient);
         assert_eq!(problems.is_empty(), is_compatible, "{reader:?} {writer:?}");
@@ -212,7 +215,8 @@ fn leniency_hides_no_breaking_change() {
 
 #[test]
 fn large_patterns_are_not_matched_against_long_texts() {
-    let (pattern, text) = ("[ab]*a[ab]{3000}c", "ab".repeat(100_000));
+    let pattern = "[ab]*a[ab]{3000}c";
+    let text = "ab".repeat(100_000);
     let keywords = format!("'pattern':'{pattern}','patternProperties':{{'{pattern}':{{}}}}");
     let old = parse(&format!("{{{keywords}}}")).unwrap();
     let new = parse(&format!("{{{keywords},'properties':{{'{text}':{{}}}}}}")).unwrap();
@@ -234,7 +238,8 @@ fn formats_with_quadratic_cost_refuse_long_texts() {
 
 #[test]
 fn form_may_change_only_as_confluent_allows() {
-    let (bare, typed) = ("{'enum':['a']}", "{'type':'string','enum':['a']}");
+    let bare = "{'enum':['a']}";
+    let typed = "{'type':'string','enum':['a']}";
     let nullable = |keyword, inner| format!("{{'{keyword}':[{{'type':'null'}},{inner}]}}");
     let event = |kind| format!("{{'type':'object','properties':{{'kind':{kind}}}}}");
     let one_of = |members: &str| format!("{{'oneOf':[{members}]}}");

@@ -10,7 +10,8 @@ use super::declarations::declared_oneof;
 use crate::Incompatibility;
 
 pub(super) fn check(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<Incompatibility> {
-    let (read, written) = (reader.package_name(), writer.package_name());
+    let read = reader.package_name();
+    let written = writer.package_name();
     if read != written {
         let problem =
             format!("the reader's package is \"{read}\", but the writer's is \"{written}\"");

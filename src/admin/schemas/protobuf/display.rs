@@ -110,7 +110,8 @@ impl Converter<'_> {
             }
             Value::Map(map) => {
                 let entry = kind.as_message().ok_or("a map has no type for its entries")?;
-                let (kind, mut entries) = (entry.map_entry_value_field().kind(), Vec::new());
+                let kind = entry.map_entry_value_field().kind();
+                let mut entries = Vec::new();
                 for (key, value) in BTreeMap::from_iter(map) {
                     entries.push((key_text(key), self.value(value, &kind, depth)?));
                 }

@@ -96,7 +96,9 @@ pub(super) fn wrap_lists(text: &str) -> String {
         Regex::new(r#""(\\.|[^"\\\n])*"?|'(\\.|[^'\\\n])*'?|//.*|/\*(?s:.*?)(\*/|$)|(=\s*)?\[|\]"#)
             .expect("the pattern is valid")
     });
-    let (mut wrapped, mut copied, mut open_brackets) = (String::new(), 0, Vec::new());
+    let mut wrapped = String::new();
+    let mut copied = 0;
+    let mut open_brackets = Vec::new();
     for found in TOKEN.find_iter(text) {
         let token = &text[found.range()];
         let is_list = token.starts_with('=');
@@ -131,7 +133,9 @@ pub(super) fn quote(bytes: &[u8]) -> String {
 /// How deeply an option is nested. The parser has put its strings in double quotes and ASCII, and
 /// has removed its comments. Any other value counts as too deep.
 pub(super) fn depth(option: &UninterpretedOption) -> usize {
-    let (mut depth, mut deepest, mut is_in_string) = (0_usize, 0, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut is_in_string = false;
     if !option.aggregate_value().is_ascii() {
         return usize::MAX;
     }

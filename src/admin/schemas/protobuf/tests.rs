@@ -134,7 +134,8 @@ fn spelling_covers_qualified_names_maps_and_the_order_of_options() {
     use Spelling::{Different, Same, Unknown};
     let spelled_out = "repeated .M.AEntry a = 1; \
         message AEntry { option map_entry = true; string key = 1; bool value = 2; }";
-    let (map, options) = ("map<string, bool> a = 1;", "option (x) = 1; option (y) = 2;");
+    let map = "map<string, bool> a = 1;";
+    let options = "option (x) = 1; option (y) = 2;";
     // Two bodies of a message. The second is compared as text, and then as a descriptor.
     let cases = [
         ("M a = 1; // A comment\n", "M   a=1;", Same, Different),
@@ -244,7 +245,8 @@ fn records_begin_with_their_message_indexes() {
     for bytes in [&[][..], &[1], &[2, 4], &[254, 255, 255, 127, 0], &[0, 10, 255, 255, 127]] {
         assert!(to_json(&shop, bytes).is_err(), "{bytes:?}");
     }
-    let (legacy, value) = (schema(LEGACY), json!({"a": "AQ==", "part": [{"c": 1.5}]}));
+    let legacy = schema(LEGACY);
+    let value = json!({"a": "AQ==", "part": [{"c": 1.5}]});
     assert_eq!(to_json(&legacy, &legacy.encode(None, &value).unwrap()).unwrap(), value);
     assert_refused(legacy.encode(None, &json!({})), "M.a is missing");
     assert_refused(shop.encode(Some("Nope"), &json!({})), "shop.Order, shop.Other");
@@ -322,7 +324,8 @@ fn hostile_descriptors_do_not_overflow_the_stack() {
     file.message_type[0].field[2].type_name = Some(".M".to_owned());
     assert_refused(from_descriptor(&file), "group");
     for _ in 0..95 {
-        let (name, nested_type) = (Some("M".to_owned()), file.message_type);
+        let name = Some("M".to_owned());
+        let nested_type = file.message_type;
         file.message_type = vec![DescriptorProto { name, nested_type, ..Default::default() }];
     }
     assert_refused(from_descriptor(&file), "nested");

@@ -85,7 +85,8 @@ impl ResourceType {
 
 /// Reads `DescribeConfigs` or `DESCRIBE_CONFIGS`, in any case.
 pub fn operation(text: &str) -> Result<Operation, &'static str> {
-    let (name, mut all) = (text.trim().replace('_', ""), Operation::VARIANTS.into_iter());
+    let name = text.trim().replace('_', "");
+    let mut all = Operation::VARIANTS.into_iter();
     let found = all.find(|operation| format!("{operation:?}").eq_ignore_ascii_case(&name));
     found.ok_or("no such operation")
 }

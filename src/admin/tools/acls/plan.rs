@@ -21,8 +21,8 @@ pub enum Action {
 
 /// Checks the arguments.
 pub fn action(arguments: &Arguments) -> Result<Action> {
-    let (allows, denies) =
-        (!arguments.allow_principal.is_empty(), !arguments.deny_principal.is_empty());
+    let allows = !arguments.allow_principal.is_empty();
+    let denies = !arguments.deny_principal.is_empty();
     ensure!(allows || arguments.allow_host.is_empty(), "--allow-host needs --allow-principal");
     ensure!(denies || arguments.deny_host.is_empty(), "--deny-host needs --deny-principal");
     ensure!(arguments.producer || !arguments.idempotent, "--idempotent needs --producer");
@@ -72,7 +72,8 @@ fn resources(arguments: &Arguments) -> Vec<(ResourceType, Resource)> {
 fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation>> {
     use Operation::{All, Create, Describe, IdempotentWrite, Read, Write};
     if !arguments.producer && !arguments.consumer {
-        let (given, valid) = (&arguments.operation, kind.operations());
+        let given = &arguments.operation;
+        let valid = kind.operations();
         if let Some(other) = given.iter().find(|operation| !valid.contains(operation)) {
             bail!("a {kind:?} has no operation {other:?}, only {valid:?}");
         }
@@ -94,7 +95,8 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
 
 /// Every combination of principal, host and operation.
 fn entries(arguments: &Arguments, operations: &[Operation]) -> BTreeSet<Entry> {
-    let (mut entries, any_host) = (BTreeSet::new(), vec!["*".to_owned()]);
+    let mut entries = BTreeSet::new();
+    let any_host = vec!["*".to_owned()];
     for (permission, principals, hosts) in [
         (Permission::Allow, &arguments.allow_principal, &arguments.allow_host),
         (Permission::Deny, &arguments.deny_principal, &arguments.deny_host),

@@ -39,7 +39,8 @@ pub async fn describe(admin: &Admin, user: Option<&str>) -> Result<String> {
                 ScramMechanism::from_id(info.mechanism).map_or("UNKNOWN", ScramMechanism::name);
             format!("{name}=iterations={}", info.iterations)
         });
-        let (user, list) = (printable(&result.user), Vec::from_iter(credentials).join(", "));
+        let user = printable(&result.user);
+        let list = Vec::from_iter(credentials).join(", ");
         lines.push(format!("SCRAM credential configs for user-principal '{user}' are {list}\n"));
     }
     lines.sort();
@@ -76,7 +77,8 @@ fn request(
 ) -> Result<AlterUserScramCredentialsRequest> {
     let mechanism = ScramMechanism::from_name(key)
         .with_context(|| format!("{key} cannot be changed together with SCRAM credentials"))?;
-    let (name, mut request) = (user.to_owned(), AlterUserScramCredentialsRequest::default());
+    let name = user.to_owned();
+    let mut request = AlterUserScramCredentialsRequest::default();
     if let Some(options) = options {
         if options.contains(PASSWORD_PLACEHOLDER) {
             bail!("replace {PASSWORD_PLACEHOLDER} with the password that {user} has on Kafka");

@@ -159,7 +159,8 @@ fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> 
         let names = name.clone().into_iter().chain(is_default.then(String::new));
         named.extend(names.map(|name| (kind, Some(name))));
     }
-    let (kinds, names) = (&arguments.entity_type, &arguments.entity_names.0);
+    let kinds = &arguments.entity_type;
+    let names = &arguments.entity_names.0;
     if !named.is_empty() && kinds.len() + names.len() > 0 {
         bail!("Name one entity: with --entity-type and --entity-name, or with a short option");
     }
@@ -242,7 +243,8 @@ fn parse_settings(text: &str) -> Result<BTreeMap<String, String>> {
                  brackets: key=[value1,value2]"
             );
         };
-        let (key, value) = (key.trim(), value.trim());
+        let key = key.trim();
+        let value = value.trim();
         let inner = value.strip_prefix('[').and_then(|value| value.strip_suffix(']'));
         if settings.insert(key.to_owned(), inner.unwrap_or(value).trim().to_owned()).is_some() {
             bail!("'{key}' is given twice");
@@ -259,7 +261,9 @@ fn is_key(text: &str) -> bool {
 /// Splits at the commas outside of brackets and quotes.
 fn split_at_commas(text: &str) -> Result<Vec<&str>> {
     let mut parts = Vec::new();
-    let (mut start, mut depth, mut is_quoted) = (0, 0_usize, false);
+    let mut start = 0;
+    let mut depth = 0_usize;
+    let mut is_quoted = false;
     // A single quote is an ordinary character.
     let has_quotes = text.matches('"').count().is_multiple_of(2);
     for (at, letter) in text.char_indices() {

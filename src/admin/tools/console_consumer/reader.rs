@@ -206,7 +206,8 @@ impl Reader {
     }
 
     fn request_metadata(&mut self, pause: Duration) {
-        let (admin, names) = (self.admin.clone(), topic_names(self.cursors.keys()));
+        let admin = self.admin.clone();
+        let names = topic_names(self.cursors.keys());
         self.metadata = Metadata::Requested;
         self.requests.push(Box::pin(async move {
             sleep(pause).await;
@@ -249,7 +250,8 @@ impl Reader {
         leader: i32,
         mut partitions: Vec<(Position, Cursor)>,
     ) -> LocalBoxFuture<'static, Reply> {
-        let (admin, options) = (self.admin.clone(), self.settings.fetch);
+        let admin = self.admin.clone();
+        let options = self.settings.fetch;
         let seeking = partitions.iter().find(|(_, cursor)| matches!(cursor, Cursor::Seeking(_)));
         if let Some(&(_, Cursor::Seeking(spec))) = seeking {
             partitions.retain(|(_, cursor)| *cursor == Cursor::Seeking(spec));

@@ -38,7 +38,8 @@ enum Source {
 impl SchemaChoices {
     /// Takes the properties that choose schemas.
     pub fn take(properties: &mut Properties, has_registry: bool) -> Result<SchemaChoices> {
-        let (key, value) = (Choice::take("key", properties)?, Choice::take("value", properties)?);
+        let key = Choice::take("key", properties)?;
+        let value = Choice::take("value", properties)?;
         ensure!(
             has_registry || !(key.is_explicit() || value.is_explicit()),
             "A schema needs a registry: add --schema-registry URL"

@@ -194,7 +194,8 @@ impl LineReader {
     }
 
     fn check_length(&self, bytes: usize) -> Result<()> {
-        let (number, limit) = (self.number + 1, self.line_bytes_max);
+        let number = self.number + 1;
+        let limit = self.line_bytes_max;
         if bytes > limit {
             bail!(
                 "Line number {number} is longer than {limit} bytes: raise the limit with \

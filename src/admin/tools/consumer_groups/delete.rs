@@ -20,7 +20,8 @@ use crate::say;
 
 /// Deletes each group, prints which were deleted, and returns why the others were not.
 pub async fn groups(admin: &Admin, groups: &BTreeSet<String>) -> Vec<Error> {
-    let (mut deleted, mut failures) = (Vec::new(), Vec::new());
+    let mut deleted = Vec::new();
+    let mut failures = Vec::new();
     for id in groups {
         let group = admin.group(id);
         let attempt = || async {

@@ -123,7 +123,8 @@ impl Options {
 impl Reset<'_> {
     /// Resets each group, prints the new offsets, and returns why some groups were left alone.
     pub async fn apply(&self, admin: &Admin, groups: &BTreeSet<String>) -> Vec<Error> {
-        let (mut rows, mut failures) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut failures = Vec::new();
         for id in groups {
             match Box::pin(self.reset(admin, id)).await {
                 Ok(commits) => rows
@@ -174,7 +175,8 @@ impl Reset<'_> {
                 let found = offsets.get(&partition).copied();
                 found.with_context(|| format!("{partition} does not exist, or has no leader."))
             };
-            let (start, end) = (known(&starts)?, known(&ends)?);
+            let start = known(&starts)?;
+            let end = known(&ends)?;
             let committed = current.get(&partition).map(|commit| commit.offset);
             let within_log = |offset: i64| {
                 let nearest = offset.max(start).min(end);
@@ -235,7 +237,8 @@ fn parse_csv(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Of
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let mut fields = line.rsplitn(4, ',').map(unquoted);
         let mut parse = || {
-            let (offset, partition) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+            let offset = fields.next()?.parse().ok()?;
+            let partition = fields.next()?.parse().ok()?;
             let partition = TopicPartition::new(fields.next()?, partition);
             Some((fields.next().or(only_group.map(str::to_owned))?, partition, offset))
         };

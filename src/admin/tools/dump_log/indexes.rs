@@ -102,7 +102,8 @@ pub(super) fn dump_times(path: &Path, check: Check, output: &mut Output<'_>) -> 
     let Some(mut batches) = open_log(path, output)? else { return Ok(()) };
     let mut batch = None;
     for entry in index.iter() {
-        let (offset, timestamp) = (entry.offset, entry.timestamp);
+        let offset = entry.offset;
+        let timestamp = entry.timestamp;
         while batch.is_none_or(|(last, _)| last < offset) {
             batch = match batches.next_header() {
                 Ok(Some(header)) => Some((header.last_offset(), header.max_timestamp)),

@@ -26,7 +26,8 @@ fn dump_file(path: &Path, options: &str) -> (String, String) {
     let line = format!("--files {} {options}", path.display());
     let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
     let arguments = Arguments::from_arg_matches(&matches).unwrap();
-    let (mut text, mut faults) = (Vec::new(), Vec::new());
+    let mut text = Vec::new();
+    let mut faults = Vec::new();
     let mut output = Output::new(&mut text, &mut faults);
     dump(&arguments, &mut output).unwrap();
     let has_faults = output.has_faults;
@@ -89,7 +90,8 @@ fn offset_gaps_in_a_compacted_log_are_not_errors() {
 
 #[test]
 fn damage_is_reported_with_its_position() {
-    let (first, second) = (batch_at(7, &[(None, Some(b"a"))]), batch_at(8, &[(None, Some(b"b"))]));
+    let first = batch_at(7, &[(None, Some(b"a"))]);
+    let second = batch_at(8, &[(None, Some(b"b"))]);
     let start = first.len();
     let both = [&first[..], &second[..]].concat();
     let torn = &both[..both.len() - 1];

@@ -33,8 +33,10 @@ fn transaction(value: TransactionLogValue) -> Object {
     let topics = value.transaction_partitions.as_ref();
     let topics = topics
         .map_or("null".to_owned(), |all| array(all.iter().map(|element| object(0, element))));
-    let (previous_id, next_id) = (value.previous_producer_id, value.next_producer_id);
-    let (next_epoch, version) = (value.next_producer_epoch, value.client_transaction_version);
+    let previous_id = value.previous_producer_id;
+    let next_id = value.next_producer_id;
+    let next_epoch = value.next_producer_epoch;
+    let version = value.client_transaction_version;
     let state = usize::try_from(value.transaction_status).ok().and_then(|at| STATES.get(at));
     Object::new()
         .field("producerId", value.producer_id)

@@ -31,7 +31,8 @@ impl FakeCluster {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
-        let (respond, seen): (Arc<Respond>, _) = (Arc::new(respond), requests.clone());
+        let respond: Arc<Respond> = Arc::new(respond);
+        let seen = requests.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(serve(stream, port, respond.clone(), seen.clone()));

@@ -384,7 +384,8 @@ mod tests {
             literals: vec!["orders.eu".to_owned(), "x".to_owned()],
             patterns: vec!["pay-.*".to_owned()],
         };
-        let (mirror, exclude) = ("m".to_owned(), Vec::new());
+        let mirror = "m".to_owned();
+        let exclude = Vec::new();
         let mode = StartMode::Keep;
         let start = Action::Start { mirror, topics, exclude, mode };
         assert_eq!(plan.action, start);

@@ -134,7 +134,8 @@ fn offsets_behind(findings: &Result<Findings, verify::Error>) -> Count {
 }
 
 fn failure(row: &PartitionRow, error: &impl Display) -> Notice {
-    let (topic, partition) = (row.topic.clone(), row.partition);
+    let topic = row.topic.clone();
+    let partition = row.partition;
     Notice::PartitionNotVerified { topic, partition, message: format!("{error:#}") }
 }
 
@@ -187,7 +188,8 @@ mod tests {
 
     #[test]
     fn copy_that_starts_after_its_source_is_not_equal() {
-        let (equal, not_copied) = (std::iter::once(140..200).collect(), Some(100..140));
+        let equal = std::iter::once(140..200).collect();
+        let not_copied = Some(100..140);
         let findings =
             Ok(Findings { equal, not_copied, starts_later: true, ..Default::default() });
         let outcome =

@@ -48,7 +48,8 @@ async fn watch(
 ) -> Result<()> {
     let mut screen = Screen { terminal: Term::buffered_stdout(), lines: 0, verbosity };
     let mut rates = Rates::default();
-    let (mut last, mut responded_at) = (None::<Description>, Instant::now());
+    let mut last = None::<Description>;
+    let mut responded_at = Instant::now();
     loop {
         let next = tokio::time::Instant::now() + PERIOD;
         let problem = match filter.describe(admin).await {

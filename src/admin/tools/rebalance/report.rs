@@ -54,7 +54,8 @@ pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Opti
 /// What each broker holds before and after the moves, and how much is to be copied.
 pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
     let layout = &scan.layout;
-    let (mut before, mut after) = (layout.replicas.clone(), layout.replicas.clone());
+    let mut before = layout.replicas.clone();
+    let mut after = layout.replicas.clone();
     before.extend(
         scan.running
             .iter()

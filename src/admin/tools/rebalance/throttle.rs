@@ -149,7 +149,8 @@ fn set_rates(bytes_per_second: i64) -> Vec<Change> {
 /// The changes that throttle the reassignments of one topic. Every old replica counts as a leader,
 /// because the leadership can move while the new replicas are copying.
 fn set_replicas(reassignments: &[&Reassignment]) -> Vec<Change> {
-    let (mut leaders, mut followers) = (Vec::new(), Vec::new());
+    let mut leaders = Vec::new();
+    let mut followers = Vec::new();
     for reassignment in reassignments {
         let partition = reassignment.partition.partition.0;
         leaders.extend(reassignment.from.iter().map(|broker| format!("{partition}:{broker}")));

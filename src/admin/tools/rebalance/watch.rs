@@ -72,8 +72,10 @@ impl<'a> Watch<'a> {
     /// The cluster does not respond, or someone else has cancelled or changed a move.
     pub async fn wait(&mut self, batch: &[Reassignment]) -> Result<()> {
         self.queued = self.queued.minus(Amount::of(batch, self.sizes));
-        let (mut pause, mut notice) = (RETRY_PAUSE, self.admin.retry_notice());
-        let (mut last_change, mut last_done) = (Some(Instant::now()), Amount::default());
+        let mut pause = RETRY_PAUSE;
+        let mut notice = self.admin.retry_notice();
+        let mut last_change = Some(Instant::now());
+        let mut last_done = Amount::default();
         loop {
             let running: BTreeSet<TopicPartition> = self
                 .admin

@@ -196,7 +196,8 @@ impl Report {
         if !self.filters_partitions() {
             return !self.topics_with_overrides;
         }
-        let (in_sync, is_offline) = (partition.isr.len(), partition.leader.is_none());
+        let in_sync = partition.isr.len();
+        let is_offline = partition.leader.is_none();
         (self.under_replicated_partitions && in_sync < replication_factor(partition, details))
             || (self.unavailable_partitions && is_offline)
             || (self.under_min_isr_partitions && (is_offline || in_sync < min_isr))
@@ -223,7 +224,8 @@ fn partition_line(topic: &str, partition: &PartitionDescription, details: &Detai
         ids(&partition.isr),
     );
     if let Some(moving) = &details.reassignment {
-        let (adding, removing) = (ids(&moving.adding_replicas), ids(&moving.removing_replicas));
+        let adding = ids(&moving.adding_replicas);
+        let removing = ids(&moving.removing_replicas);
         line += &format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}");
     }
     match &details.elr {

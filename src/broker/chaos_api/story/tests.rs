@@ -3,7 +3,9 @@
 use super::*;
 
 fn request(second: u8, api: &'static str, offset: i64, count: Option<i64>) -> RequestEntry {
-    let (topic, partition, offset) = ("orders".to_owned(), Some(0), Some(offset));
+    let topic = "orders".to_owned();
+    let partition = Some(0);
+    let offset = Some(offset);
     let client_id = if api == "Produce" { "shop" } else { "app" }.to_owned();
     RequestEntry {
         group: api.ends_with("Commit").then(|| "billing".to_owned()),

@@ -142,7 +142,8 @@ pub(super) fn withhold_partitions(
         return;
     }
     if revocation.empty_generations.len() == EMPTY_GENERATIONS_MAX {
-        let (to, why) = (revocation.to, "a member does not give up its partitions".to_owned());
+        let to = revocation.to;
+        let why = "a member does not give up its partitions".to_owned();
         cx.observers.revocations.remove(&group.id);
         return cx.reply(to, GroupResponse::Refused(ErrorCode::IllegalGeneration, why));
     }

@@ -220,7 +220,8 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 /// copy is skipped without an error if it would undo a transaction's offset, pending or committed.
 fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
     let mut response = accept_all(&request);
-    let (stored, mut offsets) = (cx.offsets.finder(&request.group_id), Vec::new());
+    let stored = cx.offsets.finder(&request.group_id);
+    let mut offsets = Vec::new();
     let is_outsider = matches!(sender, Sender::Client) && request.member_id.is_empty();
     let held = match sender {
         Sender::Mirror => places_in_transactions(cx, &request.group_id),

@@ -226,7 +226,8 @@ impl GroupMachine {
         at_source: &BTreeMap<Place, ErrorCode>,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
-        let (group_id, pending) = (&request.group_id, cx.pending_places(&request.group_id));
+        let group_id = &request.group_id;
+        let pending = cx.pending_places(&request.group_id);
         let subscriptions = if cx.knows(groups, group_id, &pending) || !at_source.is_empty() {
             groups.subscriptions(group_id)
         } else {
@@ -240,7 +241,8 @@ impl GroupMachine {
                 return cx.out;
             }
         };
-        let (mut places, find) = (BTreeSet::new(), cx.offsets.finder(group_id));
+        let mut places = BTreeSet::new();
+        let find = cx.offsets.finder(group_id);
         let mut response = OffsetDeleteResponse::default();
         for topic in request.topics {
             let is_read = subscriptions.contain(&topic.name);

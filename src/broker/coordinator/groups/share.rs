@@ -147,7 +147,8 @@ impl Groups {
         let group_id = &request.group_id;
         let id = &request.member_id;
         let epoch = request.member_epoch;
-        let (client_id, rack_id) = (&client.id.clone(), request.rack_id.as_deref());
+        let client_id = &client.id.clone();
+        let rack_id = request.rack_id.as_deref();
         let sender = Sender { group_id, id, client_id, instance_id: None, rack_id, epoch };
         let names = request.subscribed_topic_names.as_deref();
         let lacks_topics = epoch == JOIN_EPOCH && names.is_none_or(<[String]>::is_empty);

@@ -95,7 +95,8 @@ impl Group {
             *assigning = true;
         }
         let record = records::group(self, &assignments);
-        let (group_id, generation) = (self.id.clone(), self.generation);
+        let group_id = self.id.clone();
+        let generation = self.generation;
         cx.append(vec![record], Pending::Assignment { group_id, generation, assignments });
     }
 

@@ -245,7 +245,8 @@ mod tests {
         assert_eq!((STATE_KEY.len(), STATE_VALUE.len()), (13, 17));
         let mut rows = Rows::default();
         for (key, value) in [(STATE_KEY, STATE_VALUE), (EPOCHS_KEY, EPOCHS_VALUE)] {
-            let (key, value) = (Bytes::from_static(key), Bytes::from_static(value));
+            let key = Bytes::from_static(key);
+            let value = Bytes::from_static(value);
             replay(&mut rows, &key, Some(&value)).unwrap();
         }
         assert_eq!(rows.find(&key(), "my-topic"), Some(&row()));

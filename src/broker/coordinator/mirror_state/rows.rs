@@ -84,7 +84,8 @@ impl Rows {
     /// Clears the state of a row, and removes the row if it has no last mirror epoch either.
     pub(super) fn forget_state(&mut self, key: &RowKey) {
         if let Some(row) = self.by_id.get_mut(key) {
-            let (epoch, offset) = (row.last_mirror_epoch, row.value.last_mirrored_offset);
+            let epoch = row.last_mirror_epoch;
+            let offset = row.value.last_mirrored_offset;
             *row = Row::unknown(&row.value.topic_name, key.partition);
             (row.last_mirror_epoch, row.value.last_mirrored_offset) = (epoch, offset);
             if epoch == -1 {

@@ -135,7 +135,8 @@ impl Transaction {
     /// Asserts that a decision may replace `before` with this state. `before` may come from a
     /// log, so nothing is assumed about it.
     pub(super) fn check_invariants(&self, before: Option<&Transaction>) {
-        let (from, to) = (before.map_or(Phase::Empty, |before| before.phase), self.phase);
+        let from = before.map_or(Phase::Empty, |before| before.phase);
+        let to = self.phase;
         match from {
             Phase::Empty | Phase::Complete(_) => assert!(
                 !matches!(to, Phase::AwaitingSource | Phase::Prepare(TransactionEnd::Commit)),

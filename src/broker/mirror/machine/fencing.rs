@@ -45,7 +45,8 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     if !epochs::needs_bump(context.lead.leader_epoch, source_epoch) {
         return mirror(context);
     }
-    let (own, min) = (context.lead.leader_epoch, epochs::bump_target(source_epoch));
+    let own = context.lead.leader_epoch;
+    let min = epochs::bump_target(source_epoch);
     if !epochs::may_bump(own, min) {
         let reason = Problem::EpochTooHigh {
             epoch: source_epoch.0,

@@ -150,7 +150,8 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             PreparingStep::Truncating { records_max, source_epoch, .. },
             LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
-            let (end, records) = (log_end, records_truncated.min(records_max));
+            let end = log_end;
+            let records = records_truncated.min(records_max);
             if context.lead.desired == DesiredState::Stopped {
                 return stop_after_truncation(context, end, records);
             }
@@ -238,7 +239,8 @@ fn truncate_to(
     source_epoch: LeaderEpoch,
     (limit, compared): (CommonPrefix, CommonPrefix),
 ) -> Outcome {
-    let (to, source_start) = (truncation::point(limit, compared), compared.source_start);
+    let to = truncation::point(limit, compared);
+    let source_start = compared.source_start;
     let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;
     // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
     let has_open_transaction = was_writable && !log.open_transactions.is_empty();

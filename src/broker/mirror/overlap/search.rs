@@ -143,7 +143,8 @@ mod tests {
 
     /// Searches 16 batches of 1,000 records. Returns the conclusion and the number of probes.
     fn search(overlap_of_batch: impl Fn(i64) -> Option<Overlap>) -> (Conclusion, usize) {
-        let (mut search, mut probes) = (Search::new(Offset(0)..Offset(16_000)), 0);
+        let mut search = Search::new(Offset(0)..Offset(16_000));
+        let mut probes = 0;
         while let Some(Probe { from, .. }) = search.probe() {
             let batch = from.0 / 1_000;
             let first_batch = Some(Offset(batch * 1_000)..Offset((batch + 1) * 1_000));

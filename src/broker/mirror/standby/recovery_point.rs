@@ -107,7 +107,8 @@ fn direct_producers(row: &DescribedMirrorPartition) -> impl Iterator<Item = &Dir
 
 impl DirectWriter {
     pub(crate) fn item(&self) -> Item {
-        let (records, seconds) = (self.records, self.age_ms / 1_000);
+        let records = self.records;
+        let seconds = self.age_ms / 1_000;
         match self.producer_id {
             ..0 => Item::ProducersWithoutId { records, seconds },
             id => Item::Producer { id, records, seconds },

@@ -167,7 +167,8 @@ fn split(response: Response) -> BTreeMap<(String, i32), Response> {
             let throttle_time_ms = all.throttle_time_ms;
             for (name, result) in all.results() {
                 let key = (name.to_owned(), result.partition_index);
-                let (name, partitions) = (name.to_owned(), vec![result.clone()]);
+                let name = name.to_owned();
+                let partitions = vec![result.clone()];
                 let topics = vec![ListOffsetsTopicResponse { name, partitions }];
                 responses.insert(key, ListOffsetsResponse { throttle_time_ms, topics }.into());
             }
@@ -177,7 +178,8 @@ fn split(response: Response) -> BTreeMap<(String, i32), Response> {
             for OffsetForLeaderTopicResult { topic, partitions } in all.topics {
                 for result in partitions {
                     let key = (topic.clone(), result.partition);
-                    let (topic, partitions) = (topic.clone(), vec![result]);
+                    let topic = topic.clone();
+                    let partitions = vec![result];
                     let topics = vec![OffsetForLeaderTopicResult { topic, partitions }];
                     let one = OffsetForLeaderEpochResponse { throttle_time_ms, topics };
                     responses.insert(key, one.into());

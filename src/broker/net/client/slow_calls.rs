@@ -60,7 +60,8 @@ impl Client {
         let connection = self.reconnecting(node_id, 0).connection(timeout).await?;
         let probes = self.reconnecting(node_id, PROBE_LANE);
         let silence = async {
-            let (probe, mut since) = (Request::from(versions::versions_request()), Instant::now());
+            let probe = Request::from(versions::versions_request());
+            let mut since = Instant::now();
             while since.elapsed() < timeout {
                 sleep(CHECK_PAUSE).await;
                 if probes.call(&probe, timeout).await.is_ok() {
@@ -90,7 +91,8 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Response, Error> {
         let silence = async {
-            let (mut received, mut since) = (self.received_bytes(), Instant::now());
+            let mut received = self.received_bytes();
+            let mut since = Instant::now();
             while since.elapsed() < timeout {
                 sleep(CHECK_PAUSE.min(timeout / 4)).await;
                 if self.received_bytes() != received {

@@ -39,7 +39,8 @@ pub(super) async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
             // The alert with which a TLS listener responds reads as an impossible length.
             Err(Error::Frame(_)) => {
                 let reason = "the listener may require TLS: check the port and security.protocol";
-                let (peer, reason) = (peer.to_owned(), reason.to_owned());
+                let peer = peer.to_owned();
+                let reason = reason.to_owned();
                 return Err(Error::NotAuthenticated { peer, reason, is_peer_unverified: true });
             }
             Err(error) => return Err(error),

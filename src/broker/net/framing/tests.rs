@@ -31,7 +31,8 @@ async fn frames_split_at_any_byte_are_reassembled() {
     for split in 0..=bytes.len() {
         let (mut near, far) = tokio::io::duplex(1024);
         let mut reader = reader(far);
-        let (first, second) = (bytes[..split].to_vec(), bytes[split..].to_vec());
+        let first = bytes[..split].to_vec();
+        let second = bytes[split..].to_vec();
         let writer = tokio::spawn(async move {
             near.write_all(&first).await.unwrap();
             tokio::task::yield_now().await;

@@ -83,7 +83,8 @@ impl RoutedStream {
         {
             let (near, far) = tokio::io::duplex(CHUNK_BYTES_MAX);
             let socket = std::mem::replace(&mut self.inner, Box::new(near));
-            let (reset, dropped) = (self.slot.reset.clone(), CancellationToken::new());
+            let reset = self.slot.reset.clone();
+            let dropped = CancellationToken::new();
             self.relay = Some(dropped.clone().drop_guard());
             tokio::spawn(relay(Box::new(far), socket, route.clone(), reset, dropped));
         }

@@ -8,7 +8,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 fn connected() -> (Route, RoutedStream, DuplexStream) {
     let (near, far) = tokio::io::duplex(4096);
-    let (route, (near, slot)) = (Route::default(), RoutedStream::new(Box::new(near)));
+    let route = Route::default();
+    let (near, slot) = RoutedStream::new(Box::new(near));
     slot.set(route.clone());
     (route, near, far)
 }
@@ -53,7 +54,8 @@ async fn a_reset_closes_an_idle_stream_even_if_it_heals_at_once() {
 async fn a_thousand_writes_share_one_delay_and_outlive_their_stream() {
     let (route, mut near, mut far) = connected();
     route.outbound.change(|condition| condition.delay = SECOND);
-    let (began, mut received) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut received = Vec::new();
     let sent: Vec<u8> = (0..=250).cycle().take(1_000_000).collect();
     for chunk in sent.chunks(1000) {
         near.write_all(chunk).await.unwrap();
@@ -68,7 +70,8 @@ async fn a_thousand_writes_share_one_delay_and_outlive_their_stream() {
 #[tokio::test(start_paused = true)]
 async fn a_one_way_cut_loses_the_request_or_the_response_of_a_call() {
     for loses_request in [true, false] {
-        let (route, mut served) = (Route::default(), false);
+        let route = Route::default();
+        let mut served = false;
         set_cut(if loses_request { &route.outbound } else { &route.inbound }, Some(Cut::Silent));
         let began = Instant::now();
         let serve = async {

@@ -78,7 +78,9 @@ impl Scram {
         let mut field = |name: &str| {
             fields.next().and_then(|field| field.strip_prefix(name)).ok_or(Fault::Malformed)
         };
-        let (nonce, salt, iterations) = (field("r=")?, field("s=")?, field("i=")?);
+        let nonce = field("r=")?;
+        let salt = field("s=")?;
+        let iterations = field("i=")?;
         let salt = BASE64_STANDARD.decode(salt).map_err(|_| Fault::Malformed)?;
         let iterations: u32 = iterations.parse().map_err(|_| Fault::Malformed)?;
         // The server appends its part to our nonce.
@@ -88,7 +90,8 @@ impl Scram {
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
             return Err(Fault::Iterations(iterations));
         }
-        let (mechanism, password) = (self.mechanism, self.password.reveal());
+        let mechanism = self.mechanism;
+        let password = self.password.reveal();
         let salted = SaltedPassword::new(mechanism, password, iterations.cast_signed(), salt);
         let keys = salted.credential();
 

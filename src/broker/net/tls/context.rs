@@ -93,17 +93,20 @@ impl TlsContext {
     pub async fn check_change(&self, config: ListenerTls, trusts_itself: bool) -> io::Result<()> {
         let next = TlsContext::new(&self.shared.listener, config);
         next.check(trusts_itself).await?;
-        let (current, next) = (self.load().await?, next.load().await?);
+        let current = self.load().await?;
+        let next = next.load().await?;
         let Some((old, new)) = current.chain.first().zip(next.chain.first()) else {
             return Ok(());
         };
-        let (before, after) = (subject(old)?, subject(new)?);
+        let before = subject(old)?;
+        let after = subject(new)?;
         if before != after && !next.config.allow_dn_changes {
             return Err(io::Error::other(format!(
                 "the new certificate is for {after}, not {before}: see ssl.allow.dn.changes"
             )));
         }
-        let (before, after) = (alternative_names(old)?, alternative_names(new)?);
+        let before = alternative_names(old)?;
+        let after = alternative_names(new)?;
         match before.difference(&after).next().filter(|_| !next.config.allow_san_changes) {
             Some(name) => Err(io::Error::other(format!(
                 "the new certificate lacks the name {name}: see ssl.allow.san.changes"
@@ -181,7 +184,8 @@ impl fmt::Debug for TlsContext {
 impl Shared {
     fn load(&self) -> Result<Arc<Loaded>, StoreError> {
         let config = Arc::clone(&self.config.lock());
-        let (inputs, mut cache) = (Inputs::read(config), self.cache.lock());
+        let inputs = Inputs::read(config);
+        let mut cache = self.cache.lock();
         let loaded = match &*cache {
             None => Arc::new(Loaded::read(&inputs.config)?),
             Some((known, previous)) if *known == inputs => return Ok(Arc::clone(previous)),
@@ -252,7 +256,8 @@ impl Loaded {
             ))
         };
         let tls = TlsConfig { check_hostname: false, ..self.config.tls.clone() };
-        let (any_host, now) = (ServerName::from(std::net::Ipv4Addr::LOCALHOST), UnixTime::now());
+        let any_host = ServerName::from(std::net::Ipv4Addr::LOCALHOST);
+        let now = UnixTime::now();
         let servers = server_verifier(&tls, tls.truststore.is_none()).map_err(io::Error::other)?;
         servers.verify_server_cert(own, issuers, &any_host, &[], now).map_err(refused)?;
         if self.config.client_auth != ClientAuth::None {

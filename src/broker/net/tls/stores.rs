@@ -119,7 +119,8 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Our own identity, ready for handshakes.
 pub(super) fn certified_key(keystore: &KeyStore) -> Result<CertifiedKey, StoreError> {
-    let ((chain, key), store) = (identity(keystore)?, name(&keystore.store));
+    let (chain, key) = identity(keystore)?;
+    let store = name(&keystore.store);
     let Some(own) = chain.first() else { return Err(StoreError::NoCertificate { store }) };
     if let Some(advice) = trust::parse(own).as_ref().and_then(trust::weak_key) {
         return Err(StoreError::WeakKey { store, advice });

@@ -43,7 +43,8 @@ fn parse(certificate: &[u8]) -> io::Result<X509Certificate<'_>> {
 }
 
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> io::Result<String> {
-    let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let oid = attribute.attr_type().to_id_string();
+    let value = attribute.attr_value();
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     if let Some((keyword, text)) = keyword.zip(text(value)) {
         return Ok(format!("{keyword}={}", escape(&text)));

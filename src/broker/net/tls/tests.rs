@@ -35,7 +35,8 @@ impl Authority {
         let mut params = CertificateParams::new(vec![]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let certificate = params.self_signed(&key).unwrap();
-        let (pem, der) = (certificate.pem(), certificate.der().clone());
+        let pem = certificate.pem();
+        let der = certificate.der().clone();
         Authority { issuer: Issuer::new(params, key), pem, der }
     }
 
@@ -136,7 +137,8 @@ fn assert_fault(outcome: Result<(), String>, expected: &str) {
 
 #[tokio::test]
 async fn a_server_needs_a_trusted_issuer_or_is_trusted_itself() {
-    let (ours, other) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let other = Authority::new();
     let server = ours.identity("", &["localhost"]);
     let (port, _task) = echo(&server, None).await;
     let address = format!("localhost:{port}");
@@ -148,7 +150,8 @@ async fn a_server_needs_a_trusted_issuer_or_is_trusted_itself() {
 
 #[tokio::test]
 async fn untrusted_server_is_unverified_but_one_that_refuses_our_certificate_is_not() {
-    let (ours, other) = (Authority::new(), Authority::new());
+    let ours = Authority::new();
+    let other = Authority::new();
     let (port, _task) = echo(&ours.identity("", &["localhost"]), Some(&ours)).await;
     let address = format!("localhost:{port}");
     for (trusted, is_unverified) in [(&other, true), (&ours, false)] {
@@ -180,7 +183,8 @@ async fn a_certificate_must_name_the_host_unless_that_is_switched_off() {
 
 #[tokio::test]
 async fn subject_does_not_escape_the_name_constraints_of_a_root_or_an_intermediate() {
-    let (root, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let root = Authority::new();
+    let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec![]).unwrap();
     params.distinguished_name.push(DnType::CommonName, "constrained");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -189,13 +193,15 @@ async fn subject_does_not_escape_the_name_constraints_of_a_root_or_an_intermedia
         excluded_subtrees: Vec::new(),
     });
     let certificate = params.signed_by(&key, &root.issuer).unwrap();
-    let (pem, der) = (certificate.pem(), certificate.der().clone());
+    let pem = certificate.pem();
+    let der = certificate.der().clone();
     let constrained = Authority { issuer: Issuer::new(params, key), pem, der };
     let mut identity = constrained.identity("localhost", &[]);
     identity.chain.push(constrained.der.clone());
     let (port, _task) = echo(&identity, None).await;
     for trusted in [root, constrained] {
-        let (address, mut config) = (format!("localhost:{port}"), config(trusted.truststore()));
+        let address = format!("localhost:{port}");
+        let mut config = config(trusted.truststore());
         assert!(connect(&address, &config).await.is_err());
         config.check_hostname = false;
         assert_eq!(connect(&address, &config).await, Ok(()));
@@ -204,7 +210,8 @@ async fn subject_does_not_escape_the_name_constraints_of_a_root_or_an_intermedia
 
 #[tokio::test]
 async fn a_client_presents_the_certificate_in_its_keystore() {
-    let (authority, other) = (Authority::new(), Authority::new());
+    let authority = Authority::new();
+    let other = Authority::new();
     let server = authority.identity("", &["localhost"]);
     let (port, _task) = echo(&server, Some(&authority)).await;
     let address = format!("localhost:{port}");
@@ -224,7 +231,8 @@ async fn a_client_presents_the_certificate_in_its_keystore() {
 async fn each_connection_uses_the_current_store_files() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("trust");
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let (port, _task) = echo(&new.identity("", &["localhost"]), None).await;
     let connector = TlsConnector::new(TcpConnector::shared(), config(file(&path, None, None)));
     let address = format!("localhost:{port}");
@@ -272,7 +280,8 @@ fn jks_store(private_key: Vec<u8>, own: &[u8], trusted: &[u8]) -> Vec<u8> {
     let key =
         jks::PrivateKeyEntry { creation_time, private_key, certificate_chain: vec![x509(own)] };
     let trusted = jks::TrustedCertificateEntry { creation_time, certificate: x509(trusted) };
-    let (mut store, mut bytes) = (jks::KeyStore::new(), Vec::new());
+    let mut store = jks::KeyStore::new();
+    let mut bytes = Vec::new();
     store.set_private_key_entry("alice", key, b"hunter3").unwrap();
     store.set_trusted_certificate_entry("ca", trusted).unwrap();
     store.store(&mut bytes, b"hunter2").unwrap();

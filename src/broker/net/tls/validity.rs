@@ -40,7 +40,8 @@ impl Validity {
     pub(super) fn parse(store: &'static str, der: &[u8]) -> Option<Validity> {
         let certificate = trust::parse(der)?;
         let dates = certificate.validity();
-        let (not_before, not_after) = (dates.not_before.timestamp(), dates.not_after.timestamp());
+        let not_before = dates.not_before.timestamp();
+        let not_after = dates.not_after.timestamp();
         Some(Validity { store, not_before, not_after })
     }
 }

@@ -31,7 +31,9 @@ impl RecordBatch {
         let base_offset = self.header.base_offset;
         let mut records = self.records()?;
         let mut kept = Vec::new();
-        let (mut count, mut max_timestamp, mut has_tombstone) = (0, None, false);
+        let mut count = 0;
+        let mut max_timestamp = None;
+        let mut has_tombstone = false;
         while let Some(record) = records.next_with_bytes() {
             let (record, bytes) =
                 record.map_err(|source| Error::Record { base_offset, source })?;
@@ -126,7 +128,8 @@ impl FilteredBatch<'_> {
             let record = record.expect("it was read before");
             let offset = i32::try_from(record.offset.0).expect("it was read from 32 bits");
             let timestamp = record.timestamp.0.wrapping_sub(horizon.0);
-            let (key, value) = (record.key.as_deref(), record.value.as_deref());
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
             write_record(&mut records, offset, timestamp, key, value, &record.headers);
         }
         records

@@ -322,7 +322,8 @@ fn check_bytes(batch: &RecordBatch, rules: &ProduceRules) -> Result<(), RefusedB
 }
 
 fn check_size(batch: &RecordBatch, rules: &ProduceRules) -> Result<(), RefusedBatch> {
-    let (size, max) = (batch.bytes.len(), rules.max_message_bytes);
+    let size = batch.bytes.len();
+    let max = rules.max_message_bytes;
     if size > max {
         return Err(RefusedBatch::TooLarge { size, max });
     }
@@ -342,7 +343,8 @@ fn check_header(header: &BatchHeader) -> Result<(), RefusedBatch> {
         return Err(RefusedBatch::Control);
     }
     if header.has_producer_id() && header.base_sequence.0 < 0 {
-        let (producer_id, sequence) = (header.producer_id.0, header.base_sequence.0);
+        let producer_id = header.producer_id.0;
+        let sequence = header.base_sequence.0;
         return Err(RefusedBatch::NoSequence { producer_id, sequence });
     }
     Ok(())

@@ -99,7 +99,8 @@ fn delete_horizon_is_the_base_timestamp() {
 
 #[test]
 fn a_torn_tail_is_reported_after_the_whole_batches() {
-    let (one, two) = (sample().build(), sample().base_offset(Offset(3)).build());
+    let one = sample().build();
+    let two = sample().base_offset(Offset(3)).build();
     let both = concat(&[&one, &two]);
     for end in one.len() + 1..both.len() {
         let mut batches = split(both.slice(..end));

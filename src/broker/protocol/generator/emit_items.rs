@@ -103,7 +103,8 @@ fn narrow(values: &[&Field]) -> String {
     // The type of a resource or a key decides what its name is.
     names.sort_by_key(|value| value.kind != Type::Int8);
     let statements = names.into_iter().map(|value| {
-        let (place, mark) = (place(value), value.mark.expect("it names an item"));
+        let place = place(value);
+        let mark = value.mark.expect("it names an item");
         let role = format!("{mark:?}").to_lowercase();
         match (mark, value.kind.element()) {
             (_, Type::Int8) => format!("item.kind = {place};"),
@@ -140,7 +141,8 @@ fn mirror_topics_arm(api: &Api<'_>) -> Option<String> {
         let topic = topics.find(|field| {
             field.mark == Some(Mark::Topic) && *field.kind.element() == Type::String
         })?;
-        let (list, topic) = (field_name(list), place(topic));
+        let list = field_name(list);
+        let topic = place(topic);
         Some(format!("out.extend(it.{list}.iter().map(|it| {topic}.as_str()));"))
     });
     let statements = statements.collect::<Option<String>>()?;
@@ -174,7 +176,8 @@ fn select(
         let items =
             select(request, request.fields_of(list), list.versions.intersect(within), None);
         let keep = format!("|it| {{ {} {items} }}", narrow(&request.values_of(list)));
-        let (name, null_fails) = (field_name(list), null_fails.unwrap_or("true"));
+        let name = field_name(list);
+        let null_fails = null_fails.unwrap_or("true");
         match list.nullable.is_empty() {
             true => format!("retain(&mut it.{name}, {keep})"),
             false => format!(
@@ -221,10 +224,13 @@ fn refuse(
     within: Versions,
 ) -> String {
     let Api { request, response, .. } = api;
-    let (mut copies, mut error, mut lists) = (String::new(), String::new(), String::new());
+    let mut copies = String::new();
+    let mut error = String::new();
+    let mut lists = String::new();
     let mut has_items = vec!["false".to_owned()];
     for result in results {
-        let (name, in_version) = (field_name(result), condition(result.versions, within));
+        let name = field_name(result);
+        let in_version = condition(result.versions, within);
         if let Some(value) = values.iter().find(|value| result.repeats(value)) {
             copies += &format!("out.{name} = {}.clone().into();", place(value));
         }
@@ -292,7 +298,8 @@ fn merge_arm(api: &Api<'_>) -> Option<String> {
 /// Statements that add the results in `more` to the same struct in `out`.
 fn merge(response: &Message, results: &[Field]) -> String {
     let statements = results.iter().map(|result| {
-        let (name, inner) = (field_name(result), response.fields_of(result));
+        let name = field_name(result);
+        let inner = response.fields_of(result);
         if result.mark == Some(Mark::SoleError) {
             return format!("if out.{name} == 0 {{ out.{name} = more.{name}; }}");
         }

@@ -123,7 +123,8 @@ fn check_api(api: &Api<'_>) -> Result<(), String> {
 fn check_request(request: &Message, fields: &[Field], in_topic: bool) -> Result<(), String> {
     let in_topic = in_topic || fields.iter().any(|field| field.mark == Some(Mark::Topic));
     for field in fields.iter().filter(|field| field.mark != Some(Mark::Plain)) {
-        let (name, inner) = (&field.name, request.fields_of(field));
+        let name = &field.name;
+        let inner = request.fields_of(field);
         let has_marks = field.names_item() || inner.iter().any(Field::names_item);
         if looks_like_item(field) && !has_marks {
             return Err(format!("mark what {name} names, or call it `plain`"));
@@ -177,7 +178,8 @@ fn check_results(
         }
     }
     for result in results {
-        let (name, inner) = (&result.name, response.fields_of(result));
+        let name = &result.name;
+        let inner = response.fields_of(result);
         if result.mark == Some(Mark::Echo) && !values.iter().any(|value| result.repeats(value)) {
             return Err(format!("the request has no {name} to `echo` there"));
         }

@@ -103,7 +103,8 @@ mod tests {
         let epochs = [(1, 0), (2, second)]
             .map(|(epoch, start)| EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) });
         for (end, epoch, at_source) in reaches {
-            let (end, epoch) = (Offset(*end), LeaderEpoch(*epoch));
+            let end = Offset(*end);
+            let epoch = LeaderEpoch(*epoch);
             CompactionReach { end, epoch, at_source: *at_source }.add_to(
                 &mut known,
                 Offset(log_end),
@@ -115,7 +116,8 @@ mod tests {
 
     #[test]
     fn only_what_says_more_is_kept() {
-        let (destination, source) = (false, true);
+        let destination = false;
+        let source = true;
         let cases: [(&[_], i64, &[_]); 6] = [
             // The same leader's compaction went on.
             (

@@ -73,7 +73,8 @@ impl Injector {
         if self.switch.get().is_none() {
             return Ok(());
         }
-        let (began, mut fault) = (Instant::now(), self.switch.fault.lock());
+        let began = Instant::now();
+        let mut fault = self.switch.fault.lock();
         while let Some(Fault::Slow(delay)) = *fault
             && began.elapsed() < delay
             && !self.skips_delays.load(Ordering::Relaxed)

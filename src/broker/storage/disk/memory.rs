@@ -357,7 +357,8 @@ impl MemoryDisk {
     pub(super) fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check_running()?;
-        let (inode, (parent, name)) = (state.find(from)?, state.parent(to)?);
+        let inode = state.find(from)?;
+        let (parent, name) = state.parent(to)?;
         state.file_mut(inode)?.was_linked = true;
         state.names(parent)?.live.insert(name, inode);
         Ok(())
@@ -721,7 +722,8 @@ mod tests {
             let disk = MemoryDisk::new();
             let mut file = disk.create(path).unwrap();
             disk.sync_dir(Path::new("/")).unwrap();
-            let (mut live, mut durable) = (Vec::new(), Vec::new());
+            let mut live = Vec::new();
+            let mut durable = Vec::new();
             for step in steps {
                 match step {
                     FileAction::Write(position, bytes) => {

@@ -308,7 +308,8 @@ impl OsFile {
     ) -> io::Result<()> {
         self.faults.before_update()?;
         let mut parts = parts;
-        let (start, mut position) = (position, position);
+        let start = position;
+        let mut position = position;
         // Skip empty parts at the front, because a write of 0 bytes would count as a full disk.
         IoSlice::advance_slices(&mut parts, 0);
         while !parts.is_empty() {
@@ -358,11 +359,13 @@ mod tests {
 
     #[test]
     fn recent_writes_are_read_at_once_where_the_cache_is_opaque() {
-        let (disk, directory) = (OsDisk::new(), tempfile::tempdir().unwrap());
+        let disk = OsDisk::new();
+        let directory = tempfile::tempdir().unwrap();
         disk.cache.is_opaque.store(true, Ordering::Relaxed);
         let path = directory.path().join("file");
         fs::write(&path, "old").unwrap();
-        let (file, mut buffer) = (disk.open(&path).unwrap(), [0; 8]);
+        let file = disk.open(&path).unwrap();
+        let mut buffer = [0; 8];
         file.write_vectored_at(3, &mut [IoSlice::new(b"new")]).unwrap();
         assert_eq!(file.read_at(3, &mut buffer, ReadMode::CachedOnly).unwrap(), 3);
         assert_eq!(&buffer[..3], b"new");

@@ -54,7 +54,8 @@ mod tests {
 
     #[test]
     fn writes_are_recent_until_they_are_old_or_far_behind() {
-        let (mut writes, start) = (RecentWrites::default(), Instant::now());
+        let mut writes = RecentWrites::default();
+        let start = Instant::now();
         writes.record(100..200, start);
         writes.record(200..300, start);
         writes.record(300..400, start + RUN_TIME);

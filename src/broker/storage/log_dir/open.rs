@@ -225,8 +225,10 @@ fn open_logs(
         let checkpoint = checkpoints.of(&id.key(), stop);
         let log_end_min = checkpoint.log_end_min();
         let dir = Arc::from(dir);
-        let (files, config) = (files.clone(), options.config.clone());
-        let (view, saved) = (None, states.of(&id));
+        let files = files.clone();
+        let config = options.config.clone();
+        let view = None;
+        let saved = states.of(&id);
         let opening =
             Opening { files, dir, config, checkpoint, log_end_min, sync_failed, view, saved };
         // A log that cannot be opened must not affect the others.

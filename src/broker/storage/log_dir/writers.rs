@@ -45,7 +45,8 @@ impl Writers {
         path: &Path,
         options: &LogDirOptions,
     ) -> Result<Writers, Error> {
-        let (ended, on_failed) = (Mutex::default(), options.on_failed.clone());
+        let ended = Mutex::default();
+        let on_failed = options.on_failed.clone();
         let runner = Arc::new(Runner { path: path.to_owned(), queues, ended, on_failed });
         let mut started = Writers { runner, inline: Mutex::default(), threads: Vec::new() };
         if options.driver == Driver::Inline {

@@ -106,7 +106,8 @@ impl PartitionLog {
         let Some(reset) = due else { return Ok(None) };
         let bytes = mirror_pid_reset(&reset.source_cluster_id, append.now);
         let batch = RecordBatch::parse(bytes).map_err(Error::corrupt)?;
-        let (base_offset, leader_epoch) = (self.next_offset, append.leader_epoch);
+        let base_offset = self.next_offset;
+        let leader_epoch = append.leader_epoch;
         let header = BatchHeader { base_offset, leader_epoch, ..batch.header };
         Ok(Some(PlacedBatch { batch, header }))
     }
@@ -127,7 +128,8 @@ impl PartitionLog {
         let copied =
             current.or(retired).filter(|duplicate| duplicate.last_offset >= self.view.log_start());
         let Some(copied) = copied else { return Ok(None) };
-        let (view, offset) = (&self.view, copied.last_offset);
+        let view = &self.view;
+        let offset = copied.last_offset;
         let is_same = self.comparisons.is_retry(view.truncations(), offset, sent, || {
             let read = view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
             let Some(Ok(stored)) = batch::split(read.bytes).next() else { return Ok(false) };
@@ -160,7 +162,8 @@ impl PartitionLog {
         first_offset: Offset,
     ) -> Result<(), Error> {
         let mut next = first_offset;
-        let (epoch, latest) = (append.leader_epoch, self.view.with_epochs(Epochs::latest));
+        let epoch = append.leader_epoch;
+        let latest = self.view.with_epochs(Epochs::latest);
         if epoch < latest {
             return Err(Error::EpochDecreased { base_offset: next, epoch, latest });
         }

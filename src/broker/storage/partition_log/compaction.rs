@@ -108,7 +108,8 @@ impl CompactionState {
     fn parse(text: &str) -> Result<Self, String> {
         let mut state = Self::default();
         for [offset, epoch, kind] in checkpoint::parse_text::<3>(text)? {
-            let (end, epoch) = (Offset(checkpoint::number(offset)?), checkpoint::number(epoch)?);
+            let end = Offset(checkpoint::number(offset)?);
+            let epoch = checkpoint::number(epoch)?;
             if kind == COMPACTED {
                 state.compacted_to = end;
             } else if kind == EMPTIED {
@@ -156,7 +157,9 @@ impl PartitionLog {
         let count = self.compactable(&segments, now);
         let is_clean =
             |at: usize| segments.get(at + 1).is_some_and(|next| next.base <= state.compacted_to);
-        let (mut clean, mut dirty, mut first_dirty) = (0, 0, None);
+        let mut clean = 0;
+        let mut dirty = 0;
+        let mut first_dirty = None;
         for (at, segment) in segments[..count].iter().enumerate() {
             if is_clean(at) {
                 clean += segment.bytes();
@@ -330,7 +333,8 @@ impl PartitionLog {
 
     /// Notes how far compaction may have read. Returns whether that is new.
     fn add_reach(&mut self, reach: CompactionReach) -> bool {
-        let (known, log_end) = (&mut self.compaction.reaches, self.next_offset);
+        let known = &mut self.compaction.reaches;
+        let log_end = self.next_offset;
         self.view.with_epochs(|epochs| reach.add_to(known, log_end, epochs.entries()))
     }
 

@@ -120,8 +120,8 @@ impl Opening {
             names = list(&files, &dir)?;
         }
         let is_listed = |name: &str| names.iter().any(|entry| entry.name == name);
-        let (has_compaction, has_epochs) =
-            (is_listed(COMPACTION_FILE), is_listed(LEADER_EPOCH_FILE));
+        let has_compaction = is_listed(COMPACTION_FILE);
+        let has_epochs = is_listed(LEADER_EPOCH_FILE);
         if has_compaction && let Some(start) = CompactionState::emptied_to(&files, &dir)? {
             remove_all_segments(&files, &dir)?;
             checkpoint.log_start = Some(start);
@@ -141,7 +141,8 @@ impl Opening {
             RecoveredLog::of(&files, &dir, &config, &checkpoint, listing, epochs, rewrite)?;
         // Above the checkpoints, nothing else shows the loss.
         if is_broken && self.log_end_min <= Some(recovered.log_end) {
-            let (dir, end) = (dir.display(), recovered.log_end);
+            let dir = dir.display();
+            let end = recovered.log_end;
             recovered
                 .damage
                 .get_or_insert_with(|| format!("{dir} lacks records from offset {end}"));
@@ -248,16 +249,14 @@ impl PartitionLog {
                 .unwrap_or(recovered.log_start)
                 .clamp(recovered.log_start, recovered.log_end),
         };
-        let view = match view {
-            Some(view) => view,
-            None => Arc::new(ReadView::new(id.clone(), files.clone())),
-        };
-        let (segments, producers) = (&recovered.segments, &mut recovered.producers);
-        reopen_undecided(&files, &dir, segments, high_watermark, producers)?;
-        producers.advance_log_start(recovered.log_start);
+        let view = view.unwrap_or_else(|| Arc::new(ReadView::new(id.clone(), files.clone())));
+        let segments = &recovered.segments;
+        reopen_undecided(&files, &dir, segments, high_watermark, &mut recovered.producers)?;
+        recovered.producers.advance_log_start(recovered.log_start);
         segments.iter().rev().for_each(|segment| segment.close_unwritten(&files));
         let loss = loss_of(&dir, &recovered, log_end_min);
-        let (next_offset, log_start) = (recovered.log_end, recovered.log_start);
+        let next_offset = recovered.log_end;
+        let log_start = recovered.log_start;
         let had_records = next_offset > Offset::ZERO || loss.is_some();
         let compaction = match recovered.has_compaction {
             true => CompactionState::load(&files, &dir, next_offset)?,

@@ -87,7 +87,8 @@ impl PartitionLog {
     /// Whether ending the log at `end` removes the marker of a transaction that compaction has
     /// read. That transaction may then end differently.
     pub(super) fn reopens_compacted_transaction(&self, end: Offset) -> Result<bool, Error> {
-        let (view, start) = (&self.view, self.view.log_start());
+        let view = &self.view;
+        let start = self.view.log_start();
         if end <= start || !view.has_compacted_transaction(start) {
             return Ok(false);
         }

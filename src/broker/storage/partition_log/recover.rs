@@ -218,7 +218,8 @@ impl Walk<'_> {
         }
         let active = self.resume_last(*last, aborted.next())?;
         if let Some(end) = self.clean_end.filter(|end| *end != self.next_offset) {
-            let (path, found) = (active.segment.path().display(), self.next_offset);
+            let path = active.segment.path().display();
+            let found = self.next_offset;
             let reason = format!("{path} ends at offset {found}, but ended at {end} earlier");
             return Err(Error::invalid(reason));
         }
@@ -371,7 +372,8 @@ impl Walk<'_> {
             }
         }
         if let Some(error) = &fault {
-            let (path, kept) = (segment.path(), active.bytes());
+            let path = segment.path();
+            let kept = active.bytes();
             tracing::warn!(
                 path = %path.display(), kept, bytes, %error, "log truncated at a bad batch"
             );
@@ -485,7 +487,8 @@ impl Walk<'_> {
     /// Dates a damaged batch no earlier than its first record and the file's last write, so that
     /// retention does not delete it early. Truncating would lose the intact batches after it.
     fn with_safe_timestamp(&self, segment: &Segment, header: BatchHeader) -> BatchHeader {
-        let (path, offset) = (segment.path(), header.base_offset);
+        let path = segment.path();
+        let offset = header.base_offset;
         tracing::warn!(path = %path.display(), %offset, "a batch does not match its checksum");
         let written = self.files.disk.modified(path).unwrap_or(TimestampMs::NONE);
         let max_timestamp = header.max_timestamp.max(header.base_timestamp).max(written);
@@ -500,7 +503,8 @@ impl Walk<'_> {
         base: Offset,
         aborted: Option<AbortedTransactions>,
     ) -> Result<ActiveSegment, Error> {
-        let (bytes, summary) = (self.size_of(base)?, self.summary(base));
+        let bytes = self.size_of(base)?;
+        let summary = self.summary(base);
         self.next_offset = base;
         let is_unindexed = bytes <= UNINDEXED_BYTES_MAX
             && !self.listing.may_have(base, SegmentFile::OffsetIndex)

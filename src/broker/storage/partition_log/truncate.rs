@@ -37,7 +37,8 @@ impl PartitionLog {
     pub(crate) fn truncate(&mut self, to: Offset, follows: Follows) -> Result<Truncated, Error> {
         self.flush()?;
         self.check_open()?;
-        let (start, end) = (self.view.log_start(), self.next_offset);
+        let start = self.view.log_start();
+        let end = self.next_offset;
         if to >= end {
             self.forget_empty_epochs()?;
             return Ok(Truncated { log_end: end, records_truncated: 0, starts_over: false });
@@ -152,7 +153,8 @@ impl PartitionLog {
     /// The shared segment of which a truncation to `to` keeps too much for the writer to copy.
     /// Returns each segment only once, so that a copy that fails is not repeated for ever.
     pub(crate) fn segment_to_unshare(&self, to: Offset) -> Option<Arc<Segment>> {
-        let (segments, start) = (self.view.segments(), self.view.log_start());
+        let segments = self.view.segments();
+        let start = self.view.log_start();
         if !(start..self.active.segment.base).contains(&to) {
             return None;
         }
@@ -264,7 +266,8 @@ impl PartitionLog {
         self.flush()?;
         self.check_open()?;
         if start < Offset::ZERO {
-            let (first, end) = (self.view.log_start(), self.next_offset);
+            let first = self.view.log_start();
+            let end = self.next_offset;
             return Err(Error::OffsetOutOfRange { offset: start, start: first, end });
         }
         if follows == Follows::Source {
@@ -300,7 +303,8 @@ impl PartitionLog {
     pub(crate) fn drop_damaged(&mut self, log_end: Offset) -> Result<Truncated, Error> {
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let (start, segments) = (self.view.log_start(), self.view.segments());
+        let start = self.view.log_start();
+        let segments = self.view.segments();
         let records_truncated = u64::try_from(self.next_offset.since(log_end)).unwrap_or(0);
         let starts_over = log_end == start;
         self.changed = true;
@@ -362,7 +366,8 @@ impl PartitionLog {
     pub(super) fn raise_log_start(&mut self, start: Offset) -> Result<Offset, Error> {
         self.flush()?;
         self.check_open()?;
-        let (now, high_watermark) = (self.view.log_start(), self.view.high_watermark());
+        let now = self.view.log_start();
+        let high_watermark = self.view.high_watermark();
         if start <= now {
             return Ok(now);
         }

@@ -124,7 +124,8 @@ fn a_marker_between_verification_and_append_refuses_the_batch() {
     let mut log = Log::new();
     let verified =
         |log: &Log| TransactionGuard::Verified { log_end: log.states.end(), truncations: 0 };
-    let (guard, batch) = (verified(&log), data(1, 0, 0, 1, true));
+    let guard = verified(&log);
+    let batch = data(1, 0, 0, 1, true);
     log.end(2, 0, TransactionEnd::Abort).unwrap();
     assert_eq!(log.check(guard, &batch), None, "the marker of another producer");
     log.end(1, 0, TransactionEnd::Abort).unwrap();
@@ -137,7 +138,8 @@ fn reissued_producer_id_can_commit_once_its_coordinator_has_verified_it() {
     let mut log = Log::new();
     let verified =
         |log: &Log| TransactionGuard::Verified { log_end: log.states.end(), truncations: 0 };
-    let (outdated, batch) = (verified(&log), data(1, 0, 0, 1, true));
+    let outdated = verified(&log);
+    let batch = data(1, 0, 0, 1, true);
     log.append(Origin::Coordinator, &marker(1, 9, TransactionEnd::Commit, 5)).unwrap();
     let fenced = Some(ErrorCode::InvalidProducerEpoch);
     assert_eq!(log.check(TransactionGuard::OwnEpoch, &batch), fenced);
@@ -150,7 +152,8 @@ fn reissued_producer_id_can_commit_once_its_coordinator_has_verified_it() {
 
 #[test]
 fn epoch_per_transaction_keeps_late_writes_out_of_the_next_transaction() {
-    let (mut log, guard) = (Log::new(), TransactionGuard::OwnEpoch);
+    let mut log = Log::new();
+    let guard = TransactionGuard::OwnEpoch;
     let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(log.check(guard, &data(1, 0, 1, 1, true)), gap, "although it is unknown");
     log.transactional(1, 0, 0).unwrap();

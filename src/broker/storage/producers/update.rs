@@ -54,7 +54,8 @@ pub struct ProducerUpdate<'a> {
 
 impl<'a> ProducerUpdate<'a> {
     pub(super) fn new(states: &'a ProducerStates, origin: Origin) -> ProducerUpdate<'a> {
-        let (checks, guard) = (Checks::of(origin), TransactionGuard::None);
+        let checks = Checks::of(origin);
+        let guard = TransactionGuard::None;
         ProducerUpdate { states, checks, guard, changes: Changes::default() }
     }
 

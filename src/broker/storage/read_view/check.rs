@@ -113,8 +113,8 @@ impl ReadView {
         mode: ReadMode,
     ) -> Result<(), Error> {
         let next = self.next_base(segments, segment, batch.end(), mode)?;
-        let (end, limit) =
-            (batch.header.next_offset(), next.unwrap_or_else(|| self.written_end()));
+        let end = batch.header.next_offset();
+        let limit = next.unwrap_or_else(|| self.written_end());
         if end > limit {
             let position = batch.position;
             return Err(segment.damaged(format!(
@@ -132,7 +132,8 @@ impl ReadView {
         batch: &FoundBatch,
         mode: ReadMode,
     ) -> Result<(), Error> {
-        let (position, offset) = (batch.position, batch.header.base_offset);
+        let position = batch.position;
+        let offset = batch.header.base_offset;
         match self.search(segments, segment, offset, mode)?.found {
             Some((found, _)) if found.position == position => Ok(()),
             // A truncation has removed the batch, and is about to be counted.
@@ -151,7 +152,8 @@ impl ReadView {
         header: &BatchHeader,
     ) -> Result<(), Error> {
         if self.with_epochs(|epochs| epochs.contradicts(header)) {
-            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+            let offset = header.base_offset;
+            let epoch = header.leader_epoch;
             return Err(segment.damaged(format!(
                 "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
             )));

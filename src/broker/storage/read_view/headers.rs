@@ -26,7 +26,8 @@ impl ReadView {
     /// [`Error::Io`] and [`Error::CorruptBatch`] if the disk fails.
     pub fn headers(&self, offset: Offset) -> Result<Vec<BatchHeader>, Error> {
         self.retry_on_truncation(|truncations| {
-            let (mode, end) = (ReadMode::MayBlock, self.log_end());
+            let mode = ReadMode::MayBlock;
+            let end = self.log_end();
             let offset = offset.max(self.log_start());
             let mut headers = Vec::new();
             if offset >= end {
@@ -38,7 +39,8 @@ impl ReadView {
             else {
                 return Ok(headers);
             };
-            let (position, bytes) = (first.position, segment.bytes());
+            let position = first.position;
+            let bytes = segment.bytes();
             let mut scan = Scan::headers(&segment, &self.files, position, bytes, mode)
                 .with_window(WINDOW_BYTES);
             while headers.len() < HEADERS_MAX

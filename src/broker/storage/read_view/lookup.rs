@@ -66,7 +66,8 @@ impl ReadView {
     /// [`Error::Io`] and [`Error::CorruptBatch`] if the disk fails.
     pub fn first_batch_since(&self, timestamp: TimestampMs) -> Result<Option<BatchHeader>, Error> {
         self.retry_on_truncation(|_| {
-            let (mode, segments) = (ReadMode::MayBlock, self.segments());
+            let mode = ReadMode::MayBlock;
+            let segments = self.segments();
             for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
                 let position = self.position_before(segment, timestamp, mode)?;
                 let mut scan =
@@ -243,8 +244,8 @@ impl ReadView {
             if found.header.max_timestamp < timestamp {
                 continue;
             }
-            let (positions, next_offset) =
-                (found.position..found.end(), found.header.next_offset());
+            let positions = found.position..found.end();
+            let next_offset = found.header.next_offset();
             self.check_old(segments, segment, positions, next_offset, mode)?;
             self.check_place(segments, segment, &found, mode)?;
             if next_offset <= from {

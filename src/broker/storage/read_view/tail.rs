@@ -82,7 +82,9 @@ impl Tail {
         mut bytes_max: usize,
         out: &mut Vec<Bytes>,
     ) -> Offset {
-        let (truncations, log_end, mut next) = (view.truncations(), view.log_end(), from);
+        let truncations = view.truncations();
+        let log_end = view.log_end();
+        let mut next = from;
         let writes = self.writes.lock();
         for write in writes.range(writes.partition_point(|write| write.offsets.start < from)..) {
             if write.offsets.start != next

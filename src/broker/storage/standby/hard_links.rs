@@ -41,7 +41,8 @@ pub(crate) fn replace_with_copy(
     bytes: u64,
     sealed: Option<&Mutex<()>>,
 ) -> Result<(), Error> {
-    let (disk, path) = (&files.disk, segment.path());
+    let disk = &files.disk;
+    let path = segment.path();
     let dir = path.parent().expect("a segment is in its log's directory");
     // The next start removes a file with this suffix.
     let temporary = path.with_extension(format!("{}.tmp", segment.serial));

@@ -22,7 +22,8 @@ pub(crate) fn writer_of(topic: &str, partition: PartitionIndex, writers: usize) 
     let hash = name.fold(0_u64, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(u64::from(byte.to_ascii_lowercase()))
     });
-    let (partition, writers) = (u64::from(partition.0.unsigned_abs()), writers as u64);
+    let partition = u64::from(partition.0.unsigned_abs());
+    let writers = writers as u64;
     // Consecutive partitions go round the writers. Each round begins with another writer, because
     // a node of a larger cluster may have only every second or fourth partition.
     let fraction = hash.wrapping_add(partition / writers).wrapping_mul(GOLDEN_RATIO) >> 32;

@@ -67,8 +67,8 @@ mod tests {
 
     #[test]
     fn writers_get_a_busy_thread_in_turn() {
-        let (mut cleaners, queues) =
-            (Cleaners::default(), [(); 3].map(|()| Arc::<Queue>::default()));
+        let mut cleaners = Cleaners::default();
+        let queues = [(); 3].map(|()| Arc::<Queue>::default());
         let claim = |cleaners: &mut Cleaners, writer: usize| {
             cleaners.claim(writer, Arc::downgrade(&queues[writer]), 1)
         };

@@ -67,7 +67,8 @@ impl Writer {
         }
         if !log.id.is_same_log(id) {
             let of = |id: &LogId| (id.topic_id, id.incarnation.unwrap_or(MirrorIncarnation::NONE));
-            let (found, requested) = (of(&log.id), of(id));
+            let found = of(&log.id);
+            let requested = of(id);
             return Err(Error::OtherTopic { log: id.to_string(), found, requested });
         }
         Ok(slot)

@@ -68,8 +68,10 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
     });
     let mut writers = Vec::with_capacity(count);
     for (index, background) in parts.backgrounds.into_iter().enumerate() {
-        let (path, files) = (parts.path.clone(), parts.files.clone());
-        let (timers, shared) = (Arc::clone(&parts.timers), Arc::clone(&shared));
+        let path = parts.path.clone();
+        let files = parts.files.clone();
+        let timers = Arc::clone(&parts.timers);
+        let shared = Arc::clone(&shared);
         let mut writer = Writer::new(index, path, files, timers, background, shared);
         writer.logs.reserve(found.len().div_ceil(count));
         writers.push(writer);
@@ -149,7 +151,8 @@ pub(crate) fn stop_cleanly(writers: &mut [Writer]) -> Result<(), Error> {
     writers[1..].iter().for_each(Writer::publish_checkpoints);
     writers[0].write_checkpoints()?;
     stopped?;
-    let (disk, path) = (&writers[0].files.disk, &writers[0].path);
+    let disk = &writers[0].files.disk;
+    let path = &writers[0].path;
     let logs = writers.iter().flat_map(|writer| writer.logs.iter().flatten());
     SavedStates::write(disk, path, logs.map(|log| (&log.id, log.saved_state())))?;
     let broker_epoch = BrokerEpoch(writers[0].shared.broker_epoch.load(Ordering::Acquire));
@@ -163,8 +166,10 @@ pub(crate) fn stop_cleanly(writers: &mut [Writer]) -> Result<(), Error> {
 
 /// Completes and syncs the logs that have changed; returns one of the errors.
 fn stop_logs(writers: &mut [Writer]) -> Result<(), Error> {
-    let (shared, path) = (Arc::clone(&writers[0].shared), writers[0].path.clone());
-    let (lock, threads) = (&shared.lock, writers[0].background.stopping_threads());
+    let shared = Arc::clone(&writers[0].shared);
+    let path = writers[0].path.clone();
+    let lock = &shared.lock;
+    let threads = writers[0].background.stopping_threads();
     let logs = writers.iter_mut().flat_map(|writer| writer.logs.iter_mut().flatten());
     let mut logs: Vec<_> = logs.filter(|log| log.is_unfinished()).collect();
     if logs.len() < JOINT_SYNC_LOGS_MIN || !lock.can_sync_file_system() {

@@ -46,7 +46,8 @@ impl SyncTimers {
 
     /// Makes sure that a timer runs for the log, if it needs one.
     pub(super) fn watch(&mut self, slot: usize, log: &PartitionLog) {
-        let (Some(delay), Some(start)) = (log.sync_delay(), &self.running.start) else { return };
+        let Some(delay) = log.sync_delay() else { return };
+        let Some(start) = &self.running.start else { return };
         let slots = self.waiting.entry(delay).or_default();
         if slots.is_empty() && self.running.delays.lock().insert(delay) {
             start(delay);

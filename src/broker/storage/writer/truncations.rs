@@ -110,7 +110,8 @@ impl Writer {
         let outcome = leased_log(&mut self.logs, lease).and_then(|log| {
             let _ = log.flush();
             let durable = log.recovery_point();
-            let (start, committed) = (log.view.log_start(), log.view.high_watermark());
+            let start = log.view.log_start();
+            let committed = log.view.high_watermark();
             let loss = log.view.loss();
             let result = remove(log)?;
             let moved = log.recovery_point() < durable

@@ -210,7 +210,8 @@ impl Writer {
         if !self.upkeep.cleanup.compacts || self.closing.is_some() {
             return None;
         }
-        let (logs, now) = (self.logs.iter().enumerate(), self.upkeep.now);
+        let logs = self.logs.iter().enumerate();
+        let now = self.upkeep.now;
         let needs =
             logs.filter_map(|(slot, log)| Some((log.as_ref()?.compaction_need(now)?, slot)));
         let most = needs.max_by(|(one, _), (other, _)| {
@@ -226,7 +227,8 @@ impl Writer {
 
     /// Starts a compaction on a claimed thread, or else releases that.
     fn start_compaction(&mut self, slot: usize, thread: usize) -> Result<(), Error> {
-        let (cleanup, now) = (self.upkeep.cleanup, self.upkeep.now);
+        let cleanup = self.upkeep.cleanup;
+        let now = self.upkeep.now;
         let threads = cleanup.threads.max(1);
         let log = self.logs[slot].as_mut().expect("the slot of a log that needs compaction");
         let memory = CompactionMemory {

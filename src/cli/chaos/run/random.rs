@@ -108,7 +108,8 @@ impl<'a> Generator<'a> {
 
     /// A longer run begins with the steps of a shorter one.
     pub fn steps(mut self, duration_ms: u32) -> Result<Vec<PlannedFault>> {
-        let (mut steps, mut deck) = (Vec::new(), Vec::new());
+        let mut steps = Vec::new();
+        let mut deck = Vec::new();
         let mut now = self.hold_ms / 10;
         ensure!(now < duration_ms, "--duration is too short for a single fault");
         while now < duration_ms {

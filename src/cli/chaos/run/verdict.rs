@@ -120,7 +120,8 @@ mod tests {
 
     /// Lost, duplicated, reordered, dirty reads and corrupt, of three records sent.
     fn violations(acknowledged: &[Entry], consumed: &[Entry], log: &[u64]) -> [usize; 5] {
-        let (acknowledged, consumed) = (acknowledged.to_vec(), consumed.to_vec());
+        let acknowledged = acknowledged.to_vec();
+        let consumed = consumed.to_vec();
         let history = History { sent: 3, acknowledged, consumed, ..History::default() };
         let mut verdict = Verdict::new("topic");
         verdict.add(0, &history, &(0..).zip(log.iter().copied()).collect::<Vec<_>>());

@@ -33,7 +33,8 @@ pub async fn copy(cluster: &Cluster, admin: &MirrorAdmin, source: &str) -> Resul
         return Ok("The schema registry has no schemas from the source.");
     }
     wait_for_topics(cluster, &[TOPIC.to_owned()]).await;
-    let (began, mut is_reported) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut is_reported = false;
     loop {
         let row = describe(admin).await?;
         if row.as_ref().is_some_and(is_caught_up) {

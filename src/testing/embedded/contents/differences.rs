@@ -17,7 +17,8 @@ pub async fn apply(
     declared: &DeclaredTopic,
     existing: &TopicImage,
 ) -> Result<Vec<String>> {
-    let (topic, name) = (&declared.topic, &declared.topic.name);
+    let topic = &declared.topic;
+    let name = &declared.topic.name;
     if existing.is_read_only() {
         let effect = "so its declared partitions, settings and records do not apply";
         return Ok(vec![format!("topic {name} is mirrored, {effect}")]);
@@ -55,10 +56,12 @@ async fn grow(client: &TestClient, name: &str, count: i32) -> Result<()> {
 
 /// Returns the settings that the topic keeps against its declaration.
 async fn apply_settings(client: &TestClient, declared: &DeclaredTopic) -> Result<Vec<String>> {
-    let (name, wanted) = (&declared.topic.name, &declared.topic.settings);
+    let name = &declared.topic.name;
+    let wanted = &declared.topic.settings;
     let mut current = client.admin.topic_settings(std::slice::from_ref(name)).await?;
     let current = current.remove(name).unwrap_or_default();
-    let (mut changes, mut kept) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut kept = Vec::new();
     for (key, new) in wanted {
         let setting = current.get(key);
         let old = setting.and_then(|setting| setting.value.as_deref()).unwrap_or_default();

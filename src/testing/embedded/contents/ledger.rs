@@ -59,7 +59,8 @@ impl Ledger {
 
     pub async fn save(&self, path: Option<&Path>) -> Result<()> {
         let Some(path) = path else { return Ok(()) };
-        let (owned, bytes) = (path.to_owned(), serde_json::to_vec(self)?);
+        let owned = path.to_owned();
+        let bytes = serde_json::to_vec(self)?;
         let write = move || Disk::os().write_atomically(&owned, &bytes);
         let written = tokio::task::spawn_blocking(write).await?;
         written.with_context(|| format!("cannot write {}", path.display()))
@@ -107,7 +108,8 @@ async fn count_written(
     partition: &TopicPartition,
     producer_id: i64,
 ) -> Result<usize, chaos_api::Error> {
-    let (only, isolation) = (std::slice::from_ref(partition), Isolation::Uncommitted);
+    let only = std::slice::from_ref(partition);
+    let isolation = Isolation::Uncommitted;
     let start = client.offsets(only, OffsetSpec::Earliest).await?[partition];
     let end = client.offsets(only, OffsetSpec::Latest(isolation)).await?[partition];
     let mut count = 0;

@@ -62,7 +62,8 @@ fn plan(
     schema_ids: &BTreeMap<String, i32>,
     ledger: &mut Ledger,
 ) -> Result<(Writes, Vec<String>)> {
-    let (mut writes, mut warnings) = (Writes::new(), Vec::new());
+    let mut writes = Writes::new();
+    let mut warnings = Vec::new();
     for name in ledger.topics.keys() {
         if topics.iter().all(|declared| declared.topic.name != *name) {
             warnings.push(format!("topic {name} is no longer in the file, and was not deleted"));
@@ -87,13 +88,15 @@ fn plan(
         if entry.seeded.is_empty() {
             entry.encoding = encoding(declared);
         } else if entry.encoding != encoding(declared) {
-            let (old, new) = (&entry.encoding, encoding(declared));
+            let old = &entry.encoding;
+            let new = encoding(declared);
             warnings.push(format!("topic {name} was seeded with {old}, not with {new}"));
         }
         let mut subjects =
             new.iter().flat_map(|(seed, _)| seed.parts()).flat_map(|part| &part.subject);
         if subjects.any(|subject| !schema_ids.contains_key(subject)) {
-            let (records, why) = (plural(new.len(), "record"), "its schema was not registered");
+            let records = plural(new.len(), "record");
+            let why = "its schema was not registered";
             warnings.push(format!("topic {name} lacks {records} of the file, because {why}"));
             continue;
         }

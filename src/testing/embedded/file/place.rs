@@ -57,7 +57,8 @@ impl Place {
         let paths = Vec::from_iter(directories.map(|directory| directory.join(name)));
         let Some(path) = paths.iter().find(|path| path.is_file()) else {
             let tried = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
-            let (importer, tried) = (importer.file.display(), tried.join(" or "));
+            let importer = importer.file.display();
+            let tried = tried.join(" or ");
             return Err(self.error(format!("{importer} imports '{name}': expected it at {tried}")));
         };
         Ok((Place::start_of(path), read_text(path).map_err(|error| self.error(error))?))

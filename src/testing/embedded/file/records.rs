@@ -215,7 +215,9 @@ fn read_file(name: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<SeedReco
     let items = items.map_err(|error| {
         start.at_line(error.line()).error(format!("this is not valid JSON: {error}"))
     })?;
-    let (mut records, mut line, mut counted) = (Vec::new(), 1, 0);
+    let mut records = Vec::new();
+    let mut line = 1;
+    let mut counted = 0;
     for item in items {
         // Each item is a slice of the text.
         let position = item.get().as_ptr().addr() - text.as_ptr().addr();

@@ -43,7 +43,8 @@ impl ClusterFile {
             Err(error) if error.kind() == ErrorKind::NotFound => Properties::new(),
             text => config::parse_properties(&text.with_context(failed)?).with_context(failed)?,
         };
-        let (mut current, mut warnings) = (Properties::new(), Vec::new());
+        let mut current = Properties::new();
+        let mut warnings = Vec::new();
         let of_topics = config::topic_keys().iter().filter(|key| SETTINGS.contains(&key.name));
         let of_topics = of_topics.map(|key| (key.name, key.synonyms, key.default.unwrap_or("")));
         let of_brokers = BROKER_SETTINGS.map(|(names, default)| (names[0], names, default));

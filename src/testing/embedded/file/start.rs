@@ -101,7 +101,8 @@ impl ClusterFile {
 
     /// Returns the warnings.
     fn check_topics(&self, spec: &DevSpec) -> Result<Vec<String>> {
-        let (nodes, mut warnings) = (spec.nodes, Vec::new());
+        let nodes = spec.nodes;
+        let mut warnings = Vec::new();
         let mut metric_names = BTreeMap::new();
         for declared @ DeclaredTopic { topic, place, replicas_place, .. } in &self.topics {
             let name = &topic.name;
@@ -196,7 +197,9 @@ fn misplaced(spec: &DevSpec, node: Option<NodeId>, key: &str) -> Option<String> 
              --advertise, --http-port and --dir)"
         ));
     }
-    let (node, first, last) = (node?, spec.first_id, spec.node_ids().last()?);
+    let node = node?;
+    let first = spec.first_id;
+    let last = spec.node_ids().last()?;
     if !(first..=last).contains(&node) {
         return Some(format!("'{key}' is for node {node}, but the nodes are {first} to {last}"));
     }

@@ -72,7 +72,8 @@ fn mistake_names_its_line_before_the_directory_is_created() {
         (topic("settings: {cleanup.policy: compact}\nrecords: array.json"), "json:2: expected a"),
     ] {
         let directory = directory_with(&text);
-        let (file, data) = (directory.path().join("kafka.yaml"), directory.path().join("data"));
+        let file = directory.path().join("kafka.yaml");
+        let data = directory.path().join("data");
         let error = Cluster::builder().file(file).dir(&data).start().unwrap_err().to_string();
         assert!(error.contains(expected), "{text}\n{error}");
         assert!(!data.exists(), "{text}");
@@ -82,7 +83,8 @@ fn mistake_names_its_line_before_the_directory_is_created() {
 #[test]
 fn record_for_a_partition_that_an_existing_topic_lacks_names_its_line() {
     let directory = directory_with("nodes: 1\ntopics: {t: {}}");
-    let (file, data) = (directory.path().join("kafka.yaml"), directory.path().join("data"));
+    let file = directory.path().join("kafka.yaml");
+    let data = directory.path().join("data");
     let start = || Cluster::builder().file(&file).dir(&data).start();
     drop(start().unwrap());
     let topics = "topics: {t: {records: [{value: a, partition: 2}]}}";

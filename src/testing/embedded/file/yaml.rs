@@ -238,9 +238,12 @@ impl Loader<'_> {
     }
 
     fn entries(&mut self, depth: usize) -> Result<Vec<Entry>, Error> {
-        let (mut entries, mut merged, mut keys) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
+        let mut keys = BTreeSet::new();
         while let Some(name) = self.node(depth)? {
-            let (key, place) = (name.text("a name as the key")?.to_owned(), name.place);
+            let key = name.text("a name as the key")?.to_owned();
+            let place = name.place;
             let mut value = self.node(depth)?.ok_or_else(|| place.error("expected a value"))?;
             if matches!(value.content, Content::Null) {
                 // The parser places an empty value where the next entry begins.

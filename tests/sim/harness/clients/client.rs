@@ -55,7 +55,8 @@ pub struct Leader {
 impl Client {
     /// A client called `name` in the trace.
     pub fn new(name: &str, running: &Running, random: Entropy, trace: &Trace) -> Client {
-        let (running, trace) = (Arc::clone(running), trace.clone());
+        let running = Arc::clone(running);
+        let trace = trace.clone();
         Client { name: name.to_string(), running, random, trace, newest: Arc::default() }
     }
 

@@ -64,7 +64,8 @@ impl Transport for DirectTransport {
 
     async fn produce(&self, batches: BTreeMap<TopicPartition, Bytes>) -> Result<(), ErrorCode> {
         for (target, batch) in batches {
-            let (topic, index) = (target.topic.as_str(), target.partition.0);
+            let topic = target.topic.as_str();
+            let index = target.partition.0;
             let mut request =
                 ProduceRequest::for_partition(topic, TopicId::ZERO, index, batch, 1_500);
             request.transactional_id = Some(self.name.clone());

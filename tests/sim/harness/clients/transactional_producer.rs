@@ -236,7 +236,8 @@ impl<T: Transport> TransactionalProducer<T> {
     }
 
     async fn add_partition(&self, target: &TopicPartition) -> Result<(), ErrorCode> {
-        let (name, partitions) = (target.topic.to_string(), vec![target.partition.0]);
+        let name = target.topic.to_string();
+        let partitions = vec![target.partition.0];
         let request = AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.settings.transactional_id.clone(),
             v3_and_below_producer_id: self.id.0,

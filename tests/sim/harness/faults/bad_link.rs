@@ -92,7 +92,10 @@ impl BadLink {
 
     fn damage(&self, batches: Bytes) -> Bytes {
         let positions = batch_positions(&batches);
-        let (Some(first), Some(last)) = (positions.first(), positions.last()) else {
+        let Some(first) = positions.first() else {
+            return batches;
+        };
+        let Some(last) = positions.last() else {
             return batches;
         };
         let Some(bit) = self.flips.lock().unwrap().pop() else { return batches };

@@ -26,7 +26,8 @@ pub struct Mover {
 impl Mover {
     /// An operator of this cluster.
     pub fn new(simulation: &Simulation) -> Mover {
-        let (running, nodes) = (simulation.running.clone(), simulation.nodes());
+        let running = simulation.running.clone();
+        let nodes = simulation.nodes();
         let random = Entropy::seeded(simulation.random.next_u64());
         Mover { client: Client::new("mover", &running, random, &simulation.trace), running, nodes }
     }

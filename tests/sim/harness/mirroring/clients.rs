@@ -44,10 +44,12 @@ impl Producer {
             let next = async || node.producer_ids.next().await.map_err(|e| format!("{e:?}"));
             self.id = Some(retry("a producer id", next).await);
         }
-        let (id, sequence) = (self.id.unwrap(), Sequence(self.sequence));
+        let id = self.id.unwrap();
+        let sequence = Sequence(self.sequence);
         let mut batch = BatchBuilder::new().producer(id, ProducerEpoch(0), sequence);
         for value in values {
-            let (key, value) = (key_of(*value).to_be_bytes(), value.to_be_bytes());
+            let key = key_of(*value).to_be_bytes();
+            let value = value.to_be_bytes();
             batch = batch.record(node.host.clock.wall_time(), Some(&key[..]), Some(&value[..]));
             self.sequence += 1;
         }
@@ -175,7 +177,8 @@ impl Site {
             }];
             let topic_id = self.topic_id()?.0;
             let topic = OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() };
-            let (group_id, topics) = (group.to_owned(), vec![topic]);
+            let group_id = group.to_owned();
+            let topics = vec![topic];
             let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
             let response: OffsetCommitResponse =
                 self.call(self.coordinator_of(group).await?, request).await?;

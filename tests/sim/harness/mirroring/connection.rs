@@ -254,7 +254,9 @@ impl Connection {
         let mut response = self.call(target, request.into(), code_of).await.unwrap();
         let data = response.responses.remove(0).partitions.remove(0);
         let mut aborted = data.aborted_transactions.unwrap_or_default();
-        let (mut records, mut next, mut aborting) = (Records::new(), from, BTreeSet::new());
+        let mut records = Records::new();
+        let mut next = from;
+        let mut aborting = BTreeSet::new();
         for batch in protocol::batch::split(data.records.unwrap_or_default()).map(Result::unwrap) {
             let header = batch.header;
             next = header.next_offset().0;
@@ -271,8 +273,11 @@ impl Connection {
 
     /// Reads to the present end of the log, and so waits for the transactions that are open.
     pub async fn read_all(&self, target: &TopicPartition) -> Records {
-        let (began, log) = (Instant::now(), self.log(target).await);
-        let (mut records, mut position, end) = (Records::new(), log.log_start().0, log.log_end());
+        let began = Instant::now();
+        let log = self.log(target).await;
+        let mut records = Records::new();
+        let mut position = log.log_start().0;
+        let end = log.log_end();
         while position < end.0 {
             if self.log(target).await.last_stable_offset() >= end {
                 let (fetched, next) = self.fetch(target, position).await;

@@ -29,7 +29,8 @@ impl Connection {
         topics: &[&str],
         assigned: &mut BTreeSet<TopicPartition>,
     ) {
-        let (mut names, mut owned) = (BTreeMap::new(), Vec::new());
+        let mut names = BTreeMap::new();
+        let mut owned = Vec::new();
         for &name in topics {
             let topic_id = self.topic_id(name).await.0;
             let inputs = assigned.iter().filter(|input| input.topic.as_str() == name);

@@ -234,7 +234,8 @@ impl Site {
 
     /// Sets a key of a topic or a mirror.
     pub async fn set(&self, resource_type: i8, resource: &str, key: &str, value: &str) {
-        let (name, value) = (key.to_owned(), Some(value.to_owned()));
+        let name = key.to_owned();
+        let value = Some(value.to_owned());
         let configs = vec![AlterableConfig { name, config_operation: 0, value }];
         let resource_name = resource.to_owned();
         let resources = vec![AlterConfigsResource { resource_type, resource_name, configs }];

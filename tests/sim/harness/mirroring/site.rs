@@ -139,7 +139,8 @@ pub fn accepted(code: i16) -> Result<(), String> {
 
 /// All batches of a log.
 pub fn batches(log: &ReadView) -> Vec<RecordBatch> {
-    let (mut batches, mut next) = (Vec::new(), log.log_start());
+    let mut batches = Vec::new();
+    let mut next = log.log_start();
     while next < log.log_end() {
         let read = log.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock).unwrap();
         if read.next_offset <= next {

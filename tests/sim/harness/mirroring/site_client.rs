@@ -100,7 +100,8 @@ impl SiteClient {
     ) -> Result<(), ErrorCode> {
         retry("a write", async || {
             let (id, leader) = self.leader_of(target)?;
-            let (name, batch) = (target.topic.as_str(), batch.clone());
+            let name = target.topic.as_str();
+            let batch = batch.clone();
             let mut request =
                 ProduceRequest::for_partition(name, id.topic_id, id.partition.0, batch, 5_000);
             request.transactional_id = transactional_id.map(str::to_owned);

@@ -84,7 +84,8 @@ impl Story<'_> {
     /// Completes the failback, after which both clusters must have the standby's log.
     async fn assert_restored(&mut self, faults_max: u64) {
         let Pair { source, standby, .. } = &*self.pair;
-        let (start, records) = (log_start(standby).await, settled_records(standby, 0).await);
+        let start = log_start(standby).await;
+        let records = settled_records(standby, 0).await;
         self.command.options.goal = Goal::Mirroring;
         Box::pin(self.command.repeat(faults_max)).await;
         for site in [source, standby] {
@@ -315,7 +316,8 @@ fn no_padding_is_written_while_a_group_with_members_cannot_be_described() {
             topic_partitions: Some(Vec::new()),
             ..Default::default()
         };
-        let (source, tool) = (&story.pair.source, &story.command.tool);
+        let source = &story.pair.source;
+        let tool = &story.command.tool;
         let joined: ConsumerGroupHeartbeatResponse =
             tool.source().group("outsiders").call(join).await.unwrap();
         assert_eq!(joined.error_code, 0);

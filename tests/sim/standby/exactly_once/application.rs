@@ -104,7 +104,8 @@ impl Application {
     /// Supplies more input, and waits until all input has been copied and counted.
     pub async fn catch_up(&mut self, site: &Site) {
         self.supply();
-        let (reader, began) = (reader(site), Instant::now());
+        let reader = reader(site);
+        let began = Instant::now();
         loop {
             self.check_alive();
             let mut is_done = self.has_copied_all();

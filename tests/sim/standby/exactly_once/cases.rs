@@ -302,10 +302,11 @@ fn markers_of_the_standby_are_not_fenced_by_the_coordinator_epoch_of_the_source(
 #[test]
 fn drain_aborts_no_transaction_of_a_busy_producer() {
     run(async |clusters, mut producer| {
-        let (admin, topics) = (clusters.admin(), all_topics());
+        let admin = clusters.admin();
+        let topics = all_topics();
         let request = TopicRequest::new(MIRROR, &topics);
-        let (draining, stopping) =
-            (WaitOptions::silent(WAIT_TIMEOUT), WaitOptions::silent(WAIT_TIMEOUT));
+        let draining = WaitOptions::silent(WAIT_TIMEOUT);
+        let stopping = WaitOptions::silent(WAIT_TIMEOUT);
         let stopped = std::cell::OnceCell::new();
         let drain = async {
             let result =

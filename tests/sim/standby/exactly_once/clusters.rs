@@ -104,7 +104,8 @@ pub fn run_without_mirror<T>(
         Box::pin(create_topics(&source)).await;
         let pair = Pair::new(seed, source, standby, 2);
         let faults = || Arc::new(RequestFaults::new(pair.random.clone(), trace));
-        let (link, clients) = (faults(), faults());
+        let link = faults();
+        let clients = faults();
         let proxy = Proxy { poses_as_kafka: true, faults: Some(Arc::clone(&link)) };
         pair.standby.cluster.to_source.pass_through(proxy);
         let mut clusters = Clusters { pair, link, clients };
@@ -174,7 +175,8 @@ impl Clusters {
             transaction_last_update_timestamp_ms: now.0,
             ..Default::default()
         };
-        let (key, value) = (in_version_0(&key), in_version_0(&value));
+        let key = in_version_0(&key);
+        let value = in_version_0(&value);
         let append = AppendRequest {
             batches: BatchBuilder::new().record(now, Some(&key[..]), Some(&value[..])).build(),
             original: None,
@@ -198,7 +200,8 @@ impl Clusters {
 
     /// Starts all topics without consent to discard anything, and waits for the copy.
     pub async fn start_mirror(&self) {
-        let (admin, topics) = (self.admin(), all_topics());
+        let admin = self.admin();
+        let topics = all_topics();
         let request = TopicRequest::new(MIRROR, &topics);
         retry("a start", async || {
             match start::run(&admin, &request, LocalRecordsPolicy::Keep).await {
@@ -213,10 +216,12 @@ impl Clusters {
     /// Waits until the standby mirrors, and has exactly the source's batches.
     pub async fn wait_for_copy(&self) {
         self.wait_for_state("MIRRORING").await;
-        let (source, standby) = (reader(&self.pair.source), reader(&self.pair.standby));
+        let source = reader(&self.pair.source);
+        let standby = reader(&self.pair.standby);
         for target in partitions(&TOPICS) {
             retry("an exact copy", async || {
-                let (original, copy) = (source.log(&target).await, standby.log(&target).await);
+                let original = source.log(&target).await;
+                let copy = standby.log(&target).await;
                 let is_equal = copy.high_watermark() == original.log_end()
                     && batches(&copy) == batches(&original);
                 is_equal.then_some(()).ok_or_else(|| format!("{copy:?} of {original:?}"))

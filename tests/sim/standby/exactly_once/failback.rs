@@ -29,7 +29,8 @@ use crate::harness::simulation::WAIT_TIMEOUT;
 /// Another producer overwrites the keys of the latest transactions, which may still be open.
 pub async fn replace_status(story: &Story<'_>) {
     let source = &story.clusters.pair.source;
-    let (now, mut batch) = (reader(source).now().await, BatchBuilder::new());
+    let now = reader(source).now().await;
+    let mut batch = BatchBuilder::new();
     let last = story.application.shared().history.transactions.keys().last().map_or(0, |key| *key);
     for key in last.saturating_sub(1)..=last {
         batch.append(
@@ -60,7 +61,8 @@ pub async fn run(story: &Story<'_>) {
     let at_source = Box::pin(Contents::of(&pair.source)).await;
     at_source.check_outputs();
     let replaced = replaced_keys(&pair.standby).await;
-    let (mut groups, mut unsaved) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut unsaved = 0;
     for target in partitions(&[COPIES]) {
         let records = &on_standby.records[&target];
         let common_end = common_end(clusters, &target).await;

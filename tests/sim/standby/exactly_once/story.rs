@@ -108,7 +108,8 @@ impl Story<'_> {
     pub async fn run(clusters: &mut Clusters, ending: Ending) -> BTreeSet<Event> {
         let mut story = Box::pin(Story::begin(clusters, false)).await;
         for _ in 0..=story.clusters.pair.below(3) {
-            let (window, fault) = (story.pick_window(), story.pick_fault());
+            let window = story.pick_window();
+            let fault = story.pick_fault();
             Box::pin(story.cause(fault, window)).await;
         }
         story.application.shared().writes_status = ending == Ending::Failback;
@@ -409,7 +410,8 @@ async fn lose(site: &mut Site) {
 
 /// Breaks a node for a while, and returns which roles have moved to another one.
 async fn break_any_node(site: &mut Site) -> Vec<Event> {
-    let (reader, node) = (reader(site), one_of(&site.cluster));
+    let reader = reader(site);
+    let node = one_of(&site.cluster);
     let coordinators =
         INSTANCES.map(transaction_coordinator).into_iter().chain([group_coordinator()]);
     let mut roles = Vec::from_iter(coordinators.map(|target| (target, Event::CoordinatorMoved)));

@@ -140,7 +140,8 @@ impl Clients {
 
     /// Returns the offset of the first record.
     pub async fn send(&self, Batch { id, values, bytes }: &Batch) -> i64 {
-        let (name, connection) = (id.topic.as_str(), &self.connection);
+        let name = id.topic.as_str();
+        let connection = &self.connection;
         let topic_id = connection.topic_id(name).await;
         let request =
             ProduceRequest::for_partition(name, topic_id, id.partition.0, bytes.clone(), 3_000);
@@ -292,7 +293,8 @@ impl Applications {
         while_open: impl FnOnce() -> T,
     ) -> T {
         self.last_value += 1;
-        let (id, value) = (self.any_input(), self.last_value);
+        let id = self.any_input();
+        let value = self.last_value;
         self.clients.connection.note(&format!("{id} gets {value} in a transaction"));
         let producer = self.producer().await;
         producer.send(&[Output::without_key(id.clone(), value)]).await.unwrap();
@@ -312,7 +314,8 @@ impl Applications {
             panic!("{fault} in {id}: {log:?}");
         }
         let view = self.clients.connection.log(id).await;
-        let (from, end) = (from.max(view.log_start().0), view.log_end().0);
+        let from = from.max(view.log_start().0);
+        let end = view.log_end().0;
         assert!(from <= end, "{group} is at {from}, beyond the end of {id}");
         // A processor that stopped in front of a retried record could not resume exactly.
         let meets_retry = log.range(from..).any(|(_, value)| self.ledger.retried.contains(value));
@@ -340,7 +343,8 @@ impl Applications {
 
     /// Commits the outputs for some inputs in one transaction with the position behind those.
     pub async fn process(&mut self) {
-        let (input, output) = (self.any_input(), TopicPartition::new(OUTPUT, 0));
+        let input = self.any_input();
+        let output = TopicPartition::new(OUTPUT, 0);
         let (values, next) = self.poll(&input, GROUP).await;
         let results = Vec::from_iter(values.iter().map(|value| OUTPUT_BASE + value));
         let records = results.iter().map(|value| Output::without_key(output.clone(), *value));
@@ -384,7 +388,8 @@ impl Applications {
         let partitions = fetch(0, Vec::new()).await.into_iter().flat_map(|topic| topic.partitions);
         let mut accepted = Vec::new();
         for range in partitions.flat_map(|partition| partition.acquired_records) {
-            let (first_offset, last_offset) = (range.first_offset, range.last_offset);
+            let first_offset = range.first_offset;
+            let last_offset = range.last_offset;
             connection.note(&format!("{SHARE} reads {first_offset}..={last_offset} of {id}"));
             if let Err(fault) = self.ledger.check_position(id, SHARE, first_offset, &log) {
                 panic!("{fault} in {id}: {log:?}");

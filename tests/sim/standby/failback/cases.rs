@@ -111,7 +111,8 @@ fn swapped_log_keeps_mirroring_after_losing_its_topic_id_and_its_state() {
 const BULK_BYTES: usize = 8 << 20;
 
 async fn write_bulk(story: &mut Story) {
-    let (id, applications) = (TopicPartition::new(TOPIC, 0), &mut story.applications);
+    let id = TopicPartition::new(TOPIC, 0);
+    let applications = &mut story.applications;
     applications.padding_bytes = 32 << 10;
     let records =
         applications.ledger.promised[&id].len() + BULK_BYTES / applications.padding_bytes;
@@ -133,7 +134,8 @@ async fn measure_failback(story: &mut Story) -> Arc<Traffic> {
     let run = story.command("failback --quiet-period 500ms");
     let laptop = Arc::clone(story.laptops.last().unwrap());
     let meters = [&story.link, &story.tool.faults].map(|proxy| {
-        let (traffic, laptop) = (Arc::clone(&traffic), Arc::clone(&laptop));
+        let traffic = Arc::clone(&traffic);
+        let laptop = Arc::clone(&laptop);
         proxy.holds.add(move |message| {
             let bytes = record_bytes(message);
             traffic.total.fetch_add(bytes, Ordering::Relaxed);

@@ -117,7 +117,8 @@ impl Story {
             }
             Incident::PowerCut(cut) => Box::pin(self.cut_power(cut, options)).await,
             Incident::BadNetwork => {
-                let (run, tool) = (self.begin_failback(options), Arc::clone(&self.tool));
+                let run = self.begin_failback(options);
+                let tool = Arc::clone(&self.tool);
                 tool.faults.allow(FAULTS_MAX);
                 join!(tool.unless_killed(run), Box::pin(self.work_until_pause()));
                 true
@@ -329,8 +330,9 @@ impl Story {
         let (sender, receiver) = mpsc::unbounded_channel();
         let count = Arc::new(AtomicU64::new(0));
         for &node in nodes {
-            let (sender, count, trace) =
-                (sender.clone(), Arc::clone(&count), cluster.trace.clone());
+            let sender = sender.clone();
+            let count = Arc::clone(&count);
+            let trace = cluster.trace.clone();
             cluster.disk(node).sync_all();
             cluster.disk(node).on_rename(move |path, is_directory| {
                 let counts = is_directory || !cut.counts_only_directories;

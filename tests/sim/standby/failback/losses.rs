@@ -95,7 +95,8 @@ impl Story {
     async fn create_missing_topics(&mut self) {
         let kafka = &self.pair.source;
         for ids in self.applications.partitions().chunk_by(|a, b| a.topic == b.topic) {
-            let (name, count) = (ids[0].topic.as_str(), ids.len().try_into().unwrap());
+            let name = ids[0].topic.as_str();
+            let count = ids.len().try_into().unwrap();
             if kafka.brokers()[0].host.image().topics.id_of(name).is_none() {
                 create_topic(kafka, &mut self.applications, name, count).await;
             }

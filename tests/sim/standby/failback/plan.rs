@@ -166,7 +166,8 @@ impl Plan {
 
     /// The same plan, in which every disaster is a [`Loss`].
     pub fn with_losses(seed: u64) -> Plan {
-        let (mut plan, dice) = (Plan::of_seed(seed), Dice(Entropy::seeded(seed.rotate_left(32))));
+        let mut plan = Plan::of_seed(seed);
+        let dice = Dice(Entropy::seeded(seed.rotate_left(32)));
         plan.setup.starts_above_zero = dice.one_in(2);
         for trip in &mut plan.trips {
             trip.outage.disaster = Disaster::Loss(dice.loss());

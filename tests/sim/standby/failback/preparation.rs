@@ -171,7 +171,8 @@ fn dry_run_leaves_an_earlier_run_alone_but_a_real_one_renews_its_lease_from_the_
         assert!(story.attempt(Incident::ToolIsKilled(at), "").await);
         sleep(Duration::from_secs(20)).await;
         let actions = Arc::new(Mutex::new(Vec::new()));
-        let (tool, seen) = (Arc::clone(&story.tool), Arc::clone(&actions));
+        let tool = Arc::clone(&story.tool);
+        let seen = Arc::clone(&actions);
         let _watch = tool.faults.holds.add(move |message| {
             if let Message::Request(Request::StageMirrorTopics(request)) = message {
                 seen.lock().unwrap().extend(StagingAction::from_code(request.action));
@@ -230,7 +231,8 @@ fn ordinary_failback_fits_20_lines_and_keeps_its_details_in_a_report() {
 }
 
 fn lines_of_80_columns(paragraph: &str) -> usize {
-    let (mut lines, mut used) = (1, 0);
+    let mut lines = 1;
+    let mut used = 0;
     for word in paragraph.split(' ') {
         if used + word.len() > 80 {
             (lines, used) = (lines + 1, 0);
@@ -253,7 +255,8 @@ fn estimate_for_many_transactions_follows_the_round_trip_to_kafka() {
         let mut run = story.command("failback --until copied");
         let laptop = Arc::clone(story.laptops.last().unwrap());
         let id = TopicPartition::new(TOPIC, 0);
-        let (first, last) = (story.kafka.end(&id).await + 1, story.standby.end(&id).await);
+        let first = story.kafka.end(&id).await + 1;
+        let last = story.standby.end(&id).await;
         // This is the simulation's time, which does not depend on the machine.
         let time_at = async |end| {
             while story.kafka.end(&id).await < end {
@@ -267,8 +270,8 @@ fn estimate_for_many_transactions_follows_the_round_trip_to_kafka() {
             (began, ended) = times => ended - began,
             result = &mut run => panic!("{result}"),
         };
-        let (estimate, actual) =
-            (run.await["estimatedSeconds"].as_u64().unwrap(), actual.as_secs());
+        let estimate = run.await["estimatedSeconds"].as_u64().unwrap();
+        let actual = actual.as_secs();
         assert!((actual / 2..actual * 2).contains(&estimate), "{estimate} s for {actual} s");
         assert!(laptop.has_shown("cannot catch up") && laptop.has_shown("--shift-offsets"));
     });

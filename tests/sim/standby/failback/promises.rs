@@ -54,7 +54,8 @@ impl Story {
     ) -> BTreeSet<u64> {
         let mut values = BTreeSet::new();
         for id in self.applications.partitions() {
-            let (log, end) = (clients.records(&id).await, clients.end(&id).await);
+            let log = clients.records(&id).await;
+            let end = clients.end(&id).await;
             let ledger = &mut self.applications.ledger;
             let mut faults = Vec::from_iter(ledger.check_records(&id, &log, given_up).err());
             faults.extend(ledger.check_offsets(&log).err());
@@ -110,7 +111,8 @@ impl Story {
     }
 
     async fn compare_ends_and_positions(&self, id: &TopicPartition) -> Result<(), String> {
-        let (copy, end) = (self.standby.connection.log(id).await, self.kafka.end(id).await);
+        let copy = self.standby.connection.log(id).await;
+        let end = self.kafka.end(id).await;
         if copy.high_watermark().0 != end {
             return Err(format!("{id} ends at {:?} instead of {end}", copy.high_watermark()));
         }
@@ -149,7 +151,8 @@ impl Story {
             let node = broker.host.node_id();
             let log = broker.partitions.get(&key).and_then(|partition| partition.shared().view());
             let log = log.ok_or_else(|| format!("node {node} has no log of {id}"))?;
-            let (found, expected) = (records(&log), records(&leader));
+            let found = records(&log);
+            let expected = records(&leader);
             // Each replica compacts at its own time.
             let is_equal = found == expected || id.topic.as_str() == COMPACTED;
             if !is_equal || log.log_end() != leader.log_end() {

@@ -116,7 +116,8 @@ fn lose_records_between_runs(seed: u64) {
                 Box::pin(story.attempt(incident, "")).await;
             }
         }
-        let (end, (logs, metadata)) = (story.kafka.end(&input()).await, backup.unwrap());
+        let end = story.kafka.end(&input()).await;
+        let (logs, metadata) = backup.unwrap();
         story.restore_kafka(logs, metadata).await;
         if story.pair.below(2) == 0 {
             write_to_kafka(story, end).await;

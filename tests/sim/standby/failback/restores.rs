@@ -86,7 +86,8 @@ fn restore_puts_back_every_kind_of_loss() {
 #[ignore = "slow: seconds of processor time"]
 fn interrupted_restore_keeps_its_topic_read_only_and_the_others_mirrored() {
     after_loss(VARIED, without_failover(Extent::DeletedTopic), async |story| {
-        let (deleted, other) = (TopicPartition::new(TOPIC, 0), TopicPartition::new(COMPACTED, 0));
+        let deleted = TopicPartition::new(TOPIC, 0);
+        let other = TopicPartition::new(COMPACTED, 0);
         for api in [ApiKey::Produce, ApiKey::DeleteRecords, ApiKey::OffsetCommit] {
             let at = Trigger::at(Moment::After, api);
             assert!(story.attempt(Incident::ToolIsKilled(at), "").await, "{api:?}");
@@ -208,7 +209,8 @@ async fn leave_commit_in_flight(story: &Story, group: &str, input: &TopicPartiti
 #[ignore = "slow: seconds of processor time"]
 fn restore_is_refused_and_not_offered_while_a_forwarded_commit_cannot_end() {
     story::run(1, Setup { forwards: true, ..Setup::default() }, async |story| {
-        let (input, output) = (TopicPartition::new(TOPIC, 0), TopicPartition::new(OUTPUT, 0));
+        let input = TopicPartition::new(TOPIC, 0);
+        let output = TopicPartition::new(OUTPUT, 0);
         story.start_applications();
         story.applications.write(&input).await;
         Box::pin(leave_commit_in_flight(story, "billing", &input)).await;
@@ -237,7 +239,8 @@ fn restore_is_refused_and_not_offered_while_a_forwarded_commit_cannot_end() {
 fn stuck_commit_of_another_application_does_not_block_the_restore_of_a_topic() {
     let setup = Setup { forwards: true, has_compacted_topic: true, ..Setup::default() };
     story::run(1, setup, async |story| {
-        let (input, other) = (TopicPartition::new(TOPIC, 0), TopicPartition::new(COMPACTED, 0));
+        let input = TopicPartition::new(TOPIC, 0);
+        let other = TopicPartition::new(COMPACTED, 0);
         story.start_applications();
         for id in [&input, &other] {
             story.applications.write(id).await;
@@ -281,7 +284,8 @@ fn at_each_request(incident: impl Fn(Trigger) -> Incident) {
         without_failover(Extent::SinceSnapshot),
         without_failover(Extent::DeletedTopic),
     ] {
-        let (mut step, mut is_reached) = (0, true);
+        let mut step = 0;
+        let mut is_reached = true;
         while is_reached {
             after_loss(VARIED, loss, async |story| {
                 let incident = incident(Trigger::Request(Kills::AfterPoints(step)));

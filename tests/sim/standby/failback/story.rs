@@ -105,13 +105,15 @@ impl Story {
     }
 
     async fn create_standby(&mut self) {
-        let (kafka, applications) = (&self.pair.source, &mut self.applications);
+        let kafka = &self.pair.source;
+        let applications = &mut self.applications;
         create_topic(kafka, applications, TOPIC, self.pair.partitions().end).await;
         create_topic(kafka, applications, OUTPUT, 1).await;
         if self.setup.has_compacted_topic {
             create_topic(kafka, applications, COMPACTED, 1).await;
         }
-        let (id, mut start) = (TopicPartition::new(TOPIC, 0), 0);
+        let id = TopicPartition::new(TOPIC, 0);
+        let mut start = 0;
         if self.setup.starts_above_zero {
             for _ in 0..3 {
                 applications.write(&id).await;

@@ -64,7 +64,8 @@ async fn work_on_kafka(story: &mut Story) {
 
 /// Runs a failback while the applications keep working on Kafka, which the tool must not change.
 async fn follow_kafka_again(story: &mut Story) {
-    let (tool, writes) = (Arc::clone(&story.tool), Arc::new(AtomicUsize::new(0)));
+    let tool = Arc::clone(&story.tool);
+    let writes = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&writes);
     let _watch = tool.faults.holds.add(move |message| {
         let is_write = matches!(

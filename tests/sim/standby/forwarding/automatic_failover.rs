@@ -166,7 +166,8 @@ async fn lose_source(pair: &mut Pair, how: u64) {
         0 => pair.source.cluster.crash(&pair.source.cluster.nodes(), Crash::Kill).await,
         1 => pair.standby.cluster.to_source.cut(),
         _ => {
-            let (from, to) = (Endpoint::Mirror(MIRROR.to_owned()), Endpoint::Source);
+            let from = Endpoint::Mirror(MIRROR.to_owned());
+            let to = Endpoint::Source;
             let cut = Command::Cut { from, to, one_way: false, reset: false, dial: false };
             pair.standby.cluster.chaos().execute(cut).await.unwrap();
         }

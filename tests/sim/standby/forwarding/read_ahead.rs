@@ -42,7 +42,8 @@ fn five_batches_take_one_round_trip_and_cross_the_link_once() {
         // One batch takes a tenth of a round trip. Five in one response would add half of one.
         link.state().window = Some(u32::try_from(10 * BATCH_BYTES).unwrap());
         produce(standby, 0..WARM_UP).await;
-        let (began, bytes_before) = (Instant::now(), link.state().bytes);
+        let began = Instant::now();
+        let bytes_before = link.state().bytes;
         produce(standby, WARM_UP..WARM_UP + 100).await;
         let round_trips = began.elapsed().as_millis() / ROUND_TRIP.as_millis();
         assert!(round_trips <= 24, "{round_trips} round trips");

@@ -280,7 +280,8 @@ fn changes_of_what_the_standby_owns_last_and_leave_the_source_alone() {
             samples::growth("local"),
             samples::deletion("local"),
         ] {
-            let (source, before) = (contents(&pair.source).await, contents(&pair.standby).await);
+            let source = contents(&pair.source).await;
+            let before = contents(&pair.standby).await;
             assert_succeeds(&pair.standby, &request).await;
             let changed = contents(&pair.standby).await;
             assert_ne!(changed, before, "{request:?}");

@@ -69,14 +69,16 @@ impl<'a> Writer<'a> {
     /// An idempotent batch with the sequence as its value, and a key of this size.
     pub(super) fn numbered(&self, producer: i64, sequence: u16, key_bytes: usize) -> BatchBuilder {
         let now = self.site.brokers()[0].host.clock.wall_time();
-        let (key, value) = (vec![0; key_bytes], u64::from(sequence).to_be_bytes());
+        let key = vec![0; key_bytes];
+        let value = u64::from(sequence).to_be_bytes();
         BatchBuilder::new()
             .producer(ProducerId(producer), ProducerEpoch(0), Sequence(sequence.into()))
             .record(now, Some(&key[..]), Some(&value[..]))
     }
 
     pub(super) async fn send(&self, batch: BatchBuilder) -> Result<i64, ErrorCode> {
-        let (topic, timeout_ms) = (self.site.topic_id().unwrap(), TIMEOUT.as_millis().try_into());
+        let topic = self.site.topic_id().unwrap();
+        let timeout_ms = TIMEOUT.as_millis().try_into();
         let request =
             ProduceRequest::for_partition("", topic, 0, batch.build(), timeout_ms.unwrap());
         let response = self.connection.call(&request.into(), TIMEOUT).await.unwrap();

@@ -140,7 +140,8 @@ pub async fn upgrade_transactions(desk: &mut Desk) {
 
 pub async fn redirect_clients_both_ways(desk: &mut Desk) {
     desk.create("--bootstrap-port 9000").await;
-    let (admin, topics) = (desk.tool.standby(), TopicSelector::parse(".*"));
+    let admin = desk.tool.standby();
+    let topics = TopicSelector::parse(".*");
     let request = TopicRequest::new(MIRROR, &topics);
     let preview = Box::pin(stop::preview_losses(&admin, &request)).await.unwrap();
     let Some(Note::Port(notice)) = preview.outcome.notes.last() else { panic!("no note") };

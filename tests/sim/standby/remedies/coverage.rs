@@ -57,7 +57,8 @@ fn codes_with_remedies(samples: &[Value]) -> BTreeSet<String> {
 
 #[test]
 fn every_code_with_a_command_has_a_test_that_runs_it() {
-    let (sentences, samples) = (sentences(), samples());
+    let sentences = sentences();
+    let samples = samples();
     let sampled = BTreeSet::from_iter(samples.iter().filter_map(|sample| sample["code"].as_str()));
     let unsampled =
         Vec::from_iter(sentences.keys().filter(|code| !sampled.contains(code.as_str())));

@@ -112,7 +112,8 @@ pub fn run(setup: Setup, story: impl AsyncFnOnce(&mut Desk)) {
 /// Runs a row of the table of cases. If a finding offers a choice, each command gets its own run.
 pub fn run_case(name: &str, setup: Setup, cause: impl AsyncFn(&mut Desk)) {
     let code = name.replace('_', "-");
-    let (mut choice, mut choices) = (0, 1);
+    let mut choice = 0;
+    let mut choices = 1;
     while choice < choices {
         run(setup, async |desk| {
             Box::pin(cause(desk)).await;

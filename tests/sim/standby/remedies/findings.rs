@@ -59,7 +59,8 @@ pub async fn leave_topic_out(desk: &mut Desk) {
 
 pub async fn lower_batch_limit(desk: &mut Desk) {
     desk.create("").await;
-    let (standby, key) = (&desk.pair.standby, "max.message.bytes");
+    let standby = &desk.pair.standby;
+    let key = "max.message.bytes";
     standby.set(MIRROR_RESOURCE, MIRROR, "mirror.topic.properties.exclude", key).await;
     standby.set(TOPIC_RESOURCE, TOPIC, key, "1000").await;
 }

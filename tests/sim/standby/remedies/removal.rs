@@ -24,7 +24,8 @@ async fn assert_removed(desk: &Desk) {
 #[test]
 fn remove_keeps_all_copies_names_those_that_kafka_lacks_and_changes_nothing_there() {
     desk::run(Setup::Plain, async |desk| {
-        let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+        let kafka = &desk.pair.source;
+        let standby = &desk.pair.standby;
         for topic in ["lost", "written", "paused"] {
             kafka.create_topic(topic, 1).await;
             write(kafka, topic, 100).await;
@@ -96,8 +97,8 @@ fn forwarding_ends_only_after_the_applications_have_left_or_by_force() {
 async fn start_consumer(desk: &Desk) -> JoinHandle<()> {
     desk.pair.standby.commit(0, 1).await;
     let connection = Connection::new(&desk.pair.standby, "member", None);
-    let (mut member, mut assigned) =
-        (Member { id: "member".to_owned(), epoch: 0 }, BTreeSet::new());
+    let mut member = Member { id: "member".to_owned(), epoch: 0 };
+    let mut assigned = BTreeSet::new();
     connection.send_heartbeat(&mut member, &[TOPIC], &mut assigned).await;
     tokio::spawn(async move {
         loop {

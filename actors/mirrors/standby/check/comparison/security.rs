@@ -206,7 +206,8 @@ impl Comparer<'_> {
             quota.entity.iter().all(|part| self.is_checked(quotas::name(part)))
                 && !self.image.quotas.contains(quota)
         });
-        let (mut absent, mut overridden) = (Vec::new(), Vec::new());
+        let mut absent = Vec::new();
+        let mut overridden = Vec::new();
         for quota in &missing {
             let entities = quota.entity.iter().map(|part| Item::QuotaEntity {
                 kind: part.entity_type.clone(),

@@ -171,7 +171,8 @@ impl SourceGroup<'_> {
 
     /// These responses have no place for a message, so the log explains the client's error.
     fn warn(&self, message: &'static str) {
-        let (host, mirror) = (&self.context.host, self.context.mirror());
+        let host = &self.context.host;
+        let mirror = self.context.mirror();
         let limit = &host.standby.log_limit;
         limit.admit((self.group_id, message), host.clock.now(), || {
             tracing::warn!(mirror, group = ?Shortened(self.group_id), "{message}");

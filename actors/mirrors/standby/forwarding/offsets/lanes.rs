@@ -77,7 +77,8 @@ impl Lanes {
         loop {
             let taken = pool.state.lock().take(is_open);
             if let Some((number, cluster_id)) = taken {
-                let (pool, link) = (Arc::clone(&pool), client.reconnecting(broker, number));
+                let pool = Arc::clone(&pool);
+                let link = client.reconnecting(broker, number);
                 return Lane { pool, number, link, cluster_id, awaits_response: false };
             }
             pool.changed.notified().await;
@@ -129,7 +130,8 @@ impl PoolState {
 
     /// The broker may be at its limit of connections, so half of the lanes are given up.
     fn on_refused(&mut self) {
-        let (open, now) = (self.open_count(), Instant::now());
+        let open = self.open_count();
+        let now = Instant::now();
         self.reduced.take_if(|(_, until)| *until <= now);
         // Without any open connection, it is more likely down.
         if open > 0 {

@@ -47,7 +47,8 @@ pub fn failed_call(case: &Case<'_>) -> Option<Advice> {
 pub fn repeated_call(case: &Case<'_>) -> Option<Advice> {
     let sink = &case.results?.sink;
     require(sink.topic().is_none() && case.exceeds_deliveries()?)?;
-    let (history, since_ms) = (case.history, case.first_delivery_ms()?);
+    let history = case.history;
+    let since_ms = case.first_delivery_ms()?;
     let failed = history.failed_calls_since(since_ms).filter(|(.., call)| {
         (call.records.is_empty() || call.records.contains(&case.number))
             && matches!(call.failure, CallFailure::ResponseLost | CallFailure::Disconnected)

@@ -115,7 +115,8 @@ pub fn commit_despite_refused_write(case: &Case<'_>) -> Option<Advice> {
 }
 
 pub fn abort_without_rewind(case: &Case<'_>) -> Option<Advice> {
-    let (history, delivered_ms) = (case.history, case.last_delivery_ms()?);
+    let history = case.history;
+    let delivered_ms = case.last_delivery_ms()?;
     let commit = history.commits_past(case.input).next()?;
     let own = commit.transactional_id.as_ref()?;
     let aborted_ms = case.first_since(
@@ -159,7 +160,8 @@ pub fn skipped_batch(case: &Case<'_>) -> Option<Advice> {
 }
 
 pub fn dropped_batch(case: &Case<'_>) -> Option<Advice> {
-    let (history, committed_ms) = (case.history, case.committed_ms?);
+    let history = case.history;
+    let committed_ms = case.committed_ms?;
     let latest = history.entries_since(history.round.began_ms).iter().rfind(|entry| {
         entry.time_ms < committed_ms
             && matches!(entry.event, Event::RebalanceBegan | Event::RebalanceEnded)
@@ -182,7 +184,8 @@ fn is_overtaken_before(case: &Case<'_>, time_ms: f64) -> bool {
 
 /// The commit past a record that an instance was still working on when it ended.
 fn early_commit<'a>(case: &Case<'a>) -> Option<&'a RequestEntry> {
-    let (history, delivered_ms) = (case.history, case.last_delivery_ms()?);
+    let history = case.history;
+    let delivered_ms = case.last_delivery_ms()?;
     let commit = history.commits_past(case.input).next()?;
     let end_ms = history.first_end_since(delivered_ms)?;
     // If it had got further without trouble, it had dropped the record before its end.
@@ -215,7 +218,8 @@ pub fn commit_before_result(case: &Case<'_>) -> Option<Advice> {
 }
 
 pub fn skipped_redelivery(case: &Case<'_>) -> Option<Advice> {
-    let (first_ms, last_ms) = (case.first_delivery_ms()?, case.last_delivery_ms()?);
+    let first_ms = case.first_delivery_ms()?;
+    let last_ms = case.last_delivery_ms()?;
     require(!case.is_undisturbed_since(first_ms) && case.is_undisturbed_since(last_ms))?;
     require(case.committed_ms? > last_ms && is_overtaken_before(case, f64::INFINITY))?;
     let evidence = "The first attempt at the record was interrupted. When it came again, nothing \

@@ -7,9 +7,11 @@ use crate::judge::case::Case;
 use crate::plan::Requests;
 
 pub fn responds_before_write(case: &Case<'_>) -> Option<Advice> {
-    let (history, sent_ms) = (case.history, case.first_delivery_ms()?);
+    let history = case.history;
+    let sent_ms = case.first_delivery_ms()?;
     require(case.input.request.as_ref()?.resent_ms.is_none())?;
-    let (promised_ms, sink) = (case.committed_ms?, &case.results?.sink);
+    let promised_ms = case.committed_ms?;
+    let sink = &case.results?.sink;
     let evidence = match sink.topic() {
         Some(topic) => {
             // A service that waits for its write cannot have done so without an acknowledgement.
@@ -40,7 +42,8 @@ pub fn responds_before_write(case: &Case<'_>) -> Option<Advice> {
 }
 
 pub fn dual_write(case: &Case<'_>) -> Option<Advice> {
-    let (history, lacking) = (case.history, &case.results?.sink);
+    let history = case.history;
+    let lacking = &case.results?.sink;
     // The input of `--feed` is stored by the command, so the application has only one write.
     require(matches!(history.plan.requests, Some(Requests::Post { .. })))?;
     case.input.request.as_ref()?.declined.as_ref()?;

@@ -22,7 +22,8 @@ pub fn not_fenced(case: &Case<'_>) -> Option<Advice> {
             && commit.transactional_id != successor.transactional_id
             && offset_in(commit, &input.at) <= offset_in(successor, &input.at)
     })?;
-    let (old, new) = (stale.transactional_id.as_ref()?, successor.transactional_id.as_ref()?);
+    let old = stale.transactional_id.as_ref()?;
+    let new = successor.transactional_id.as_ref()?;
     let cure = "Add the offsets to the transaction with the group metadata from the time of the \
                 poll. If your library takes only the group's name, give a replacement the \
                 transactional id of the instance that it replaces.";
@@ -47,11 +48,13 @@ fn can_commit_in_transactions(case: &Case<'_>) -> bool {
 }
 
 pub fn offsets_outside_transaction(case: &Case<'_>) -> Option<Advice> {
-    let (history, at) = (case.history, &case.input.at);
+    let history = case.history;
+    let at = &case.input.at;
     require(has_transactions(case) && !history.habits.commits_in_transactions)?;
     require(can_commit_in_transactions(case))?;
     // An application with checkpoints of its own does not resume from its group's offsets.
-    let (first_ms, last_ms) = (case.first_delivery_ms()?, case.last_delivery_ms()?);
+    let first_ms = case.first_delivery_ms()?;
+    let last_ms = case.last_delivery_ms()?;
     history.requests_since(first_ms).find(|request| {
         let offset = offset_in(request, at);
         request.api == "OffsetFetch"

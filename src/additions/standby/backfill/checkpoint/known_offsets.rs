@@ -57,7 +57,8 @@ impl KnownOffsets {
     /// Notes that the source has lost the offsets from `intact_end` to `end` during a backfill.
     pub fn note_loss(&mut self, intact_end: SourceOffset, end: SourceOffset) {
         let earlier = self.lost.unwrap_or(LostOffsets { intact_end, highest: end });
-        let (intact_end, highest) = (earlier.intact_end.min(intact_end), earlier.highest.max(end));
+        let intact_end = earlier.intact_end.min(intact_end);
+        let highest = earlier.highest.max(end);
         self.lost = Some(LostOffsets { intact_end, highest });
         self.losses = self.losses.wrapping_add(1);
     }

@@ -125,7 +125,8 @@ mod tests {
         for (records, count) in
             [shifting, stranded].iter().flat_map(|records| [1, 2, 3].map(|n| (records, n)))
         {
-            let (mut checkpoint, earlier) = (backfilled(records), backfilled(&records[..count]));
+            let mut checkpoint = backfilled(records);
+            let earlier = backfilled(&records[..count]);
             checkpoint.announce([30].map(standby));
             let intact = IntactRecords { count: earlier.records, source_end: earlier.after_last };
             checkpoint.rewind_records(intact, earlier.next);

@@ -51,7 +51,8 @@ pub struct Store<'a> {
 
 impl<'a> Store<'a> {
     pub fn new(admin: &'a MirrorAdmin, options: &Options) -> Store<'a> {
-        let (mirror, are_frozen) = (options.mirror.clone(), options.are_frozen);
+        let mirror = options.mirror.clone();
+        let are_frozen = options.are_frozen;
         Store { admin, mirror, are_frozen, saves: Batcher::new(PARTITIONS_MAX) }
     }
 
@@ -199,7 +200,8 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<(
     if !partition.is_stored {
         return Ok(());
     }
-    let (topic, index) = (partition.topic.name(), partition.index());
+    let topic = partition.topic.name();
+    let index = partition.index();
     partition.checkpoint = serde_json::from_str(&stored.checkpoint).map_err(|cause| {
         let message = cause.to_string();
         FailbackFailure::MalformedCheckpoint { topic: topic.to_owned(), partition: index, message }

@@ -23,7 +23,8 @@ pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<Sta
         Box::pin(partition.standby.start()),
         Box::pin(partition.source.start())
     );
-    let (start, end) = (our_start?.max(their_start?.same_on_standby()), end?);
+    let start = our_start?.max(their_start?.same_on_standby());
+    let end = end?;
     let mut search = Search::new(start.into()..end.into());
     while let Some(probe) = search.probe() {
         search.record(Some(Box::pin(compare(partition, probe)).await?));

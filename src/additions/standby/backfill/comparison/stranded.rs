@@ -102,7 +102,10 @@ pub async fn find(
     source_stable_end: SourceOffset,
 ) -> Result<BTreeSet<StandbyOffset>> {
     let mut stranded = Box::pin(committed_on_standby(partition, from)).await?;
-    let (Some(&first), Some(&last)) = (stranded.first(), stranded.last()) else {
+    let Some(&first) = stranded.first() else {
+        return Ok(stranded);
+    };
+    let Some(&last) = stranded.last() else {
         return Ok(stranded);
     };
     let source_start = partition.source.start().await?;

@@ -97,7 +97,8 @@ pub async fn wait_for_transactions(
     partitions: &[Partition],
     confirmed: &[OpenTransaction],
 ) -> Result<SourceEnds> {
-    let (began, wait) = (Instant::now(), Wait::new(timeout(context), PAUSE));
+    let began = Instant::now();
+    let wait = Wait::new(timeout(context), PAUSE);
     let mut next_notice = Duration::ZERO;
     loop {
         let (ends, _) = Box::pin(find_hanging(context, partitions)).await?;

@@ -118,7 +118,8 @@ async fn plan_lowering<'g>(
     let partitions = BTreeMap::from_iter(partitions.map(|partition| (&partition.id, partition)));
     let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
         let commits = group.commits.keys().filter_map(|id| {
-            let (partition, log) = (partitions.get(id)?, *starts.get(id)?..*ends.get(id)?);
+            let partition = partitions.get(id)?;
+            let log = *starts.get(id)?..*ends.get(id)?;
             let Partition { checkpoint, mirrored_end, .. } = partition;
             let offset = source_offset_in(&from, id)?;
             let offset =

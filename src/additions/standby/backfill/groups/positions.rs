@@ -167,7 +167,8 @@ async fn translation(
     let translated = translate(partition, offsets, ShiftedOffsets::LookUp).await?;
     // The staging log keeps the records that the source deletes.
     let in_staging_log = |old: StandbyOffset| translated[&old].offset - translated[&old].deleted;
-    let (mut groups, mut has_gone_on) = (Vec::new(), false);
+    let mut groups = Vec::new();
+    let mut has_gone_on = false;
     for reader in readers {
         if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
             let offsets = Offsets {

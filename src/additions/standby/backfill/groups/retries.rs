@@ -68,7 +68,8 @@ mod tests {
     }
 
     fn resumes(checkpoint: &Checkpoint, first_backfilled: i64, offset: i64) -> (i64, bool) {
-        let (first_backfilled, offset) = (standby(first_backfilled), standby(offset));
+        let first_backfilled = standby(first_backfilled);
+        let offset = standby(offset);
         let resumed = first_unread(checkpoint, offset).unwrap_or(source(20));
         (resumed.get(), repeats(checkpoint, first_backfilled, offset, resumed))
     }

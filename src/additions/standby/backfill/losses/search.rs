@@ -100,7 +100,8 @@ async fn count_back(
 ) -> Result<Option<StandbyOffset>> {
     let mut remaining = count;
     for step in steps_back(offsets) {
-        let (mut chunks, mut found) = (partition.chunks(step.clone()), Vec::new());
+        let mut chunks = partition.chunks(step.clone());
+        let mut found = Vec::new();
         while let Some(chunk) = chunks.next().await? {
             found.extend(chunk.iter().map(LocalRecord::offset));
         }
@@ -121,7 +122,8 @@ async fn end_of_kept(
 ) -> Result<Option<StandbyOffset>> {
     let Partition { topic, checkpoint, .. } = partition;
     let removed = usize::try_from(removed_offsets(partition, offsets.clone()).await?.max(0))?;
-    let (mut chunks, mut candidates) = (partition.chunks(offsets), Vec::new());
+    let mut chunks = partition.chunks(offsets);
+    let mut candidates = Vec::new();
     while candidates.len() < removed
         && let Some(chunk) = chunks.next().await?
     {
@@ -171,7 +173,8 @@ fn end_of_equal_state(
     records: &[KeyedRecord],
     at_source: &BTreeMap<u64, u64>,
 ) -> Option<StandbyOffset> {
-    let (mut different_keys, mut end) = (BTreeSet::new(), None);
+    let mut different_keys = BTreeSet::new();
+    let mut end = None;
     for record in records {
         if at_source.get(&record.key) == Some(&record.content) {
             different_keys.remove(&record.key);

@@ -104,7 +104,9 @@ mod tests {
 
     #[test]
     fn duration_counts_bytes_padding_and_fillers_and_obeys_the_rate() {
-        let (bytes, padding, fillers) = (300_000_000, 1_000_000_000, 100_000);
+        let bytes = 300_000_000;
+        let padding = 1_000_000_000;
+        let fillers = 100_000;
         let totals = [Totals { bytes, padding, fillers, ..Totals::default() }];
         let seconds =
             [None, Some(1)].map(|rate| duration(&totals, Duration::ZERO, rate).as_secs());

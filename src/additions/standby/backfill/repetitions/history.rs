@@ -134,6 +134,7 @@ impl History {
 /// Returns `None` for a tombstone, and for the other types of records. A value begins with its
 /// version in two bytes, and the offset.
 fn parse_commit(record: Record) -> Option<(Reader, i64)> {
-    let (reader, value) = (parse_commit_key(&record.key?)?, record.value?);
+    let reader = parse_commit_key(&record.key?)?;
+    let value = record.value?;
     Some((reader, i64::from_be_bytes(*value.get(2..)?.first_chunk()?)))
 }

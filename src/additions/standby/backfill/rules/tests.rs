@@ -24,7 +24,8 @@ fn words(command: &str) -> impl Iterator<Item = (&str, i64)> {
 
 /// The group's coordinator on the standby stores an offset.
 fn store(pair: &mut OffsetPair<'_>, how: &str, offset: i64) -> bool {
-    let (origin, never) = (pair.origin, TimestampMs::NONE);
+    let origin = pair.origin;
+    let never = TimestampMs::NONE;
     let copy = OffsetOrigin::of_copy(offset, never);
     pair.origin = match how {
         "copied" => copy,
@@ -48,7 +49,8 @@ fn store(pair: &mut OffsetPair<'_>, how: &str, offset: i64) -> bool {
 /// special circumstances. The output has the finding, and whose offset counts with each option.
 fn choose(command: &str) -> String {
     let mut pair = OffsetPair { group: "g", divergence: standby(100), ..OffsetPair::default() };
-    let (mut known, mut time) = (KnownOffsets::default(), CommitTime::Unknown);
+    let mut known = KnownOffsets::default();
+    let mut time = CommitTime::Unknown;
     for (name, number) in words(command) {
         match name {
             _ if store(&mut pair, name, number) => {}
@@ -74,7 +76,8 @@ fn choose(command: &str) -> String {
         Cluster::Standby => "the standby's",
     };
     assert_eq!(name(Some(Cluster::Standby)), name(None));
-    let (usual, with_option) = (name(None), name(Some(Cluster::Source)));
+    let usual = name(None);
+    let with_option = name(Some(Cluster::Source));
     let result = match (on_both, usual == with_option) {
         (true, false) => "the operator must choose".to_owned(),
         (false, false) => format!("{usual} offset, or {with_option} with --offsets kafka"),
@@ -90,8 +93,10 @@ fn each_history_leads_to_the_offset_in_the_script() {
 
 fn lower(command: &str) -> String {
     let mut checkpoint = Checkpoint::new(standby(100), source(100));
-    let (mut log, mut offset) = (source(0)..source(100), source(0));
-    let (mut mirrored_end, mut fillers) = (standby(100), Fillers::Always);
+    let mut log = source(0)..source(100);
+    let mut offset = source(0);
+    let mut mirrored_end = standby(100);
+    let mut fillers = Fillers::Always;
     for (name, number) in words(command) {
         match name {
             "kafka" => offset = source(number),
@@ -120,7 +125,8 @@ fn place_group(command: &str) -> String {
     let mut checkpoint =
         Checkpoint { after_last: source(120), ..Checkpoint::new(standby(100), source(100)) };
     let mut starts = LogStarts { source: source(0), copy: Some(standby(0)) };
-    let (mut translation, mut at_source) = (TranslatedOffset::exact(source(0)), None);
+    let mut translation = TranslatedOffset::exact(source(0));
+    let mut at_source = None;
     for (name, number) in words(command) {
         match name {
             "translated" => translation.offset = source(number),
@@ -152,8 +158,9 @@ fn group_resumes_inside_the_sources_log_and_skips_only_exported_records() {
 
 fn resume(command: &str) -> String {
     let mut offsets = Offsets { group: "g", source_end: source(200), ..Offsets::default() };
-    let (mut pair, mut known, mut preferred) =
-        (OffsetPair::default(), KnownOffsets::default(), None);
+    let mut pair = OffsetPair::default();
+    let mut known = KnownOffsets::default();
+    let mut preferred = None;
     for (name, number) in words(command) {
         match name {
             _ if store(&mut pair, name, number) => offsets.translated = source(number),

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn seed_that_never_opens_counts_as_a_stall() {
-        let (id, began) = (TopicPartition::new("orders", 0), Instant::now());
+        let id = TopicPartition::new("orders", 0);
+        let began = Instant::now();
         let mut backlog = Backlog::default();
         let idle_times =
             [Duration::ZERO, SEED_TIMEOUT, SEED_TIMEOUT + STALL_TIMEOUT].map(|time| {
@@ -94,7 +95,8 @@ mod tests {
         let id = TopicPartition::new("orders", 0);
         let ends = SourceOffsets::from([(id.clone(), source(10))]);
         for has_enough_replicas in [false, true] {
-            let (mut backlog, mut now) = (Backlog::default(), Instant::now());
+            let mut backlog = Backlog::default();
+            let mut now = Instant::now();
             let steps = [(1, 100), (1, 100), (0, 150), (0, 180), (0, 180), (0, 180)];
             let mut leader_bytes = 200;
             let idle_seconds = steps.map(|(seeding_replicas, replica_bytes)| {

@@ -83,7 +83,8 @@ impl Consents {
         let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
         let searches = partitions.iter().map(async |partition| {
             let id = &partition.id;
-            let (consent, log) = (self.get(id), logs.get(id));
+            let consent = self.get(id);
+            let log = logs.get(id);
             let source_start =
                 source_starts[id].max(SourceOffset::new(log.map_or(0, |log| log.start_offset)));
             if source_start == consent.source_start {
@@ -198,7 +199,8 @@ async fn save(
     offsets: &Range<StandbyOffset>,
     sink: &mut dyn Sink,
 ) -> Result<u64> {
-    let (topic, index) = (partition.topic.name(), partition.index());
+    let topic = partition.topic.name();
+    let index = partition.index();
     let mut unread = offsets.clone();
     let mut reader = partition.standby.reader(unread.clone(), Isolation::Committed);
     let mut records = 0;

@@ -36,7 +36,8 @@ impl BlockingTransaction {
         let known = known.filter(|(other, offset, _)| other == id && *offset == log.stable_end);
         let since = known.map_or(now, |(.., since)| since);
         if now - since >= TRANSACTION_TIMEOUT_MAX {
-            let (partition, offset) = (id.clone(), log.stable_end);
+            let partition = id.clone();
+            let offset = log.stable_end;
             return Err(FailbackFailure::StagingTransactionOpen { partition, offset });
         }
         self.0 = Some((id.clone(), log.stable_end, since));
@@ -69,11 +70,13 @@ mod tests {
 
     #[test]
     fn transaction_that_stays_open_ends_the_wait_although_the_log_grows() {
-        let (id, began) = (TopicPartition::new("t", 0), Instant::now());
+        let id = TopicPartition::new("t", 0);
+        let began = Instant::now();
         let mut blocking = BlockingTransaction::default();
         let mut check = |stable_end, high_watermark, minutes: u64| {
             let log = DescribedLog { stable_end, high_watermark, ..Default::default() };
-            let (logs, ends) = ([(id.clone(), log)].into(), [(id.clone(), source(20))].into());
+            let logs = [(id.clone(), log)].into();
+            let ends = [(id.clone(), source(20))].into();
             blocking.check(&logs, &ends, began + std::time::Duration::from_secs(minutes * 60))
         };
         assert!(check(5, 19, 0).is_ok() && check(5, 20, 20).is_ok() && check(6, 30, 40).is_ok());

@@ -63,7 +63,8 @@ pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOff
 /// since. A checkpoint cannot go back to them.
 pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
     let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
-    let (topic, index) = (&partition.topic.standby, partition.index());
+    let topic = &partition.topic.standby;
+    let index = partition.index();
     let start = start.max(checkpoint.start).max(partition.standby.start().await?);
     let passed = checkpoint.announced.back().map_or(checkpoint.next, |(_, end)| *end).min(end);
     if passed <= start {

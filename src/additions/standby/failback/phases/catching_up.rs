@@ -19,7 +19,8 @@ pub(in crate::failback) enum CatchingUp {
 impl CatchingUp {
     pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Ending> {
         run.enter(Phase::CatchingUp);
-        let (admin, mirror) = (run.admin, &run.options.mirror);
+        let admin = run.admin;
+        let mirror = &run.options.mirror;
         let topics = match self {
             CatchingUp::Topics(topics) => topics,
             CatchingUp::AllTopics => copying_topics(admin, mirror).await?,

@@ -42,7 +42,8 @@ impl Exporting {
             // The staging topics of an earlier run would only take space.
             run.staging_lease.client().stage(Vec::new()).await?;
         }
-        let (source, options) = (self.plan.source.clone(), self.plan.backfill_options.clone());
+        let source = self.plan.source.clone();
+        let options = self.plan.backfill_options.clone();
         let opening = Backfill::open(run.admin, source, options, run.operator.now(), on_progress);
         Ok(Box::pin(opening).await?)
     }

@@ -32,7 +32,8 @@ impl Following {
     pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Option<Resuming>> {
         run.enter(Phase::Following);
         let Run { admin, options, scope, .. } = *run;
-        let (mirror, topics) = (&options.mirror, &scope.selected_topics);
+        let mirror = &options.mirror;
+        let topics = &scope.selected_topics;
         let ids = scope.rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition));
         let ids = Vec::from_iter(ids);
         // An application may have found the standby since the plan was made.

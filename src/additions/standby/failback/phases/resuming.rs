@@ -47,7 +47,8 @@ impl Resuming {
     /// request names topics that are mirrored already, because the port is redirected to the
     /// source only when some topic is started.
     async fn restart_mirror<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
-        let (scope, returned) = (run.scope, &self.returned_topics);
+        let scope = run.scope;
+        let returned = &self.returned_topics;
         let running = if returned.is_empty() { &scope.running_topics } else { returned };
         let topics = TopicSelector { literals: running.clone(), ..scope.topics.clone() };
         let request = TopicRequest { topics: &topics, ..scope.start_request(&run.options.mirror) };

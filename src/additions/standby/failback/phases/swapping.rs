@@ -202,7 +202,8 @@ impl PendingSwap {
         if !Box::pin(positions::are_current(&backfill.context, positions)).await? {
             return Ok(false);
         }
-        let (began, mut wait) = (Instant::now(), Wait::new(SEAL_TIMEOUT, POLL_PAUSE_MIN));
+        let began = Instant::now();
+        let mut wait = Wait::new(SEAL_TIMEOUT, POLL_PAUSE_MIN);
         loop {
             let obstacles = match backfill.staging().swap(seal, required).await {
                 // Another run may only have lifted the seal, to make its plan.

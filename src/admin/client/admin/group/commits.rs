@@ -100,7 +100,8 @@ impl Group {
         stable: bool,
         is_wanted: &impl Fn(&TopicPartition) -> bool,
     ) -> Result<(Commits, CommitMetadata)> {
-        let (mut commits, mut metadata) = (Commits::new(), CommitMetadata::new());
+        let mut commits = Commits::new();
+        let mut metadata = CommitMetadata::new();
         if self.is_share {
             commits.extend(
                 self.start_offsets().await?.into_iter().filter(|start| is_wanted(&start.0)),

@@ -313,7 +313,8 @@ mod tests {
     #[test]
     fn an_assignment_with_an_overlong_topic_name_is_malformed() {
         let with_name_of = |length: u8| {
-            let (before, after) = ([0, 0, 0, 0, 0, 1, 0, length], [0, 0, 0, 1, 0, 0, 0, 7]);
+            let before = [0, 0, 0, 0, 0, 1, 0, length];
+            let after = [0, 0, 0, 1, 0, 0, 0, 7];
             assigned(&[&before[..], &vec![b't'; length.into()], &after, &[0; 4]].concat().into())
         };
         assert_eq!(with_name_of(249), Some(vec![TopicPartition::new("t".repeat(249), 7)]));

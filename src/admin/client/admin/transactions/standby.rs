@@ -202,7 +202,8 @@ impl Admin {
 
     /// The broker that coordinates each of the [`probe_ids`]. Fails if one has no coordinator.
     async fn probe_coordinators(&self, brokers: &[i32]) -> Result<BTreeMap<String, i32>> {
-        let (ids, mut coordinators) = (probe_ids(), BTreeMap::new());
+        let ids = probe_ids();
+        let mut coordinators = BTreeMap::new();
         for &broker in brokers {
             for state in describe_at(self, broker, ids.clone()).await? {
                 let code = ErrorCode::from_code(state.error_code);

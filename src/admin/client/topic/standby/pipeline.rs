@@ -91,7 +91,8 @@ impl Pipeline {
             let withheld = Error::Failed("an earlier write has failed".to_owned());
             return self.calls.push_back(MaybeDone::Done(Err(withheld)));
         }
-        let (connection, timeout) = (self.connection.clone(), self.timeout);
+        let connection = self.connection.clone();
+        let timeout = self.timeout;
         let call = async move { decode(connection.call(&request, timeout).await?) };
         // Tokio's budget must not postpone the request, which is queued when it is first polled.
         self.calls.push_back(maybe_done(tokio::task::unconstrained(call).boxed_local()));

@@ -99,7 +99,8 @@ mod tests {
         at_destination: &'a mut PartitionRow,
     ) -> &'a mut ForwardingStatus {
         status.partitions[0].high_watermark = 101;
-        let (forwarded_records, observed_ms) = (1, 60_000);
+        let forwarded_records = 1;
+        let observed_ms = 60_000;
         at_destination.forwarding.insert(ForwardingStatus {
             forwarded_records,
             observed_ms,

@@ -37,7 +37,8 @@ pub(super) fn active_after(change: Change) -> [Vec<Activity>; 3] {
     }];
     let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
     let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };
-    let (mut drain, start) = (Drain::default(), Instant::now());
+    let mut drain = Drain::default();
+    let start = Instant::now();
     let mut rows = [row("a", 0, 0).with(|row| row.destination.write_gap_ms = Some(0))];
     drain.update(&status, &rows, start, start);
     change(&mut status, &mut rows[0]);

@@ -105,7 +105,8 @@ mod tests {
 
     #[test]
     fn rates_are_averages_over_the_window() {
-        let (mut rates, start) = (Rates::default(), Instant::now());
+        let mut rates = Rates::default();
+        let start = Instant::now();
         let second = Duration::from_secs(1);
         assert_eq!(rates.of(&at(0, 0)), None);
         rates.add(start, &[at(0, 0).with(|row| row.source.end_offset = None)]);
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_copy_that_advances_once_a_minute_still_has_a_rate() {
-        let (mut rates, start) = (Rates::default(), Instant::now());
+        let mut rates = Rates::default();
+        let start = Instant::now();
         let at = |copied| PartitionRow { lag: Some(1_000 - copied), ..at(1_000, copied) };
         for index in 0..900 {
             let now = start + Duration::from_secs(2 * index);

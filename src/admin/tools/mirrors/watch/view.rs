@@ -219,7 +219,8 @@ mod tests {
             };
             all.map(one).collect()
         };
-        let (mut rates, start) = (Rates::default(), Instant::now());
+        let mut rates = Rates::default();
+        let start = Instant::now();
         rates.add(start, &rows(0));
         rates.add(start + Duration::from_secs(2), &rows(20));
         let status = MirrorStatus {
@@ -280,7 +281,8 @@ mod tests {
             text
         };
         let few = drawn(5);
-        let (problem, sync) = (few.find("problem 4").unwrap(), few.find("last syncs").unwrap());
+        let problem = few.find("problem 4").unwrap();
+        let sync = few.find("last syncs").unwrap();
         assert!(problem < sync && !few.contains("--describe"), "{few}");
         let many = drawn(15);
         // 31 lines in the place of 21, the last of which says so.

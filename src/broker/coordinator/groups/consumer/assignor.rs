@@ -153,7 +153,8 @@ impl<'a> Shares<'a> {
     /// One pass that moves partitions from the heaviest members to the lightest. Returns whether
     /// any moved, which may have made other moves possible.
     fn balance(&mut self) -> bool {
-        let (mut donors, mut has_moved) = (self.by_load.clone(), false);
+        let mut donors = self.by_load.clone();
+        let mut has_moved = false;
         while let Some((_, donor)) = donors.pop_last() {
             if let Some((receiver, topic)) = self.receiver(donor) {
                 let slot = self.take(donor, topic);

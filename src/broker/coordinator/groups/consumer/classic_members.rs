@@ -85,7 +85,8 @@ pub(super) fn assignment(cx: &Context<'_>, member: &Member) -> Bytes {
 
 impl Groups {
     pub(in crate::groups) fn join_consumer_group(&mut self, cx: &mut Context<'_>, join: &Join) {
-        let (group_id, api_version) = (&join.request.group_id, join.api_version);
+        let group_id = &join.request.group_id;
+        let api_version = join.api_version;
         let Some(group) = self.consumer.get_mut(group_id) else { return };
         let is_unnamed = join.request.member_id.is_empty();
         let id =
@@ -170,7 +171,8 @@ impl ConsumerGroup {
         id: &str,
     ) -> Result<JoinGroupResponse, ErrorCode> {
         let instance_id = join.request.group_instance_id.as_deref();
-        let (joining, known) = (join.member(id.to_owned()), self.predecessor(id, instance_id));
+        let joining = join.member(id.to_owned());
+        let known = self.predecessor(id, instance_id);
         self.check_room(cx, known.is_none())?;
         let limits = &cx.config.consumer;
         let may_mix = limits.allows_upgrade
@@ -237,7 +239,8 @@ impl ConsumerGroup {
         cx: &mut Context<'_>,
         request: &SyncGroupRequest,
     ) -> Result<SyncGroupResponse, ErrorCode> {
-        let (id, instance_id) = (&request.member_id, request.group_instance_id.as_deref());
+        let id = &request.member_id;
+        let instance_id = request.group_instance_id.as_deref();
         let member = self.classic_member(id, instance_id, request.generation_id)?;
         let name = protocol_of(member).map(|protocol| &protocol.name);
         if request.protocol_type.as_ref().is_some_and(|sent| sent != PROTOCOL_TYPE)
@@ -268,7 +271,8 @@ impl ConsumerGroup {
         cx: &mut Context<'_>,
         request: &HeartbeatRequest,
     ) -> Result<(), ErrorCode> {
-        let (id, instance_id) = (&request.member_id, request.group_instance_id.as_deref());
+        let id = &request.member_id;
+        let instance_id = request.group_instance_id.as_deref();
         self.classic_member(id, instance_id, request.generation_id)?;
         self.touch(cx, id);
         self.refresh(cx, false);

@@ -225,7 +225,8 @@ impl ConsumerGroup {
         cx: &mut Context<'_>,
         heartbeat: ConsumerHeartbeat,
     ) -> Result<ConsumerGroupHeartbeatResponse, GroupRefusal> {
-        let (request, owned) = (&heartbeat.request, heartbeat.owned());
+        let request = &heartbeat.request;
+        let owned = heartbeat.owned();
         let id = request.member_id.as_str();
         let profile = self.admit(cx, &heartbeat)?;
         self.identify(cx, heartbeat.sender(), owned.as_ref())?;

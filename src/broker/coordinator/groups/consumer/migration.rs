@@ -150,7 +150,8 @@ fn downgraded(cx: &Context<'_>, group: &ConsumerGroup) -> Option<Group> {
     }
     let mut classic = Group::new(&group.id, cx.now);
     for (id, member) in members {
-        let (profile, metadata) = (member.profile.clone(), member.classic()?);
+        let profile = member.profile.clone();
+        let metadata = member.classic()?;
         let protocols = metadata.supported_protocols.iter();
         let member = ClassicMember {
             id: id.clone(),

@@ -109,7 +109,8 @@ impl Groups {
         reply: Option<(RequestId, PendingReply)>,
     ) {
         if let Some(group) = self.modern_mut(group_id) {
-            let (kind, keys) = (group.kind(), Vec::from_iter(group.take_changed()));
+            let kind = group.kind();
+            let keys = Vec::from_iter(group.take_changed());
             self.outdate(group_id, kind, keys);
         }
         let journal = self.journals.entry(group_id.to_owned()).or_default();

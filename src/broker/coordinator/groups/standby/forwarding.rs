@@ -245,7 +245,8 @@ impl GroupMachine {
         let repair = is_repair_due.then(|| self.begin_repair(now, group_id)).flatten();
         if let Some(call) = repair.or_else(|| self.next_call(now, group_id, &mut out)) {
             self.last_token += 1;
-            let (token, step) = (Token(self.last_token), call.step.clone());
+            let token = Token(self.last_token);
+            let step = call.step.clone();
             self.standby.versions.begin_changes(group_id, &step);
             self.standby.calls.insert(token, call);
             self.forwarded_group(group_id).has_call = true;
@@ -390,7 +391,8 @@ impl GroupMachine {
         result: &OffsetResult,
     ) -> Effects<Self> {
         let Some(call) = self.standby.calls.remove(&token) else { return Vec::new() };
-        let (group_id, mut out) = (call.group_id.clone(), Vec::new());
+        let group_id = call.group_id.clone();
+        let mut out = Vec::new();
         let is_owned = |id: &TopicIdPartition| self.mirrored.source_owns(&group_id, id.topic_id);
         let has_same_owner = call.step.partitions().iter().all(is_owned);
         // A group that the source lacks is still deleted here.

@@ -266,7 +266,8 @@ impl World {
 
     fn delete_topic(&mut self, topic_id: u128) {
         let topic = ("t".to_owned(), Uuid::from_u128(topic_id));
-        let (topics, until) = (BTreeSet::from([topic]), self.now);
+        let topics = BTreeSet::from([topic]);
+        let until = self.now;
         self.send(GroupCommand::TopicsDeleted { topics, until });
     }
 
@@ -376,7 +377,8 @@ fn join_with(world: &mut World, names: impl Iterator<Item = String>, frame: &Byt
 #[test]
 fn members_with_very_many_protocols_agree_on_one() {
     // Comparing each name with all others would take minutes.
-    let (mut world, frame) = (World::new(), Bytes::from_static(b"m"));
+    let mut world = World::new();
+    let frame = Bytes::from_static(b"m");
     let names = |numbers: std::ops::Range<u32>| numbers.map(|number| format!("{number:06}"));
     join_with(&mut world, names(0..60_000).rev(), &frame);
     join_with(&mut world, names(59_990..120_000), &frame);
@@ -389,7 +391,8 @@ fn members_with_very_many_protocols_agree_on_one() {
 
 #[test]
 fn group_does_not_retain_the_request_buffer() {
-    let (mut world, frame) = (World::new(), Bytes::from(vec![7; 1_000_000]));
+    let mut world = World::new();
+    let frame = Bytes::from(vec![7; 1_000_000]);
     join_with(&mut world, ["range".to_owned()].into_iter(), &frame);
     world.end_join_phase();
     let member_id = world.members[0].clone();

@@ -442,7 +442,8 @@ fn commit(words: &Words<'_>) -> GroupCommand {
     if id == ProducerId::NONE {
         return GroupCommand::CommitOffsets { request, api_version: words.version(8) };
     }
-    let (epoch, guard) = (ProducerEpoch(0), TransactionGuard::None);
+    let epoch = ProducerEpoch(0);
+    let guard = TransactionGuard::None;
     let producer = TransactionalProducer { id, epoch, guard };
     GroupCommand::CommitInTransaction { request, producer }
 }

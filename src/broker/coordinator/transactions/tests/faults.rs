@@ -127,7 +127,8 @@ fn exhausted_epoch_yields_a_new_id_at_init() {
 
 #[test]
 fn exhausted_epoch_yields_a_new_id_at_the_end_of_a_transaction() {
-    let (last, new) = (at_epoch(LAST_EPOCH), Producer::new(8, 0));
+    let last = at_epoch(LAST_EPOCH);
+    let new = Producer::new(8, 0);
     let mut world = World::exhausted(EpochPerTransaction);
     world.begin(last, "a");
     let protocol = EpochPerTransaction;

@@ -234,7 +234,8 @@ fn abort_releases_offsets_and_serves_requests_only_after_the_source_has_answered
 
 #[test]
 fn exhausted_producer_gets_its_next_id_from_the_source() {
-    let (last, next) = (Producer::new(1_000, LAST_EPOCH), Producer::new(2_000, 0));
+    let last = Producer::new(1_000, LAST_EPOCH);
+    let next = Producer::new(2_000, 0);
     let (mut world, commit) = World::asking(last);
     world.answer(asked(Accepted(next), COMMITTED));
     assert_eq!(world.replies[&commit], Done(next));
@@ -245,7 +246,8 @@ fn exhausted_producer_gets_its_next_id_from_the_source() {
 
 #[test]
 fn first_local_transaction_replaces_the_producer_id_of_the_source() {
-    let (mut world, local) = (World::forwarded(SECOND), Producer::new(8, 0));
+    let mut world = World::forwarded(SECOND);
+    let local = Producer::new(8, 0);
     world.set_forwarding(false);
     world.begin(SECOND, "a");
     assert_eq!(world.call(world.end(SECOND, Commit)), Done(local));
@@ -256,7 +258,8 @@ fn first_local_transaction_replaces_the_producer_id_of_the_source() {
 
 #[test]
 fn producer_whose_transaction_the_stop_aborted_continues_with_a_local_id() {
-    let (mut world, local) = (World::open(FIRST), Producer::new(8, 0));
+    let mut world = World::open(FIRST);
+    let local = Producer::new(8, 0);
     world.set_forwarding(false);
     world.answer(Aborted(Abandoned));
     assert_eq!(world.call(world.end(FIRST, Abort)), Done(local));

@@ -34,7 +34,8 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
         has_copied_topic: false,
         is_same_topic: true,
     };
-    let (leader_epoch, desired) = (LeaderEpoch(3), DesiredState::Active);
+    let leader_epoch = LeaderEpoch(3);
+    let desired = DesiredState::Active;
     let retries = FailureRetries::default();
     let lead = Lead { leader_epoch, desired, record, jitter_seed: 0, retries };
     let (machine, _) = PartitionMirror::preview(lead, false);

@@ -484,7 +484,8 @@ fn stop_cancels_a_pending_truncation() {
     let LeadershipEvent::BecameLeader(Lead { record, .. }) = &leadership else {
         panic!("another event: {leadership:?}");
     };
-    let (desired, record) = (DesiredState::Stopped, *record);
+    let desired = DesiredState::Stopped;
+    let record = *record;
     let events: [MirrorEvent; 3] = [
         leadership.into(),
         StoreEvent::Read(Some(row)).into(),

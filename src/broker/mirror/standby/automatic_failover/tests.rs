@@ -306,7 +306,9 @@ fn trigger(rows: &[(&str, &Row)], is_source_replaced: bool) -> Option<Trigger> {
 
 #[test]
 fn outage_is_a_trigger_if_it_hits_most_partitions_and_writes_have_failed() {
-    let (up, idle, down) = (&blocked(current()), &unavailable(), &blocked(unavailable()));
+    let up = &blocked(current());
+    let idle = &unavailable();
+    let down = &blocked(unavailable());
     let deleted = &failed(&Problem::TopicDeleted);
     let new = &Row { destination_offset: 0, ..down.clone() };
     let mut committing = unavailable();

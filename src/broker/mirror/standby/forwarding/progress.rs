@@ -99,7 +99,8 @@ impl<R: ClientRequest> Forwarding<R> {
         queue: &Queue<R>,
         context: &Context<'_>,
     ) -> Option<Problem> {
-        let (acks, now) = (pending.write.acks, context.now);
+        let acks = pending.write.acks;
+        let now = context.now;
         let fault = match self.route_of(pending) {
             Route::Nowhere(state) => self.not_copying(state),
             Route::Source if acks == Acks::All && !self.can_commit(context) => {
@@ -244,7 +245,8 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     fn send_queued(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
-        let (sent, window) = (queue.sent_count(), queue.window(context.now));
+        let sent = queue.sent_count();
+        let window = queue.window(context.now);
         for (index, pending) in queue.writes.iter_mut().enumerate().take(window).skip(sent) {
             let acks = pending.write.acks;
             let awaits_predecessor = index > 0 && !may_pipeline(pending.header(), context);

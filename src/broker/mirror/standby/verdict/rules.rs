@@ -150,9 +150,11 @@ fn login(facts: LoginFacts<'_>, compared: &[Finding]) -> Option<Problem> {
 
 fn certificates(facts: &Facts<'_>) -> [Option<Finding>; 2] {
     const DAY_MS: i64 = 86_400_000;
-    let (mut expired, mut expiring) = (Vec::new(), Vec::new());
+    let mut expired = Vec::new();
+    let mut expiring = Vec::new();
     for certificate in &facts.certificates {
-        let (broker, store) = (certificate.broker_id, certificate.store.clone());
+        let broker = certificate.broker_id;
+        let store = certificate.store.clone();
         let remaining_ms = certificate.expiry_ms.saturating_sub(facts.now_ms);
         if remaining_ms >= 0 {
             let days = remaining_ms / DAY_MS + 1;

@@ -122,7 +122,8 @@ async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
     match location {
         JwksLocation::File(path) => {
             let read = move || {
-                let (file, mut text) = (std::fs::File::open(path)?, Vec::new());
+                let file = std::fs::File::open(path)?;
+                let mut text = Vec::new();
                 file.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut text).map(|_| text)
             };
             tokio::task::spawn_blocking(read).await?

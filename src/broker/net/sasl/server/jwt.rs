@@ -79,7 +79,8 @@ impl TokenValidator {
             time.ok_or_else(|| malformed(name))
         };
         let now = UNIX_EPOCH.elapsed().map_err(|_| invalid("this node's clock is wrong"))?;
-        let (expiry, skew) = (time("exp")?, self.config.clock_skew);
+        let expiry = time("exp")?;
+        let skew = self.config.clock_skew;
         if !claims["nbf"].is_null() && time("nbf")?.saturating_sub(now) > skew {
             return Err(invalid("it is not valid yet"));
         }

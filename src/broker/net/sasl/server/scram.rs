@@ -36,7 +36,8 @@ impl Challenge {
         }
         let (acting_as, first) = split_header(message)?;
         let mut fields = first.split(',');
-        let (user, nonce) = (unescaped(field(&mut fields, "n=")?), field(&mut fields, "r=")?);
+        let user = unescaped(field(&mut fields, "n=")?);
+        let nonce = field(&mut fields, "r=")?;
         if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
             return Err(LoginError::DelegationToken);
         }
@@ -62,7 +63,8 @@ impl Challenge {
         let (last, proof) = message.rsplit_once(",p=").ok_or(LoginError::Malformed)?;
         let proof = BASE64_STANDARD.decode(proof).map_err(|_| LoginError::Malformed)?;
         let mut fields = last.split(',');
-        let (header, nonce) = (field(&mut fields, "c=")?, field(&mut fields, "r=")?);
+        let header = field(&mut fields, "c=")?;
+        let nonce = field(&mut fields, "r=")?;
         let Challenge { mechanism, credential, .. } = self;
         let exchange = format!("{},{},{last}", self.first, self.message());
         let signature = mechanism.sign(&credential.stored_key, exchange.as_bytes());

@@ -20,7 +20,8 @@ struct SigningKey(&'static str, EcdsaKeyPair);
 
 impl SigningKey {
     fn new(id: &'static str) -> SigningKey {
-        let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let algorithm = &ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let encoded = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
         SigningKey(id, EcdsaKeyPair::from_pkcs8(algorithm, encoded.as_ref(), &random).unwrap())
     }
@@ -28,7 +29,8 @@ impl SigningKey {
     /// Makes it the only usable key in the file.
     fn publish(&self, file: &NamedTempFile) {
         let (x, y) = self.1.public_key().as_ref()[1..].split_at(32);
-        let (x, y) = (BASE64.encode(x), BASE64.encode(y));
+        let x = BASE64.encode(x);
+        let y = BASE64.encode(y);
         let own = json!({"kty": "EC", "crv": "P-256", "kid": self.0, "x": x, "y": y});
         let keys = json!({"keys": [7, {"kty": "oct", "k": BASE64.encode("shared")}, own]});
         std::fs::write(file, keys.to_string()).unwrap();
@@ -88,7 +90,9 @@ fn plain_needs_the_users_own_password() {
 
 #[tokio::test(start_paused = true)]
 async fn token_needs_the_issuers_signature_and_valid_claims() {
-    let (file, key, valid) = (NamedTempFile::new().unwrap(), SigningKey::new("a"), json!({}));
+    let file = NamedTempFile::new().unwrap();
+    let key = SigningKey::new("a");
+    let valid = json!({});
     key.publish(&file);
     let server = server(&file);
     assert!(present(&server, &key.token(&valid)).await.unwrap() <= HOUR);
@@ -117,8 +121,9 @@ async fn token_needs_the_issuers_signature_and_valid_claims() {
 
 #[tokio::test(start_paused = true)]
 async fn keys_follow_rotations_and_survive_an_outage() {
-    let (file, old, new) =
-        (NamedTempFile::new().unwrap(), SigningKey::new("a"), SigningKey::new("b"));
+    let file = NamedTempFile::new().unwrap();
+    let old = SigningKey::new("a");
+    let new = SigningKey::new("b");
     let server = server(&file);
     let log_in = async |key: &SigningKey| present(&server, &key.token(&json!({}))).await;
     assert!(matches!(log_in(&old).await, Err(LoginError::KeysUnavailable(_))));

@@ -52,7 +52,8 @@ async fn user(server: &TlsContext, trusted: &str, keystore: Option<Secret>) -> O
 
 #[tokio::test]
 async fn client_auth_and_mapping_rules_decide_who_is_accepted() {
-    let (ours, other) = (authority(), authority());
+    let ours = authority();
+    let other = authority();
     let clients =
         [None, Some(issue(&ours, "ada")), Some(issue(&ours, "bob")), Some(issue(&other, "ada"))];
     for (client_auth, expected) in [
@@ -89,12 +90,15 @@ async fn client_in_the_truststore_is_accepted_but_cannot_sign_for_others() {
 
 #[tokio::test]
 async fn replaced_keystore_is_used_at_once_and_a_damaged_one_is_not() {
-    let (old, new, file) = (authority(), authority(), tempfile::NamedTempFile::new().unwrap());
+    let old = authority();
+    let new = authority();
+    let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().display().to_string();
     let store = Store::File { path, format: None, password: None };
     let server = TlsContext::new("SSL", listener(&old.certificate, store, ClientAuth::None));
     assert!(server.check(false).await.is_err());
-    let (first, second) = (issue(&old, "node"), issue(&new, "node"));
+    let first = issue(&old, "node");
+    let second = issue(&new, "node");
     for (text, is_new) in
         [(first.reveal(), false), (&second.reveal()[..300], false), (second.reveal(), true)]
     {

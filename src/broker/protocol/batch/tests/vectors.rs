@@ -24,7 +24,8 @@ fn sample() -> BatchBuilder {
         .transactional();
     let header = |value| [RecordHeader { key: Bytes::from_static(b"h"), value }];
     let value = Some(&b"valuevaluevaluevaluevalue"[..]);
-    let (none, some) = (header(None), header(Some(Bytes::from_static(&[1, 2]))));
+    let none = header(None);
+    let some = header(Some(Bytes::from_static(&[1, 2])));
     builder.append(TimestampMs(1_000), Some(b"key0"), value, &none);
     builder.append(TimestampMs(1_005), None, value, &some);
     builder.append(TimestampMs(1_002), Some(b"key2"), None, &some);

@@ -312,7 +312,8 @@ fn compare(message: &Message, layout: &Value) {
     assert_eq!(key, message.key.map(i64::from), "{name}: key");
     let unstable = layout.get("latestVersionUnstable").is_some_and(is_true);
     assert_eq!(message.unstable, unstable.then_some(within.last), "{name}: unstable");
-    let (mut theirs, mut ours) = (Vec::new(), Vec::new());
+    let mut theirs = Vec::new();
+    let mut ours = Vec::new();
     json_lines(&layout["fields"], within, 0, &mut theirs);
     our_lines(name, &message.fields, within, 0, &mut ours);
     assert_eq!(ours.join("\n"), theirs.join("\n"), "{name}: fields");
@@ -324,7 +325,8 @@ fn compare(message: &Message, layout: &Value) {
         .collect();
     assert_eq!(structs.len(), message.structs.len(), "{name}: structs");
     for each in &message.structs {
-        let (mut theirs, mut ours) = (Vec::new(), Vec::new());
+        let mut theirs = Vec::new();
+        let mut ours = Vec::new();
         let layout = structs[each.name.as_str()];
         assert_eq!(versions(layout, "versions"), each.versions, "{name}: {}", each.name);
         json_lines(&layout["fields"], within, 0, &mut theirs);

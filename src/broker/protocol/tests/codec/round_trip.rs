@@ -76,7 +76,8 @@ impl Visitor for OtherVersions {
                 }
             }
         }
-        let (first, last) = (*M::VERSIONS.start(), *M::VERSIONS.end());
+        let first = *M::VERSIONS.start();
+        let last = *M::VERSIONS.end();
         for version in [first - 1, last + 1] {
             let refused = M::default().to_bytes(version).unwrap_err();
             let expected = Error::UnsupportedVersion { message: M::NAME, version, first, last };

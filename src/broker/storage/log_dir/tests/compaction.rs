@@ -249,13 +249,15 @@ impl Run {
             }
             LogAction::WriteInTransaction(producer, changes) => {
                 let at = self.write(i64::from(*producer), true, changes);
-                let (producer, changes) = (Some(*producer), changes.clone());
+                let producer = Some(*producer);
+                let changes = changes.clone();
                 self.written.push(Written::Changes { at, producer, changes });
             }
             LogAction::End(producer, commits) => {
                 let end = if *commits { TransactionEnd::Commit } else { TransactionEnd::Abort };
                 let appended = self.bench.append(&self.lease, marker((*producer).into(), end));
-                let (at, producer) = (appended.unwrap().first_offset.0, *producer);
+                let at = appended.unwrap().first_offset.0;
+                let producer = *producer;
                 self.written.push(Written::End { at, producer, commits: *commits });
             }
             LogAction::Compact { hours, few_keys } => {
@@ -314,7 +316,8 @@ impl Run {
 
     /// The table as it must be read up to the last stable offset.
     fn expected(&self) -> Table {
-        let (start, end) = (self.lease.view.log_start().0, self.lease.view.last_stable_offset().0);
+        let start = self.lease.view.log_start().0;
+        let end = self.lease.view.last_stable_offset().0;
         let mut table = Table::new();
         for (index, written) in self.written.iter().enumerate() {
             let Written::Changes { at, producer, changes } = written else { continue };
@@ -465,7 +468,8 @@ fn a_reader_with_an_old_segment_finds_its_replacement() {
 #[test]
 fn a_full_disk_leaves_the_old_segments_and_an_open_log() {
     let mut run = filled();
-    let (before, names_before) = (run.lease.view.size_in_bytes(), names(&run.bench));
+    let before = run.lease.view.size_in_bytes();
+    let names_before = names(&run.bench);
     run.bench.disk.set_full(true);
     compact(&run.bench, 2_000);
     run.bench.disk.set_full(false);
@@ -544,7 +548,8 @@ fn bytes_of_kept_records_do_not_change() {
 #[test]
 fn segments_deleted_meanwhile_do_not_stop_a_compaction() {
     let run = filled();
-    let (view, jobs) = (Arc::clone(&run.lease.view), hold_jobs(&run.bench));
+    let view = Arc::clone(&run.lease.view);
+    let jobs = hold_jobs(&run.bench);
     compact(&run.bench, 2_000);
     let job = jobs.try_iter().find(|job| matches!(job, Job::Compact(_))).unwrap();
     let sealed = log_of(&run).sealed_lock();
@@ -662,7 +667,8 @@ fn deletion_is_durable_before_it_is_acknowledged() {
 
 #[test]
 fn a_damaged_new_segment_takes_no_old_ones_with_it() {
-    let (mut kept, mut lost) = (0, 0);
+    let mut kept = 0;
+    let mut lost = 0;
     for nth in 1.. {
         let mut run = filled();
         run.bench.disk.halt_at_change(nth);

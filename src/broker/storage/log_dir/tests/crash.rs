@@ -206,7 +206,8 @@ impl Run {
             }
             LogAction::SetLogStart(part) => {
                 let to = self.part(*part);
-                let (incarnation, view) = (self.lease.incarnation, &self.lease.view);
+                let incarnation = self.lease.incarnation;
+                let view = &self.lease.view;
                 view.advance_high_watermark(incarnation, Offset(self.model.end));
                 self.bench.set_log_start(&self.lease, to)?;
                 self.model.start = self.model.start.max(to);
@@ -292,7 +293,8 @@ fn a_crash_inside_a_truncation_is_not_a_loss() {
     let truncations: [Truncation; 4] = [
         |bench, lease| bench.truncate(lease, 31),
         |bench, lease| {
-            let (dir, follows) = (&bench.dir, Follows::Source);
+            let dir = &bench.dir;
+            let follows = Follows::Source;
             call(dir, |reply| dir.truncate(lease, Offset(0), follows, reply))
         },
         |bench, lease| bench.reset(lease, 7),

@@ -109,7 +109,8 @@ fn damage(disk: &Disk, path: &Path, damage: Damage, older: &Files) -> bool {
 /// Reads the log like a consumer. Returns the number of records, or the error that reports the
 /// damage.
 fn read(lease: &Lease) -> Result<i64, Error> {
-    let (mut offset, mut records) = (lease.view.log_start(), 0);
+    let mut offset = lease.view.log_start();
+    let mut records = 0;
     while offset < lease.view.log_end() {
         let result =
             lease.view.read(offset, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
@@ -397,7 +398,8 @@ fn log_start_of_an_earlier_topic_does_not_empty_the_log() {
     use crate::checkpoint::{LOG_START_FILE, write_offsets};
     let (bench, _) = filled(true);
     let log = protocol::ids::TopicPartition { topic: id().topic, partition: id().partition };
-    let (disk, path) = (Disk::Memory(bench.disk.clone()), Path::new(DIR).join(LOG_START_FILE));
+    let disk = Disk::Memory(bench.disk.clone());
+    let path = Path::new(DIR).join(LOG_START_FILE);
     write_offsets(&disk, &path, &[(log, LOG_END.next())].into()).unwrap();
     let dir = try_open(&bench.disk).unwrap();
     let view = call(&dir, |reply| dir.lease(id(), small(), reply)).unwrap().view;

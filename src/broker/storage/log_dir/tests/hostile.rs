@@ -108,7 +108,8 @@ fn build(batch: &Batch, log_end: Offset) -> Bytes {
 }
 
 fn part(lease: &Lease, part: u8) -> Offset {
-    let (start, end) = (lease.view.log_start().0, lease.view.log_end().0);
+    let start = lease.view.log_start().0;
+    let end = lease.view.log_end().0;
     let distance = i128::from(end - start) * i128::from(part) / 255;
     Offset(start + i64::try_from(distance).unwrap())
 }

@@ -75,7 +75,8 @@ fn set_aside(bench: &Bench) -> Vec<String> {
 #[test]
 fn read_serves_the_batches_before_a_damaged_one_and_notifies_once() {
     let (bench, lease) = filled(small());
-    let (view, notices) = (Arc::clone(&lease.view), Arc::new(AtomicUsize::new(0)));
+    let view = Arc::clone(&lease.view);
+    let notices = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&notices);
     let listener =
         move || _ = counted.fetch_add(view.take_damage_change().into(), Ordering::Relaxed);
@@ -94,14 +95,16 @@ fn every_kind_of_reader_marks_the_damaged_segment() {
     type Finds = fn(&Bench, &Lease) -> bool;
     let cases: [(u64, Finds); 5] = [
         (BASE_OFFSET, |_, lease| {
-            let (time, mode) = (TimestampMs(1), ReadMode::MayBlock);
+            let time = TimestampMs(1);
+            let mode = ReadMode::MayBlock;
             lease.view.offset_for_timestamp(time, ReadUpTo::LogEnd, mode).is_err()
         }),
         (LEADER_EPOCH, |_, lease| read(lease, 0).is_err()),
         (MAGIC, |_, lease| lease.view.headers(Offset(0)).is_err()),
         (MAGIC, |bench, lease| bench.truncate(lease, 1).is_err()),
         (RECORDS, |_, lease| {
-            let (time, mode) = (TimestampMs(1), ReadMode::MayBlock);
+            let time = TimestampMs(1);
+            let mode = ReadMode::MayBlock;
             lease.view.offset_for_timestamp(time, ReadUpTo::LogEnd, mode).is_err()
         }),
     ];

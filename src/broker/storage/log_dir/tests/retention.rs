@@ -216,7 +216,8 @@ fn damaged_timestamp_in_an_unindexed_segment_loses_no_record() {
     bench.stop_and_change(|disk| {
         disk.open(&path).unwrap().write_at(MAX_TIMESTAMP_AT, &[0; 8]).unwrap();
     });
-    let (view, retention) = (bench.lease().view, RetentionConfig { ms: 2_000, ..KEPT });
+    let view = bench.lease().view;
+    let retention = RetentionConfig { ms: 2_000, ..KEPT };
     assert_eq!(view.log_end(), Offset(2));
     assert_eq!(view.start_after_retention(retention, TimestampMs(NOW), Offset(2)), Offset(0));
 }

@@ -37,7 +37,8 @@ fn offsets(bench: &Bench) -> Vec<(i64, i64, i64)> {
 #[test]
 fn hanging_write_does_not_stop_the_logs_of_another_writer() {
     let options = LogDirOptions { writers: 2, ..LogDirOptions::default() };
-    let (bench, replies) = (open_with_options(&MemoryDisk::new(), options), Replies::default());
+    let bench = open_with_options(&MemoryDisk::new(), options);
+    let replies = Replies::default();
     let durable = LogConfig { flush_messages: 1, ..small() };
     let logs = leases(&bench.dir, 2, &durable);
     let (begin, begun) = mpsc::channel();
@@ -82,7 +83,8 @@ fn checkpoints_of_one_writer_keep_those_of_the_others() {
 #[test]
 fn kill_at_any_step_of_truncations_by_several_writers_reports_no_loss() {
     for step in 1.. {
-        let ((mut bench, logs), replies) = (filled(), Replies::default());
+        let (mut bench, logs) = filled();
+        let replies = Replies::default();
         bench.tick(0);
         bench.disk.halt_at_change(step);
         for log in &logs {
@@ -103,7 +105,8 @@ fn kill_at_any_step_of_truncations_by_several_writers_reports_no_loss() {
 #[test]
 fn clean_stop_covers_all_writers_and_their_number_may_change() {
     for writers in [1, 2, 5] {
-        let ((mut bench, logs), replies) = (filled(), Replies::default());
+        let (mut bench, logs) = filled();
+        let replies = Replies::default();
         for log in &logs {
             bench.dir.append(log, client(produced(1)), replies.note("written"));
         }
@@ -136,7 +139,8 @@ fn registration_is_recorded_only_when_every_writer_has_updated_its_checkpoints()
         bench.cut_power();
         bench.dir.set_broker_epoch(BrokerEpoch(1));
         for writer in 0..writers_with_a_tick {
-            let (now, cleanup) = (TimestampMs(0), CleanupConfig::default());
+            let now = TimestampMs(0);
+            let cleanup = CleanupConfig::default();
             call(&bench.dir, |reply| {
                 bench.dir.push(writer, Command::Tick { now, cleanup, reply })
             })

@@ -18,7 +18,8 @@ fn from_tail(tail: &Tail, lease: &Lease, from: i64, bytes_max: usize) -> (Bytes,
 
 #[test]
 fn tail_has_the_bytes_of_the_file_until_they_are_committed() {
-    let (bench, budget) = (Bench::new(), TailBudget::new(AMPLE));
+    let bench = Bench::new();
+    let budget = TailBudget::new(AMPLE);
     let lease = bench.lease();
     bench.produce(&lease, produced(1)).unwrap();
     let tail = lease.view.keep_tail(&budget);
@@ -48,7 +49,8 @@ fn truncation_invalidates_the_tail() {
 
 #[test]
 fn write_beyond_the_budget_leaves_a_hole_and_the_last_reader_frees_the_tail() {
-    let (bench, budget) = (Bench::new(), TailBudget::new(512));
+    let bench = Bench::new();
+    let budget = TailBudget::new(512);
     let lease = bench.lease();
     let tail = lease.view.keep_tail(&budget);
     for count in [1, 8, 1] {

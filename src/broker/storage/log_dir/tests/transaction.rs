@@ -142,7 +142,8 @@ fn mirror_gap_aborts_open_transactions_and_ends_committed_reads() {
         assert_eq!(aborted(lease), [(1, 0, 19), (2, 2, 19)]);
         assert_eq!(lease.view.next_gap(Offset(0)), Some(Offset(4)..Offset(20)));
         let read = |offset| {
-            let (up_to, mode) = (crate::ReadUpTo::LastStable, crate::ReadMode::MayBlock);
+            let up_to = crate::ReadUpTo::LastStable;
+            let mode = crate::ReadMode::MayBlock;
             let read = lease.view.read(Offset(offset), 1 << 20, up_to, true, mode).unwrap();
             (read.next_offset.0, read.aborted.len())
         };
@@ -209,7 +210,8 @@ fn deferred_reset_is_appended_once_and_only_with_an_accepted_batch() {
     bench.append(&lease, marker(1, TransactionEnd::Commit)).unwrap();
     let send = |sequence, count| {
         let reset = Some(DeferredReset { log_end: Offset(2), source_cluster_id: String::new() });
-        let (guard, batch) = (TransactionGuard::OwnEpoch, transactional(1, sequence, count));
+        let guard = TransactionGuard::OwnEpoch;
+        let batch = transactional(1, sequence, count);
         bench
             .append(&lease, Append { reset, guard, ..client(batch) })
             .map(|appended| appended.first_offset)

@@ -49,7 +49,8 @@ pub(super) struct Replies(Arc<Mutex<Vec<String>>>);
 
 impl Replies {
     pub(super) fn note<T: Send + 'static>(&self, what: impl Into<String>) -> Reply<T> {
-        let (replies, what) = (self.clone(), what.into());
+        let replies = self.clone();
+        let what = what.into();
         Box::new(move |result: Result<T, Error>| {
             let failed = if result.is_err() { " refused" } else { "" };
             replies.0.lock().push(what + failed);
@@ -68,7 +69,8 @@ pub(super) fn partition(index: i32) -> LogId {
 #[test]
 fn writes_do_not_wait_behind_a_topic_with_many_partitions() {
     let bench = Bench::new();
-    let (lease, replies) = (bench.lease(), Replies::default());
+    let lease = bench.lease();
+    let replies = Replies::default();
     for index in 1..=20 {
         bench.dir.lease(partition(index), small(), replies.note("made"));
     }
@@ -107,7 +109,8 @@ fn run_group(bench: &Bench) {
 
 /// Queues the deletion of 31 logs, one of which has 60 records.
 fn deleting_many(topic: &str, log_start: i64) -> Bench {
-    let (bench, replies) = (Bench::new(), Replies::default());
+    let bench = Bench::new();
+    let replies = Replies::default();
     let topic_id = "AAAAAAAAAAAAAAAAAAAABg".parse().unwrap();
     let old = LogId { topic: TopicName::from(topic), topic_id, ..id() };
     let lease = call(&bench.dir, |reply| bench.dir.lease(old.clone(), small(), reply)).unwrap();
@@ -277,7 +280,8 @@ fn a_log_with_the_longest_name_is_deleted() {
         partition: PartitionIndex(10),
         incarnation: None,
     };
-    let (first, second) = (long("AAAAAAAAAAAAAAAAAAAABw"), long("AAAAAAAAAAAAAAAAAAAACA"));
+    let first = long("AAAAAAAAAAAAAAAAAAAABw");
+    let second = long("AAAAAAAAAAAAAAAAAAAACA");
     let lease = |id: &LogId| call(&bench.dir, |reply| bench.dir.lease(id.clone(), small(), reply));
     bench.produce(&lease(&first).unwrap(), produced(1)).unwrap();
     call(&bench.dir, |reply| bench.dir.delete(first, reply)).unwrap();
@@ -317,7 +321,8 @@ fn a_log_opens_again_when_the_disk_has_space() {
 #[test]
 fn recovery_blocks_only_commands_for_its_own_log() {
     let bench = Bench::new();
-    let (lease, replies) = (bench.lease(), Replies::default());
+    let lease = bench.lease();
+    let replies = Replies::default();
     let other = call(&bench.dir, |reply| bench.dir.lease(partition(1), small(), reply)).unwrap();
     bench.produce(&lease, produced(2)).unwrap();
     bench.disk.set_full(true);
@@ -341,7 +346,8 @@ fn recovery_blocks_only_commands_for_its_own_log() {
 #[test]
 fn clean_close_waits_for_a_recovery_in_progress() {
     let mut bench = Bench::new();
-    let (lease, replies) = (bench.lease(), Replies::default());
+    let lease = bench.lease();
+    let replies = Replies::default();
     bench.produce(&lease, produced(2)).unwrap();
     bench.disk.set_full(true);
     bench.produce(&lease, produced(2)).unwrap_err();

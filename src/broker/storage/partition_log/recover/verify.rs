@@ -296,7 +296,8 @@ impl Walk<'_> {
     /// batch before that. Otherwise only the last segment's batches are compared with the file.
     pub(super) fn lacks_last_sealed_epoch(&self, bases: &[Offset]) -> Result<bool, Error> {
         for pair in bases.windows(2).rev() {
-            let (base, next) = (pair[0], pair[1]);
+            let base = pair[0];
+            let next = pair[1];
             if next <= self.log_start || self.first_header(next)?.is_some() {
                 break;
             }

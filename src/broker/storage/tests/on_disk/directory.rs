@@ -122,8 +122,8 @@ fn topics_that_differ_only_by_case_keep_their_own_logs() {
         partition: PartitionIndex(0),
         incarnation: None,
     };
-    let (upper, lower) =
-        (id("Foo", "AAAAAAAAAAAAAAAAAAAABw"), id("foo", "_-7dzLuqmYh3ZlVEMyIRAA"));
+    let upper = id("Foo", "AAAAAAAAAAAAAAAAAAAABw");
+    let lower = id("foo", "_-7dzLuqmYh3ZlVEMyIRAA");
     let lease = |dir: &LogDir, id: &LogId| {
         call(|reply| dir.lease(id.clone(), LogConfig::default(), reply)).unwrap()
     };

@@ -44,7 +44,8 @@ fn readers_never_see_replaced_bytes_during_truncations() {
     let stop = Arc::new(AtomicBool::new(false));
     let readers: Vec<_> = (0..2)
         .map(|_| {
-            let (view, stop) = (Arc::clone(&view), Arc::clone(&stop));
+            let view = Arc::clone(&view);
+            let stop = Arc::clone(&stop);
             std::thread::spawn(move || read_on(&view, &stop))
         })
         .collect();
@@ -52,7 +53,8 @@ fn readers_never_see_replaced_bytes_during_truncations() {
         for at in 0..20 {
             append(&dir, &log, round, Origin::Client, records(round * 20 + at, -1, -1).build());
         }
-        let (start, end) = (view.log_start().0, view.log_end().0);
+        let start = view.log_start().0;
+        let end = view.log_end().0;
         if round % 50 == 49 {
             call(|reply| dir.reset(&log, Offset(end), Follows::Source, reply)).unwrap();
         } else {

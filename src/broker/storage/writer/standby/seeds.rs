@@ -50,7 +50,9 @@ impl Writer {
 
     /// Makes a seed a log of this directory.
     fn add_seed(&mut self, seed: PartitionLog) -> Result<(), Error> {
-        let (id, start, end) = (seed.id.clone(), seed.view.log_start(), seed.view.log_end());
+        let id = seed.id.clone();
+        let start = seed.view.log_start();
+        let end = seed.view.log_end();
         // Only the checkpoints know of a start inside the first segment.
         let needs_checkpoints =
             seed.view.segments()[0].base < start || self.removed.contains(&id.key());

@@ -88,7 +88,9 @@ impl Writer {
         new.require_end(verified_end);
         let needs_old =
             !new.is_complete_below(verified_end) || new.recovery_point() < verified_end;
-        let (dir, to, disk) = (new.directory(), new.old_log_directory(), self.files.disk.clone());
+        let dir = new.directory();
+        let to = new.old_log_directory();
+        let disk = self.files.disk.clone();
         if let Some(&old) = self.slots.get(&lease.id.key()) {
             // A power cut may leave both names of a directory that has moved to another parent.
             if disk.exists(&to).map_err(|error| Error::io("stat", &to, &error))? {
@@ -119,7 +121,8 @@ impl Writer {
     }
 
     fn rename_staging_log(&mut self, slot: usize, takeover: &Takeover) -> Result<(), Error> {
-        let (id, staging) = (&takeover.lease.id, takeover.staging.key());
+        let id = &takeover.lease.id;
+        let staging = takeover.staging.key();
         let log = self.logs[slot].as_mut().expect("a named slot holds a log");
         log.rename(&self.path, id)?;
         tracing::info!(log = %id, end = %log.view.log_end(), "took over the staging log");

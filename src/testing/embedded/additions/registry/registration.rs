@@ -66,11 +66,13 @@ async fn register_one(
 
 /// What a subject has beyond its declaration.
 fn leftovers(state: &State, subject: &Subject, declared: Option<&Version>) -> Vec<String> {
-    let (Subject { name, place, .. }, mut kept) = (subject, Vec::new());
+    let Subject { name, place, .. } = subject;
+    let mut kept = Vec::new();
     if let (Some(declared), Some(latest)) = (declared, state.versions(name).pop())
         && latest.version > declared.version
     {
-        let (latest, declared) = (latest.version, declared.version);
+        let latest = latest.version;
+        let declared = declared.version;
         kept.push(format!(
             "version {latest} as its latest, while the file has version {declared}"
         ));

@@ -153,7 +153,8 @@ fn format_of(path: &str) -> Option<Format> {
 /// Adds a subject for each file that a Protobuf schema imports, directly or not. As with
 /// Confluent's serializers, the import's path is its name. What the file declares comes first.
 fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
-    let (declared, mut next) = (subjects.len(), 0);
+    let declared = subjects.len();
+    let mut next = 0;
     while let Some(importer) = subjects.get(next).cloned() {
         let Subject { place, source, references, .. } = &importer;
         let is_protobuf = importer.format == Format::Protobuf;
@@ -169,7 +170,9 @@ fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
             match (known.map(|index| &subjects[index]), found) {
                 (None, found) => {
                     let (source, text) = found?;
-                    let (source, references, message) = (Some(source), Vec::new(), None);
+                    let source = Some(source);
+                    let references = Vec::new();
+                    let message = None;
                     subjects.push(Subject {
                         name,
                         text,
@@ -195,7 +198,8 @@ fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
 
 /// Parses the schemas, and moves each subject behind those that it refers to.
 fn check(subjects: &mut [Subject]) -> Result<Schemas, Error> {
-    let (mut state, mut registered) = (State::default(), BTreeMap::new());
+    let mut state = State::default();
+    let mut registered = BTreeMap::new();
     let mut parsed = BTreeMap::new();
     for done in 0..subjects.len() {
         let rest = &mut subjects[done..];

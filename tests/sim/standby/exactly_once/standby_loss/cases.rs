@@ -355,9 +355,11 @@ fn group_that_ran_here_before_forwarding_began_is_not_rewound() {
 
 /// Drains while a client commits without a pause. Returns its last offset if the mirror stops.
 async fn drain_amid_commits(clusters: &Clusters, client: &Connection) -> Option<i64> {
-    let (admin, topics) = (clusters.admin(), all_topics());
+    let admin = clusters.admin();
+    let topics = all_topics();
     let request = TopicRequest::new(MIRROR, &topics);
-    let (draining, stopping) = (WaitOptions::silent(SOME_SYNCS), WaitOptions::silent(SOME_SYNCS));
+    let draining = WaitOptions::silent(SOME_SYNCS);
+    let stopping = WaitOptions::silent(SOME_SYNCS);
     let is_stopped = OnceCell::new();
     let drain = async {
         let result = stop::after_drain(&admin, &request, Some(SETTLING), draining, stopping).await;

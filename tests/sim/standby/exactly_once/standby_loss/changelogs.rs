@@ -61,7 +61,8 @@ async fn join_streams(site: &Site) {
 async fn hold_changelog(clusters: &Clusters) -> Hold {
     let source = &clusters.pair.source;
     source.create_topic(CHANGELOG, 2).await;
-    let (admin, topics) = (clusters.admin(), TopicSelector::names(vec![CHANGELOG.to_owned()]));
+    let admin = clusters.admin();
+    let topics = TopicSelector::names(vec![CHANGELOG.to_owned()]);
     let request = TopicRequest::new(MIRROR, &topics);
     retry("a start", async || {
         match start::run(&admin, &request, LocalRecordsPolicy::Keep).await {
@@ -80,7 +81,8 @@ async fn hold_changelog(clusters: &Clusters) -> Hold {
 #[test]
 fn streams_application_joins_only_once_its_changelog_has_been_copied() {
     run(async |clusters, client| {
-        let (hold, standby) = (hold_changelog(clusters).await, &clusters.pair.standby);
+        let hold = hold_changelog(clusters).await;
+        let standby = &clusters.pair.standby;
         assert!(is_blocked(join_streams(standby)).await);
         assert!(is_blocked(join_classic(standby, APPLICATION)).await);
         join_classic(standby, "other").await;
@@ -93,7 +95,8 @@ fn streams_application_joins_only_once_its_changelog_has_been_copied() {
 #[test]
 fn failover_ends_the_wait_for_a_changelog() {
     run(async |clusters, _| {
-        let (_hold, standby) = (hold_changelog(clusters).await, &clusters.pair.standby);
+        let _hold = hold_changelog(clusters).await;
+        let standby = &clusters.pair.standby;
         standby.cluster.to_source.cut();
         let joining = Box::pin(join_classic(standby, APPLICATION));
         assert!(timeout(SETTLING * 20, joining).await.is_err());

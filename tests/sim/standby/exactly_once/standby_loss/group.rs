@@ -107,7 +107,8 @@ impl Group {
     /// Starts the consumers that do not run.
     pub fn start(&mut self, site: &Site) {
         for index in CONSUMERS {
-            let (name, random) = (format!("{}-{index}", self.name), site.cluster.random.clone());
+            let name = format!("{}-{index}", self.name);
+            let random = site.cluster.random.clone();
             let id = format!("{name}-{:x}", random.next_u64());
             let fixed = (!self.has_members).then(|| TopicPartition::new(TOPIC, index));
             let consumer = Consumer {

@@ -63,7 +63,8 @@ fn stop_ends_the_waits_that_follow_a_power_cut() {
 #[test]
 fn consumers_wait_until_a_log_has_its_lost_tail_again() {
     run(async |clusters, client| {
-        let (remains, output) = (snapshot(clusters), TopicPartition::new(COPIES, 1));
+        let remains = snapshot(clusters);
+        let output = TopicPartition::new(COPIES, 1);
         commit_in_transaction(&mut clusters.producer(ID).await, 1).await;
         let end = client.end_offset(&output).await;
         client.reset(&output, end).await;

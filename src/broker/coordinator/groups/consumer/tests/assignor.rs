@@ -21,12 +21,14 @@ fn moved(members: &[Subscriber], shares: &[Vec<Slot>]) -> usize {
 
 #[test]
 fn members_that_join_one_by_one_take_only_their_share() {
-    let (sizes, mut shares) = ([100; 10], Vec::new());
+    let sizes = [100; 10];
+    let mut shares = Vec::new();
     for count in 1..=101 {
         shares.push(Vec::new());
         let members = subscribers(sizes.len(), shares);
         shares = Assignor::Uniform.assign(&sizes, &members);
-        let (least, most) = (1_000 / count, 1_000_usize.div_ceil(count));
+        let least = 1_000 / count;
+        let most = 1_000_usize.div_ceil(count);
         assert!(shares.iter().all(|share| (least..=most).contains(&share.len())));
         assert_eq!(moved(&members, &shares), if count == 1 { 0 } else { least });
     }

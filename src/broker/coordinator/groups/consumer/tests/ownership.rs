@@ -98,7 +98,8 @@ struct World {
 }
 
 fn machine(cluster: &FakeCluster) -> GroupMachine {
-    let (mirror, cluster) = (Box::new(FakeMirror::default()), Box::new(cluster.clone()));
+    let mirror = Box::new(FakeMirror::default());
+    let cluster = Box::new(cluster.clone());
     GroupMachine::new(GroupLimits::default(), mirror, cluster)
 }
 

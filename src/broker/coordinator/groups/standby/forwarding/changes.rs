@@ -39,7 +39,8 @@ impl GroupMachine {
             if owned.contains_key(&id) {
                 // An offset from before a swap or truncation means another record at the source.
                 *committed = committed.current(&call.group_id, *index, cx.mirrored);
-                let (offset, previous) = (committed.offset, committed.origin);
+                let offset = committed.offset;
+                let previous = committed.origin;
                 committed.origin = OffsetOrigin {
                     is_forwarded: true,
                     transaction_offset: previous.transaction_offset,

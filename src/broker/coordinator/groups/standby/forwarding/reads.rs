@@ -141,7 +141,8 @@ impl GroupMachine {
             true => self.fetch_stable_offsets(request),
             false => self.fetch_offsets(request),
         };
-        let (owned, mut replaced) = (self.owned_partitions(group_id, command), BTreeSet::new());
+        let owned = self.owned_partitions(group_id, command);
+        let mut replaced = BTreeSet::new();
         for topic in &mut response.topics {
             for result in topic.partitions.iter_mut().filter(|partition| partition.error_code == 0)
             {

@@ -31,7 +31,8 @@ fn show_partitions<'a>(topics: impl Iterator<Item = (Uuid, &'a Vec<i32>)>) -> St
 
 impl Script {
     pub(super) fn change_cluster(&mut self, words: &Words<'_>) {
-        let (name, number) = (words.at(0), words.at(1).parse::<i32>().expect("a number"));
+        let name = words.at(0);
+        let number = words.at(1).parse::<i32>().expect("a number");
         let limits = &mut self.machine.config.consumer;
         match (words.name, name.as_str()) {
             ("topic", _) => self.cluster.set_topic(&name, topic_id(&name), number),
@@ -142,7 +143,8 @@ pub(super) fn show_group(group: &described::DescribedGroup) -> String {
         )
     };
     let members = group.members.iter().map(|member| {
-        let (has, target) = (show(&member.assignment), show(&member.target_assignment));
+        let has = show(&member.assignment);
+        let target = show(&member.target_assignment);
         let kind = if member.member_type == 0 { " classic" } else { "" };
         format!("\n  {}{kind} epoch={} {has} of {target}", member.member_id, member.member_epoch)
     });

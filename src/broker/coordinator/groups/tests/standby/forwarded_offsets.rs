@@ -162,7 +162,8 @@ impl Standby {
     }
 
     fn fetch(&mut self) -> RequestId {
-        let (name, partition_indexes) = ("t".to_owned(), vec![0]);
+        let name = "t".to_owned();
+        let partition_indexes = vec![0];
         let topic = OffsetFetchRequestTopics { name, topic_id: topic_id("t"), partition_indexes };
         let all = OffsetFetchRequestGroup::all_offsets("g");
         let request = OffsetFetchRequestGroup { topics: Some(vec![topic]), ..all };
@@ -249,8 +250,10 @@ fn waiting_commits_share_a_call_and_nothing_overtakes_them() {
 
 #[test]
 fn partition_that_the_source_refuses_does_not_fail_a_local_one_in_the_same_commit() {
-    let (mut standby, mut request) = (Standby::new(), commit_of(10));
-    let (name, partitions) = ("local".to_owned(), request.topics[0].partitions.clone());
+    let mut standby = Standby::new();
+    let mut request = commit_of(10);
+    let name = "local".to_owned();
+    let partitions = request.topics[0].partitions.clone();
     request.topics.push(OffsetCommitRequestTopic { topic_id: topic_id(&name), name, partitions });
     let commit = standby.send(GroupCommand::CommitOffsets { request, api_version: 10 });
     let report = OffsetReport { refused: [(partition(), RETRY)].into(), ..Default::default() };
@@ -293,7 +296,8 @@ fn resigning_answers_the_requests_that_wait_for_the_source() {
 
 #[test]
 fn consumer_gets_the_offset_of_the_source_and_waits_while_the_source_is_silent() {
-    let (mut standby, silence) = (Standby::new(), || Err(OffsetFailure::Unreachable));
+    let mut standby = Standby::new();
+    let silence = || Err(OffsetFailure::Unreachable);
     assert_eq!(standby.fetch_with(silence()), Err(RETRY));
     assert_eq!(standby.fetch_with(found(5)), Ok(5));
     assert_eq!(standby.fetch_with(silence()), Err(RETRY));

@@ -47,7 +47,8 @@ impl MirroredPartitions for Failback {
         _: &str,
         offset: i64,
     ) -> Option<OffsetChange> {
-        let (Failback::Swapped(shift), 0) = (self, number) else { return None };
+        let Failback::Swapped(shift) = self else { return None };
+        let 0 = number else { return None };
         let offset = offset + shift;
         Some(OffsetChange {
             truncation: 1,
@@ -110,7 +111,8 @@ fn seal_refuses_only_the_commits_and_fetches_that_name_its_topic() {
 
 #[test]
 fn fetch_of_all_offsets_waits_for_a_commit_that_was_accepted_before_the_seal() {
-    let (mut shard, now) = (Shard::new(&[("t", 1)]), TimestampMs(1));
+    let mut shard = Shard::new(&[("t", 1)]);
+    let now = TimestampMs(1);
     let command = GroupCommand::CommitOffsets { request: commit_of(20), api_version: 10 };
     let effect = shard.machine.handle(now, RequestId(2), command).pop();
     let Some(Effect::Append { token, .. }) = effect else { panic!("no append") };

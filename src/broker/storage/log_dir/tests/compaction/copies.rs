@@ -252,7 +252,8 @@ fn killed_mirror_leader_detects_replaced_source_records() {
 #[test]
 fn a_crash_while_a_log_is_emptied_leaves_no_part_of_it() {
     for cuts_power in [false, true] {
-        let (mut kept, mut emptied) = (0, 0);
+        let mut kept = 0;
+        let mut emptied = 0;
         for nth in 1.. {
             let mut run = filled();
             compact(&run.bench, 2_000);

@@ -121,7 +121,8 @@ fn seed_keeps_gaps_between_offsets_through_a_power_cut() {
             bench.append(&live, replica(batch_at(at * 10, 2, 0))).unwrap();
         }
         advance(&live, 112);
-        let (expected, divergence) = (contents(&live), i64::from(count) * 10 - 1);
+        let expected = contents(&live);
+        let divergence = i64::from(count) * 10 - 1;
         bench.stage(divergence).unwrap();
         bench.tick(0);
         bench.cut_power();
@@ -222,7 +223,8 @@ fn shared_segment_that_a_recovery_makes_active_is_copied_before_an_append() {
 
 #[test]
 fn appends_wait_neither_for_a_seed_nor_for_the_copy_of_a_large_shared_segment() {
-    let (bench, replies) = (Bench::new(), Replies::default());
+    let bench = Bench::new();
+    let replies = Replies::default();
     let live = bench.live(LogConfig { segment_bytes: 2 << 20, ..small() });
     let large = BatchBuilder::new().record(TimestampMs(1), None, Some(&vec![0; 600_000])).build();
     for _ in 0..4 {
@@ -253,7 +255,8 @@ fn appends_wait_neither_for_a_seed_nor_for_the_copy_of_a_large_shared_segment() 
 
 #[test]
 fn staging_log_that_is_deleted_while_it_is_seeded_leaves_nothing() {
-    let (bench, replies) = (Bench::new(), Replies::default());
+    let bench = Bench::new();
+    let replies = Replies::default();
     bench.filled_live();
     let jobs = hold_jobs(&bench);
     bench.dir.lease_related(staging_id(), small(), seeded_below(30), replies.note("lease"));

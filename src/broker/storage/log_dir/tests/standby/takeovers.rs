@@ -24,7 +24,8 @@ impl Bench {
 
     /// The old log, which starts at 24, and a durable staging log from 0 to `end`.
     fn staged_to(&self, end: i64) -> (Lease, Lease) {
-        let (old, staging) = (self.filled_live(), self.stage(21).unwrap());
+        let old = self.filled_live();
+        let staging = self.stage(21).unwrap();
         self.set_log_start(&old, 24).unwrap();
         self.copy_to(&staging, end);
         assert_eq!(self.sync(&staging), Ok(Offset(end)));
@@ -169,7 +170,8 @@ fn deletion_that_is_queued_behind_a_takeover_removes_both_logs() {
 #[test]
 fn takeover_of_many_logs_needs_no_more_syncs_than_that_of_one() {
     let syncs = [1, 50].map(|count: u8| {
-        let (bench, replies) = (Bench::new(), Replies::default());
+        let bench = Bench::new();
+        let replies = Replies::default();
         let at = |id, index: u8| LogId { partition: PartitionIndex(index.into()), ..id };
         for index in 0..count {
             for (id, end) in [(at(live_id(), index), 1), (at(staging_id(), index), 2)] {
