@@ -115,7 +115,7 @@ fn one_line(text: &str, chars_max: usize) -> String {
         if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }
     };
     let mut chars = text.chars().map(printable);
-    let kept = String::from_iter(chars.by_ref().take(chars_max));
+    let kept: String = chars.by_ref().take(chars_max).collect();
     if chars.next().is_some() { kept + "..." } else { kept }
 }
 

@@ -135,7 +135,7 @@ impl From<Fault> for Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.faults.iter().map(Fault::to_string)).join(" "))
+        f.write_str(&self.faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(" "))
     }
 }
 

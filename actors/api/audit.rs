@@ -105,7 +105,7 @@ pub(super) fn finish(broker: &Broker, line: AuditLine, response: &Response) {
             _ => format!("{code} [{names}, {omitted} more]"),
         }
     });
-    let text = Vec::from_iter(texts).join(", ");
+    let text = texts.collect::<Vec<_>>().join(", ");
     // A request that has timed out may still take effect.
     let may_have_effect =
         outcomes.keys().any(|code| *code == 0 || *code == ErrorCode::RequestTimedOut.code());

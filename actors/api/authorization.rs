@@ -188,7 +188,7 @@ pub(crate) async fn authorize(
     let rule = super::rule(request.api_key());
     if let Err(denial) = check_whole(&access, context, rule, &request) {
         let refusal = refuse_whole(&access, &request, context.version, denial);
-        return (None, Refusals(Vec::from_iter(refusal)));
+        return (None, Refusals(refusal.into_iter().collect::<Vec<_>>()));
     }
     let is_exempt = matches!(rule, Rule::TopicsOrCluster(_, it) if access.allows_on_cluster(it));
     let (rest, mut refusals) = match rule.item_operation().filter(|_| !is_exempt) {

@@ -206,22 +206,27 @@ fn admit(
 fn as_fetch(request: ShareAcknowledgeRequest) -> ShareFetchRequest {
     let ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, .. } =
         request;
-    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.into_iter().map(|partition| {
-            let batches =
-                partition.acknowledgement_batches.into_iter().map(|batch| AcknowledgementBatch {
-                    first_offset: batch.first_offset,
-                    last_offset: batch.last_offset,
-                    acknowledge_types: batch.acknowledge_types,
+    let topics: Vec<_> = request
+        .topics
+        .into_iter()
+        .map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|partition| {
+                let batches = partition.acknowledgement_batches.into_iter().map(|batch| {
+                    AcknowledgementBatch {
+                        first_offset: batch.first_offset,
+                        last_offset: batch.last_offset,
+                        acknowledge_types: batch.acknowledge_types,
+                    }
                 });
-            FetchPartition {
-                partition_index: partition.partition_index,
-                acknowledgement_batches: batches.collect(),
-                ..Default::default()
-            }
-        });
-        FetchTopic { topic_id: topic.topic_id, partitions: partitions.collect() }
-    }));
+                FetchPartition {
+                    partition_index: partition.partition_index,
+                    acknowledgement_batches: batches.collect(),
+                    ..Default::default()
+                }
+            });
+            FetchTopic { topic_id: topic.topic_id, partitions: partitions.collect() }
+        })
+        .collect();
     ShareFetchRequest {
         group_id,
         member_id,

@@ -263,7 +263,7 @@ mod tests {
         let nodes = TestNodes::start(1, "").await;
         let wait =
             |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
-        let mut waiting = Vec::from_iter((0..10).map(wait));
+        let mut waiting: Vec<_> = (0..10).map(wait).collect();
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         let runtimes = NodeRuntimes::start("large", 1, 32).unwrap();
         let node = nodes.node(1).clone();

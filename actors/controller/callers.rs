@@ -33,7 +33,8 @@ impl Callers {
     /// The latest time since which `needed` of the `voters` have sent a heartbeat.
     fn called_since(&self, voters: &[NodeId], needed: usize) -> Option<Instant> {
         let heartbeats = self.heartbeats.lock();
-        let mut times = Vec::from_iter(voters.iter().filter_map(|id| heartbeats.get(id).copied()));
+        let mut times: Vec<_> =
+            voters.iter().filter_map(|id| heartbeats.get(id).copied()).collect();
         times.sort_unstable();
         times.into_iter().nth_back(needed.checked_sub(1)?)
     }

@@ -34,7 +34,7 @@ pub fn is_possible(host: &Host) -> bool {
 /// # Errors
 /// One belongs to an older cluster: the node has to end for the reason given, and starts no more.
 pub async fn watch(host: &Host, directory: &NodeDirectory) -> Result<(), String> {
-    let mut unconfirmed = Vec::from_iter(&host.config.discovery.bootstrap_servers);
+    let mut unconfirmed: Vec<_> = host.config.discovery.bootstrap_servers.iter().collect();
     while is_possible(host) && !unconfirmed.is_empty() {
         tokio::time::sleep(PAUSE).await;
         let own = host.instance_id();

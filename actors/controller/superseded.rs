@@ -28,7 +28,7 @@ pub async fn watch(
         let own = host.instance_id();
         if !own.is_nil() && lacks_a_voter(host, consensus) {
             let (voters, servers) = tokio::join!(scan(host), scan_bootstrap_servers(host));
-            let mut states = Vec::from_iter(voters.into_values().flatten());
+            let mut states: Vec<_> = voters.into_values().flatten().collect();
             states.extend(servers.into_iter().filter_map(|(_, state)| state.ok()));
             for state in states {
                 let other = state.instance_id;

@@ -241,7 +241,7 @@ async fn run<O: Operation>(
     let results = rows
         .into_iter()
         .map(|(at, row)| async move { (at, run_row::<O>(shards, mirror, at, row, end).await) });
-    join_many(Vec::from_iter(results)).await.into_iter().collect()
+    join_many(results.collect::<Vec<_>>()).await.into_iter().collect()
 }
 
 async fn run_row<O: Operation>(

@@ -212,7 +212,7 @@ impl MetaProperties {
 
     /// The file's keys and values.
     pub fn entries(&self) -> Vec<(&'static str, String)> {
-        let list = |all: &[Voter]| Vec::from_iter(all.iter().map(Voter::to_string)).join(",");
+        let list = |all: &[Voter]| all.iter().map(Voter::to_string).collect::<Vec<_>>().join(",");
         let of_logs = Some(self.directory_id).filter(|id| *id != self.metadata_directory_id);
         let entries = [
             ("cluster.id", self.cluster_id.clone()),

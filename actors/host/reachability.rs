@@ -93,8 +93,8 @@ pub async fn lost_quorum(host: &Host, suspects: bool) -> Option<Problem> {
         link.call(ProbeRequest::default().into(), TIMEOUT_MIN).await.is_err().then_some(voter.0)
     };
     let others = voters.iter().copied().filter(|voter| *voter != host.node_id());
-    let probes = Vec::from_iter(others.map(probe));
-    let silent = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+    let probes: Vec<_> = others.map(probe).collect();
+    let silent: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
     // The leader may reach voters that this node cannot.
     let has_responded = |leader: NodeId| leader != host.node_id() && !silent.contains(&leader.0);
     if has_leader() && host.quorum_leader().is_some_and(has_responded) {

@@ -18,7 +18,7 @@ pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency)
         events::Event::RebalanceResult { group_id, generation, members } => {
             let result = match members.is_empty() {
                 true => NO_MEMBERS.to_owned(),
-                false => Vec::from_iter(members.iter().map(assignment)).join("; "),
+                false => members.iter().map(assignment).collect::<Vec<_>>().join("; "),
             };
             let text = format!("group {group_id}, generation {generation}: {result}");
             let event = new(EventKind::RebalanceEnd, text);
@@ -31,7 +31,8 @@ pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency)
                 (TransactionEnd::Abort, false) => (EventKind::Abort, "aborted by the coordinator"),
             };
             let written = partitions.iter().filter(|at| !raft::is_internal(&at.topic));
-            let written = Vec::from_iter(written.map(|at| (at.topic.to_string(), at.partition.0)));
+            let written: Vec<_> =
+                written.map(|at| (at.topic.to_string(), at.partition.0)).collect();
             let text = format!("transaction {transactional_id} {outcome}: {}", by_topic(&written));
             let transactional_id = Some(transactional_id);
             (Event { transactional_id, ..new(kind, text) }, Frequency::Frequent)
@@ -46,8 +47,12 @@ fn assignment(member: &MemberAssignment) -> String {
 /// Such as `orders-0,1 refunds-2`.
 fn by_topic(sorted: &[(String, i32)]) -> String {
     let topics = sorted.chunk_by(|one, other| one.0 == other.0).map(|run| {
-        let indexes = Vec::from_iter(run.iter().map(|(_, index)| index.to_string()));
+        let indexes: Vec<_> = run.iter().map(|(_, index)| index.to_string()).collect();
         format!("{}-{}", run[0].0, indexes.join(","))
     });
-    if sorted.is_empty() { "no partitions".to_owned() } else { Vec::from_iter(topics).join(" ") }
+    if sorted.is_empty() {
+        "no partitions".to_owned()
+    } else {
+        topics.collect::<Vec<_>>().join(" ")
+    }
 }

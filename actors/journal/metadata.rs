@@ -66,6 +66,6 @@ fn list(nodes: &[NodeId]) -> String {
     nodes.sort();
     match nodes.is_empty() {
         true => "none".to_owned(),
-        false => Vec::from_iter(nodes.iter().map(ToString::to_string)).join(","),
+        false => nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
     }
 }

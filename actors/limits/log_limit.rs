@@ -144,7 +144,7 @@ mod tests {
                 limit.admit(cause, TimestampMs(now), || written.push(cause));
             }
         }
-        assert_eq!(written, Vec::from_iter(0..CAUSES_UNLIMITED + 2));
+        assert_eq!(written, (0..CAUSES_UNLIMITED + 2).collect::<Vec<_>>());
     }
 
     #[test]

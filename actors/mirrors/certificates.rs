@@ -21,7 +21,7 @@ pub async fn of_node(host: &Host) -> Vec<Certificate> {
     let mut found = host.security.certificates().await;
     let image = host.image();
     let mirrors = image.mirror_names().filter(|_| host.config.roles.broker);
-    for mirror in Vec::from_iter(mirrors.map(|name| name.to_string())) {
+    for mirror in mirrors.map(|name| name.to_string()).collect::<Vec<_>>() {
         let tls = image.mirror_config(&mirror).ok().and_then(|config| config.security.tls);
         let Some(tls) = tls else { continue };
         let validities = source::tls_connector(host, tls).validities().await.unwrap_or_default();

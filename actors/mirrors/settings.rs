@@ -239,7 +239,7 @@ mod tests {
             ("retention.bytes", "3"),
         ]);
         let texts = |is_copy| {
-            Vec::from_iter(differences(&ours, &theirs, is_copy).iter().map(Item::to_string))
+            differences(&ours, &theirs, is_copy).iter().map(Item::to_string).collect::<Vec<_>>()
         };
         assert_eq!(texts(false), ["retention.ms is 1 on the destination, 2 at the source"]);
         let of_copy = "retention.ms is 2 at the source, and this copy deletes what the source \

@@ -424,7 +424,7 @@ pub(super) async fn log_ends_at_leaders(
         }
     }
     let queries = by_leader.iter().map(|(id, led)| log_ends(client, led, *id, timeout));
-    join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten().collect()
+    join_all(queries.collect::<Vec<_>>()).await.into_iter().flatten().flatten().collect()
 }
 
 async fn list_offsets(

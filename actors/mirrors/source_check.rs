@@ -307,7 +307,7 @@ mod tests {
         };
         let errors = |id| {
             let errors = copy_errors(&uncopied, &[(TopicName::from("t"), id)].into());
-            String::from_iter(errors.iter().map(Problem::to_string))
+            errors.iter().map(Problem::to_string).collect::<String>()
         };
         assert!(errors(failed).ends_with("MIRRORING: t-0"));
         assert!(errors(in_use).ends_with("timed out: billing"));

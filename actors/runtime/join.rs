@@ -59,8 +59,8 @@ mod tests {
         for (index, sender) in senders.into_iter().enumerate().rev() {
             sender.send(index).unwrap();
         }
-        let outputs = Vec::from_iter(joined.await.into_iter().map(Result::unwrap));
-        assert_eq!(outputs, Vec::from_iter(0..COUNT));
+        let outputs: Vec<_> = joined.await.into_iter().map(Result::unwrap).collect();
+        assert_eq!(outputs, (0..COUNT).collect::<Vec<_>>());
         assert_eq!(polls.get(), 2 * COUNT);
     }
 }

@@ -192,9 +192,9 @@ impl Log {
         if should_wait_for_more || self.view.serving() != self.serving {
             return Ok(Acquisition::default());
         }
-        let headers = Vec::from_iter(
-            protocol::batch::split(read.bytes.clone()).map_while(|batch| Some(batch.ok()?.header)),
-        );
+        let headers: Vec<_> = protocol::batch::split(read.bytes.clone())
+            .map_while(|batch| Some(batch.ok()?.header))
+            .collect();
         let batches: Vec<_> = headers.iter().map(|header| log_batch(header, &read)).collect();
         let ranges = machine.acquire(member, demand, &batches);
         let Some(sent_bytes) = byte_range(&headers, &ranges) else {

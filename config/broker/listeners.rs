@@ -103,8 +103,8 @@ impl Listeners {
     /// Reads and validates the listeners; adds every problem to `faults`.
     pub fn read(values: &Resolved, roles: Roles, faults: &mut Vec<Fault>) -> Listeners {
         let controllers = listener_names(values, "controller.listener.names");
-        let advertised =
-            BTreeMap::from_iter(named_addresses(values, "advertised.listeners", faults));
+        let advertised: BTreeMap<_, _> =
+            named_addresses(values, "advertised.listeners", faults).into_iter().collect();
         let addresses = named_addresses(values, "listeners", faults);
         let in_use = addresses.iter().map(|(name, _)| name).chain(controllers.first()).collect();
         let protocols = protocols_in_use(values, in_use, &controllers, faults);

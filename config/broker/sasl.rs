@@ -218,7 +218,9 @@ pub fn missing_node_logins(settings: &Properties) -> Vec<MissingLogin> {
         let values = layers.of_listener(name, None).fixed_values();
         let used = match listeners.bound.iter().any(|bound| bound.name == *name) {
             true => values.entries(MECHANISMS).to_vec(),
-            false => Vec::from_iter(values.text("sasl.mechanism.controller.protocol")),
+            false => {
+                values.text("sasl.mechanism.controller.protocol").into_iter().collect::<Vec<_>>()
+            }
         };
         missing.extend(
             used.iter()

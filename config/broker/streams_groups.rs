@@ -225,7 +225,7 @@ impl StreamsGroupConfig {
         }
         // The set is smaller than the list if a tag is empty or repeated.
         if let Some(raw) = own.get(TAGS.name).filter(|raw| !raw.trim().is_empty())
-            && BTreeSet::from_iter(split_list(raw)).len() != raw.split(',').count()
+            && split_list(raw).into_iter().collect::<BTreeSet<_>>().len() != raw.split(',').count()
         {
             return Err(Fault::invalid(TAGS.name, raw, "a tag is empty or listed twice"));
         }

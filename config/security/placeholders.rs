@@ -75,7 +75,7 @@ impl WithPlaceholders for Store {
 
 impl WithPlaceholders for TlsConfig {
     fn values_mut(&mut self) -> Vec<&mut String> {
-        let mut values = Vec::from_iter(self.truststore.iter_mut().flat_map(Store::values_mut));
+        let mut values: Vec<_> = self.truststore.iter_mut().flat_map(Store::values_mut).collect();
         if let Some(keystore) = &mut self.keystore {
             values.extend(keystore.store.values_mut());
             values.extend(keystore.key_password.as_mut().map(Secret::text_mut));
@@ -99,7 +99,7 @@ impl WithPlaceholders for SaslConfig {
             SaslConfig::IssuedToken(issued) => vec![issued.token.text_mut()],
             SaslConfig::Aws(login) => {
                 let Some(role) = &mut login.role else { return Vec::new() };
-                let mut secrets = Vec::from_iter(role.external_id.as_mut());
+                let mut secrets: Vec<_> = role.external_id.as_mut().into_iter().collect();
                 if let Some(key) = &mut role.access_key {
                     secrets.extend([&mut key.id, &mut key.secret]);
                     secrets.extend(key.session_token.as_mut());

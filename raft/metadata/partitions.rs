@@ -51,11 +51,14 @@ impl MetadataImage {
         broker: NodeId,
         reports: &[ReplicaReport],
     ) -> Vec<MetadataRecord> {
-        let latest = BTreeMap::from_iter(reports.iter().map(|report| {
-            let partition = PartitionIndex(report.partition_index);
-            let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
-            (at, report)
-        }));
+        let latest: BTreeMap<_, _> = reports
+            .iter()
+            .map(|report| {
+                let partition = PartitionIndex(report.partition_index);
+                let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+                (at, report)
+            })
+            .collect();
         let changes = latest.into_iter().filter_map(|(at, report)| {
             let image = self.topics.partition(at).filter(|image| image.is_replica(broker))?;
             let mut eligibility = image.eligibility.clone();
@@ -88,15 +91,18 @@ impl MetadataImage {
         broker: NodeId,
         reports: &[IncompleteLeader],
     ) -> Vec<MetadataRecord> {
-        let current = BTreeSet::from_iter(reports.iter().filter_map(|report| {
-            let partition = PartitionIndex(report.partition_index);
-            let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
-            let image = self.topics.partition(at)?;
-            let is_current = image.leader_epoch.0 == report.leader_epoch
-                && image.leader != Some(broker)
-                && image.may_replace_leader(broker);
-            is_current.then_some(at)
-        }));
+        let current: BTreeSet<_> = reports
+            .iter()
+            .filter_map(|report| {
+                let partition = PartitionIndex(report.partition_index);
+                let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+                let image = self.topics.partition(at)?;
+                let is_current = image.leader_epoch.0 == report.leader_epoch
+                    && image.leader != Some(broker)
+                    && image.may_replace_leader(broker);
+                is_current.then_some(at)
+            })
+            .collect();
         let changes =
             current.into_iter().filter_map(|at| self.replace_incomplete_leader(at, broker));
         changes.map(MetadataRecord::PartitionChange).collect()

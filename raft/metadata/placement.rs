@@ -145,12 +145,12 @@ mod tests {
             for (id, rack) in (0..).zip(&racks) {
                 Arc::make_mut(&mut cluster.brokers[&NodeId(id)]).rack = Some(rack.to_string());
             }
-            let possible = BTreeSet::from_iter(&racks).len().min(rf.into());
+            let possible = racks.iter().collect::<BTreeSet<_>>().len().min(rf.into());
             let mut placement = Placement::new(&cluster, seed).unwrap();
             for _ in 0..13 {
                 let replicas = placement.place(rf.into()).unwrap();
                 let used = replicas.iter().map(|id| &cluster.brokers[id].rack);
-                prop_assert_eq!(BTreeSet::from_iter(used).len(), possible);
+                prop_assert_eq!(used.collect::<BTreeSet<_>>().len(), possible);
                 prop_assert!(!cluster.brokers[&replicas[0]].fenced);
             }
         }

@@ -94,10 +94,13 @@ impl ScramImage {
             mentions.extend(self.0.keys().map(|(user, _)| (user.as_str(), 1)));
         }
         let results = mentions.into_iter().map(|(user, count)| {
-            let infos = Vec::from_iter(ScramMechanism::ALL.into_iter().filter_map(|mechanism| {
-                let iterations = self.get(user, mechanism)?.iterations;
-                Some(CredentialInfo { mechanism: mechanism.id(), iterations })
-            }));
+            let infos: Vec<_> = ScramMechanism::ALL
+                .into_iter()
+                .filter_map(|mechanism| {
+                    let iterations = self.get(user, mechanism)?.iterations;
+                    Some(CredentialInfo { mechanism: mechanism.id(), iterations })
+                })
+                .collect();
             let (error, credential_infos) = match count {
                 1 => (infos.is_empty().then_some(Error::NotFound), infos),
                 _ => (Some(Error::Duplicate), Vec::new()),

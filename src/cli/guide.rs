@@ -112,7 +112,7 @@ fn linked_page(line: &str) -> Option<&'static File> {
 fn rows(pages: &[&File]) -> String {
     let width = PAGES.iter().map(|page| page.name().len()).max().unwrap_or_default();
     let rows = pages.iter().map(|page| format!("  {:width$}  {}", page.name(), page.title()));
-    Vec::from_iter(rows).join("\n")
+    rows.collect::<Vec<_>>().join("\n")
 }
 
 #[cfg(test)]

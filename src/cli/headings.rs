@@ -55,7 +55,7 @@ fn grouped(command: Command, groups: &[Group]) -> Command {
         let list = list.help_template("{subcommands}").render_help();
         format!("{style}{heading}:{style:#}\n{}", list.ansi())
     };
-    let sections = Vec::from_iter(groups.iter().map(section)).join("\n");
+    let sections = groups.iter().map(section).collect::<Vec<_>>().join("\n");
     command.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{sections}\n\
          {style}Options:{style:#}\n{{options}}{{after-help}}"

@@ -218,7 +218,7 @@ mod tests {
         let standby = command.find_subcommand("standby").unwrap();
         for part in command.get_subcommands().chain(standby.get_subcommands()) {
             let texts = part.get_after_help().into_iter().chain(part.get_after_long_help());
-            let text = Vec::from_iter(texts.map(ToString::to_string)).join("\n");
+            let text = texts.map(ToString::to_string).collect::<Vec<_>>().join("\n");
             assert!(text.contains("Examples:"), "{}", part.get_name());
             let wide: Vec<&str> = text.lines().filter(|line| line.chars().count() > 80).collect();
             assert_eq!(wide, [""; 0], "{}", part.get_name());

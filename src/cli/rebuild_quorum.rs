@@ -226,5 +226,5 @@ fn next_steps(config: &BrokerConfig) -> String {
 }
 
 fn listed(items: impl IntoIterator<Item = impl ToString>) -> String {
-    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

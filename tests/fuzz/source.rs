@@ -62,7 +62,8 @@ fn log_in(input: &[u8]) -> Option<()> {
     let scram = Scram::new(ScramMechanism::Sha256, &user);
     let first = scram.first_message();
     let nonce = first.split_once(",r=")?.1;
-    let challenge = Vec::from_iter(challenge.split(|byte| *byte == b'$')).join(nonce.as_bytes());
+    let challenge =
+        challenge.split(|byte| *byte == b'$').collect::<Vec<_>>().join(nonce.as_bytes());
     let proof = RUNTIME.block_on(scram.prove(challenge.into())).ok()?;
     assert!(proof.message.contains(nonce));
     assert!(proof.signature.verify(last).is_err(), "a server without the password is believed");

@@ -22,7 +22,7 @@ pub fn messages(kind: &str) -> Vec<Message> {
     for key in ApiKey::ALL {
         let separate =
             |letter: char| letter.is_uppercase().then_some('_').into_iter().chain([letter]);
-        let name = String::from_iter(key.name().chars().flat_map(separate)).to_lowercase();
+        let name = key.name().chars().flat_map(separate).collect::<String>().to_lowercase();
         let path = format!("{PROTOCOL}/vectors/{}_{kind}.hex", &name[1..]);
         let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         for line in text.lines() {

@@ -270,7 +270,7 @@ async fn the_controller_checks_a_forwarded_request_as_its_sender() {
         forwarding.client_host = client_host.to_owned();
         let response = Box::pin(forward(&node.host, forwarding, &request)).await.unwrap();
         let topics = CreateTopicsResponse::try_from(response).unwrap().topics;
-        assert_eq!(Vec::from_iter(topics.iter().map(|topic| topic.error_code)), expected);
+        assert_eq!(topics.iter().map(|topic| topic.error_code).collect::<Vec<_>>(), expected);
     }
     fixture.wait_for_replicas(TOPIC, 1).await;
     assert!(node.host.image().topics.by_name("other").is_none());
@@ -291,7 +291,7 @@ async fn a_voter_serves_only_super_users_until_it_has_caught_up() {
         call(&caller(node, user, true), 1, request.into()).await.unwrap().error_code()
     };
     let leader = fixture.any().host.quorum_leader().unwrap();
-    let others = Vec::from_iter((1..=3).map(NodeId).filter(|id| *id != leader));
+    let others: Vec<_> = (1..=3).map(NodeId).filter(|id| *id != leader).collect();
     let [checked, unchecked] = [0, 1].map(|at| Arc::clone(fixture.node(others[at])));
     eventually("a follower serves alice", async || code(&checked, "alice").await == 0).await;
     for node in [leader, others[0]] {
@@ -361,8 +361,8 @@ async fn a_mirror_needs_no_acls_of_its_own() {
     let fixture = secured("acl-standby", 1, LinkMode::Local, &only_admin).await;
     let permissions = [(ClusterMirror, Create), (ClusterMirror, Alter), (Topic, AlterConfigs)];
     let permissions = permissions.into_iter().chain([(Topic, Write)]);
-    let mut creations =
-        Vec::from_iter(permissions.map(|permission| allow("ANONYMOUS", permission)));
+    let mut creations: Vec<_> =
+        permissions.map(|permission| allow("ANONYMOUS", permission)).collect();
     let mut all_groups = allow("ANONYMOUS", (Group, Read));
     all_groups.resource_name = "*".to_owned();
     all_groups.resource_pattern_type = PatternType::Literal.code();

@@ -53,7 +53,7 @@ async fn mutations_beyond_the_quota_are_refused_or_in_old_versions_throttled() {
         (5, creation(&["b"], false), (vec![0], 4)),
     ] {
         let created: CreateTopicsResponse = call(&fixture, 1, version, request).await;
-        let codes = Vec::from_iter(created.topics.iter().map(|topic| topic.error_code));
+        let codes: Vec<_> = created.topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!((codes, debt(created.throttle_time_ms)), expected);
     }
     for (version, expected) in [(3, (QUOTA_EXCEEDED, 4)), (2, (0, 5))] {

@@ -146,9 +146,11 @@ fn administer(cluster: &Cluster, step: &ScenarioStep<'_>) -> Result<Value> {
     Ok(match step.call {
         "create_mirror" => {
             let configs = second.as_object().unwrap().iter();
-            let configs = Vec::from_iter(configs.map(|(key, value)| (key, text(value))));
+            let configs: Vec<_> = configs.map(|(key, value)| (key, text(value))).collect();
             let configs = configs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-            cluster.create_mirror_with(mirror, &Vec::from_iter(configs)).map(|()| Value::Null)?
+            cluster
+                .create_mirror_with(mirror, &configs.collect::<Vec<_>>())
+                .map(|()| Value::Null)?
         }
         "start_mirror_topics" => {
             let options = StartOptions {

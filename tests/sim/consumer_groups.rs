@@ -220,7 +220,7 @@ impl Member {
     }
 
     fn as_consumer(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
-        let partitions = Vec::from_iter(self.owned.iter().copied());
+        let partitions: Vec<_> = self.owned.iter().copied().collect();
         let owned = TopicPartitions { topic_id: self.topic_id.0, partitions };
         ConsumerGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
@@ -230,7 +230,9 @@ impl Member {
             rebalance_timeout_ms: 60_000,
             subscribed_topic_names: (self.number != 1).then(|| vec![TOPIC.to_owned()]),
             subscribed_topic_regex: (self.number == 1).then(|| "in.*".to_owned()),
-            topic_partitions: Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))),
+            topic_partitions: Some(
+                (!self.owned.is_empty()).then_some(owned).into_iter().collect(),
+            ),
             ..ConsumerGroupHeartbeatRequest::default()
         }
     }
@@ -278,22 +280,24 @@ async fn story(simulation: &mut Simulation, protocol: Protocol) {
     let topic_id = partition_id(&*admin.any_node().await, TOPIC, 0).topic_id;
     let owners = Arc::<Mutex<Owners>>::default();
     let is_calm = Arc::new(AtomicBool::new(false));
-    let members = Vec::from_iter((0..MEMBERS).map(|number| {
-        let member = Member {
-            client: client(&format!("member {number}")),
-            number,
-            protocol,
-            standbys: BTreeSet::new(),
-            topic_id,
-            owners: Arc::clone(&owners),
-            id: String::new(),
-            epoch: 0,
-            assigned: BTreeSet::new(),
-            owned: BTreeSet::new(),
-            lease_end: Instant::now(),
-        };
-        tokio::spawn(Box::pin(member.run(Arc::clone(&is_calm))))
-    }));
+    let members: Vec<_> = (0..MEMBERS)
+        .map(|number| {
+            let member = Member {
+                client: client(&format!("member {number}")),
+                number,
+                protocol,
+                standbys: BTreeSet::new(),
+                topic_id,
+                owners: Arc::clone(&owners),
+                id: String::new(),
+                epoch: 0,
+                assigned: BTreeSet::new(),
+                owned: BTreeSet::new(),
+                lease_end: Instant::now(),
+            };
+            tokio::spawn(Box::pin(member.run(Arc::clone(&is_calm))))
+        })
+        .collect();
     nemesis::run(simulation, Options { faults: 8, power_cuts: false }).await;
     is_calm.store(true, Ordering::Relaxed);
     let deadline = Instant::now() + WAIT_TIMEOUT;

@@ -95,12 +95,14 @@ impl Member {
         share_session_epoch: i32,
         held: &[HeldRecord],
     ) -> ShareFetchRequest {
-        let acknowledgement_batches =
-            Vec::from_iter(held.iter().map(|record| AcknowledgementBatch {
+        let acknowledgement_batches: Vec<_> = held
+            .iter()
+            .map(|record| AcknowledgementBatch {
                 first_offset: record.offset,
                 last_offset: record.offset,
                 acknowledge_types: vec![record.verdict],
-            }));
+            })
+            .collect();
         let partitions = vec![FetchPartition { acknowledgement_batches, ..Default::default() }];
         ShareFetchRequest {
             group_id: Some(self.key.group.to_string()),

@@ -38,15 +38,19 @@ async fn story(simulation: &mut Simulation, pause_max: u64, reassigns: bool) {
     admin.create_topic(TOPIC, PARTITIONS, &[]).await;
     admin.wait_for_topic(TOPIC, PARTITIONS).await;
     let [stops, has_ended] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
-    let applications = Vec::from_iter((0..APPLICATIONS).map(|number| {
-        let name = format!("application-{number}");
-        let application = Application::new(client(&name), name, number > 0, pause_max);
-        tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
-    }));
-    let consumers = Vec::from_iter((0..PARTITIONS).map(|partition| {
-        let consumer = Consumer::new(client(&format!("consumer {partition}")), partition);
-        tokio::spawn(Box::pin(consumer.run(Arc::clone(&has_ended))))
-    }));
+    let applications: Vec<_> = (0..APPLICATIONS)
+        .map(|number| {
+            let name = format!("application-{number}");
+            let application = Application::new(client(&name), name, number > 0, pause_max);
+            tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
+        })
+        .collect();
+    let consumers: Vec<_> = (0..PARTITIONS)
+        .map(|partition| {
+            let consumer = Consumer::new(client(&format!("consumer {partition}")), partition);
+            tokio::spawn(Box::pin(consumer.run(Arc::clone(&has_ended))))
+        })
+        .collect();
     let options = Options { faults: 8, power_cuts: false };
     match reassigns {
         true => nemesis::run_with_reassignments(simulation, options).await,
@@ -85,10 +89,10 @@ fn compare(histories: &[Vec<Transaction>], read: &[Vec<String>]) -> Result<usize
     for history in histories {
         let mut last_positions = BTreeMap::new();
         for transaction in history {
-            let found =
-                Vec::from_iter(transaction.values.iter().map(|record| places.remove(record)));
-            let seen = BTreeSet::from_iter(found.iter().map(Option::is_some));
-            match (transaction.outcome, Vec::from_iter(seen).as_slice()) {
+            let found: Vec<_> =
+                transaction.values.iter().map(|record| places.remove(record)).collect();
+            let seen: BTreeSet<_> = found.iter().map(Option::is_some).collect();
+            match (transaction.outcome, seen.into_iter().collect::<Vec<_>>().as_slice()) {
                 (_, [false, true]) => return Err(format!("torn: {transaction:?} at {found:?}")),
                 (Outcome::Aborted, [true]) => {
                     return Err(format!("aborted read: {transaction:?}"));
@@ -136,7 +140,7 @@ fn transactions_are_atomic_under_faults_with_many_seeds() {
 fn checker_detects_aborted_reads_and_lost_and_torn_transactions() {
     let check = |outcome, read: &[&str]| {
         let history = vec![Transaction { values: vec!["a".into(), "b".into()], outcome }];
-        let read = Vec::from_iter(read.iter().map(|value| vec![(*value).to_owned()]));
+        let read: Vec<_> = read.iter().map(|value| vec![(*value).to_owned()]).collect();
         compare(&[history], &read).map_err(|why| why.split(':').next().unwrap().to_owned())
     };
     assert_eq!(check(Outcome::Committed, &["a", "b"]), Ok(1));

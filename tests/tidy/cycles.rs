@@ -266,7 +266,7 @@ fn import_cycle_is_found_through_every_form_of_path() {
         ("d", "use crate::a::{self, State}; use crate::leaf::Leaf;"),
         ("leaf", "use std::d::D;"),
     ]);
-    assert_eq!(Vec::from_iter(cycles(&sources)), [["a", "a/b", "a/c", "d"]]);
+    assert_eq!(cycles(&sources).into_iter().collect::<Vec<_>>(), [["a", "a/b", "a/c", "d"]]);
 }
 
 #[test]
@@ -278,5 +278,5 @@ fn import_cycle_is_found_through_re_exports() {
         ("c", "use crate::A; pub struct C;"),
         ("leaf", "pub struct Leaf;"),
     ]);
-    assert_eq!(Vec::from_iter(cycles(&sources)), [["a", "b", "c"]]);
+    assert_eq!(cycles(&sources).into_iter().collect::<Vec<_>>(), [["a", "b", "c"]]);
 }

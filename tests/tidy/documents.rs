@@ -58,7 +58,7 @@ fn check_words(texts: &Texts) -> Vec<Fault> {
     let guides = texts.iter().filter(|(path, _)| is_task_guide(path));
     let words: usize = guides.map(|(_, text)| text.split_whitespace().count()).sum();
     let fix = format!("{words} words, over {GUIDE_WORDS_MAX}: move rare cases to the reference");
-    Vec::from_iter((words > GUIDE_WORDS_MAX).then(|| fault(GUIDES, 1, fix)))
+    (words > GUIDE_WORDS_MAX).then(|| fault(GUIDES, 1, fix)).into_iter().collect()
 }
 
 fn check_one_screen(path: &str, text: &str) -> Vec<Fault> {
@@ -98,7 +98,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
 
 /// The path of a link's target from the repository's root, unless the link leaves the repository.
 fn resolve(document: &str, target: &str) -> Option<String> {
-    let mut parts = Vec::from_iter(document.split('/'));
+    let mut parts: Vec<_> = document.split('/').collect();
     if !target.is_empty() {
         parts.pop();
     }

@@ -30,7 +30,7 @@ fn check_extensions(directory: &str, texts: impl Iterator<Item = String>) -> Vec
     let mut counts = BTreeMap::<String, usize>::new();
     for text in texts {
         let blocks = regex(r"(?m)^impl(?:<[^>]*>)? (\w+)(?:<[^{]*>)? \{").captures_iter(&text);
-        for name in BTreeSet::from_iter(blocks.map(|block| block[1].to_owned())) {
+        for name in blocks.map(|block| block[1].to_owned()).collect::<BTreeSet<_>>() {
             *counts.entry(name).or_default() += 1;
         }
     }

@@ -35,7 +35,7 @@ pub const ROOT_ENTRIES: [&str; 20] = [
 pub fn paths() -> BTreeSet<String> {
     let rules = fs::read_to_string(root().join(".gitignore")).expect(".gitignore exists");
     let rules = rules.lines().filter(|line| !line.starts_with('#'));
-    let ignored = Vec::from_iter(rules.map(pattern));
+    let ignored: Vec<_> = rules.map(pattern).collect();
     let mut files = BTreeSet::new();
     let mut pending = Vec::from(ROOT_ENTRIES.map(str::to_owned));
     while let Some(path) = pending.pop() {
@@ -64,6 +64,6 @@ fn git_tracks_only_files_that_tidy_checks() {
     let tracked = run("git", &["ls-files", "-z"]);
     let checked = paths();
     let is_unchecked = |path: &&str| !checked.contains(*path) && root().join(path).is_file();
-    let unchecked = Vec::from_iter(tracked.split('\0').filter(is_unchecked));
+    let unchecked: Vec<_> = tracked.split('\0').filter(is_unchecked).collect();
     assert_eq!(unchecked, [""; 0], "the root's entries are fixed, and ignored files stay out");
 }

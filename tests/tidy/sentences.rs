@@ -62,7 +62,7 @@ fn is_in_operator_layer(path: &str) -> bool {
 fn no_decision_depends_on_a_sentence() {
     let files = tree().into_iter().filter(|file| is_in_operator_layer(&file.path));
     let texts = files.filter_map(|file| file.text);
-    let constants = Vec::from_iter(texts.flat_map(|text| prose_constants(&text)));
+    let constants: Vec<_> = texts.flat_map(|text| prose_constants(&text)).collect();
     assert_tidy(&each(&[".rs", ".js"], |path, text| match is_in_operator_layer(path) {
         true => check_decisions(path, text, &constants),
         false => Vec::new(),
@@ -93,6 +93,6 @@ fn actors_do_not_rate_problems() {
         let rates =
             is_actor && regex(r"\bSeverity\b|\bFinding::|Verdict::(Not)?Ready").is_match(text);
         let fix = "report a fact, and leave its severity to src/broker/mirror/standby/verdict";
-        Vec::from_iter(rates.then(|| fault(path, 1, fix)))
+        rates.then(|| fault(path, 1, fix)).into_iter().collect::<Vec<_>>()
     }));
 }

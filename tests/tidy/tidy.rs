@@ -367,7 +367,8 @@ fn check_actor_names(files: &BTreeMap<&str, &str>) -> Vec<Fault> {
     let actor = regex(r"(?m)^impl(?:<.*>)? (?:(?:ractor::)?Actor|Supervisor|Worker) for (\w+)");
     let definition = regex(r"\b(?:struct|enum|type) \w+");
     let definitions = files.values().flat_map(|text| definition.find_iter(text));
-    let types = BTreeSet::from_iter(definitions.filter_map(|hit| hit.as_str().split(' ').nth(1)));
+    let types: BTreeSet<_> =
+        definitions.filter_map(|hit| hit.as_str().split(' ').nth(1)).collect();
     let mut faults = Vec::new();
     for (path, text) in files {
         for hit in actor.captures_iter(text) {
@@ -698,7 +699,7 @@ fn pure_crates_reach_no_runtime() {
 #[test]
 fn library_needs_no_command_line() {
     let arguments = "tree -e normal --prefix none --locked -p heliograph --no-default-features";
-    let tree = run(env!("CARGO"), &Vec::from_iter(arguments.split(' ')));
+    let tree = run(env!("CARGO"), &arguments.split(' ').collect::<Vec<_>>());
     let has = |name: &str| tree.contains(&format!("heliograph-{name} "));
     assert!(has("embedded") && !has("cli") && !has("tools"), "{tree}");
 }
@@ -725,12 +726,12 @@ fn cargo_test_selects_every_crate() {
 fn cargo_test_reuses_what_cargo_run_has_built() {
     let crates = |options: &str| {
         let arguments = format!("tree --prefix none --locked --format {{p}}:{{f}} {options}");
-        run(env!("CARGO"), &Vec::from_iter(arguments.split(' '))).replace(" (*)", "")
+        run(env!("CARGO"), &arguments.split(' ').collect::<Vec<_>>()).replace(" (*)", "")
     };
     let for_run = crates("-p heliograph -e no-dev");
     let for_test = crates("--workspace");
-    let for_test = BTreeSet::from_iter(for_test.lines());
-    let rebuilt = BTreeSet::from_iter(for_run.lines().filter(|line| !for_test.contains(line)));
+    let for_test: BTreeSet<_> = for_test.lines().collect();
+    let rebuilt: BTreeSet<_> = for_run.lines().filter(|line| !for_test.contains(line)).collect();
     assert!(rebuilt.is_empty(), "tests change the features of {rebuilt:#?}");
 }
 

@@ -152,7 +152,7 @@ async fn delete_copies(
     let repeated: DeleteTopicsResponse =
         outcome.and_then(typed).unwrap_or_else(|error| refuse(context, &request, &error));
     response.throttle_time_ms = response.throttle_time_ms.max(repeated.throttle_time_ms);
-    let by_id = BTreeMap::from_iter(copies.iter().map(|copy| (copy.id.0, copy)));
+    let by_id: BTreeMap<_, _> = copies.iter().map(|copy| (copy.id.0, copy)).collect();
     for mut result in repeated.responses {
         if let Some(copy) = by_id.get(&result.topic_id) {
             result.name = Some(copy.name.to_string());

@@ -163,7 +163,7 @@ pub async fn create_partitions(
             grown.iter().all(|(name, target)| count(image, name) >= *target)
         })
         .await;
-        let names = Vec::from_iter(done);
+        let names: Vec<_> = done.into_iter().collect();
         wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
     }
     response

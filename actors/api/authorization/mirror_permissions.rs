@@ -73,7 +73,7 @@ pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> D
         .config
         .iter()
         .filter_map(|setting| Some((setting.name.clone(), setting.value.clone()?)));
-    let mut after = ExplicitSettings::from_iter(given);
+    let mut after: ExplicitSettings = given.collect();
     if !may_commit_offsets(access, &after) {
         after.insert(GROUPS_INCLUDE.to_owned(), String::new());
     }
@@ -244,11 +244,13 @@ fn check_resource(
                 || is_secret(key)
                 || TRUSTING_KEYS.iter().any(|(name, _)| *name == key.name)
         });
-        let deletions = Vec::from_iter(guarded.map(|key| AlterableConfig {
-            name: key.name.to_owned(),
-            config_operation: DELETE,
-            value: None,
-        }));
+        let deletions: Vec<_> = guarded
+            .map(|key| AlterableConfig {
+                name: key.name.to_owned(),
+                config_operation: DELETE,
+                value: None,
+            })
+            .collect();
         resource.configs.extend(deletions);
     }
     Ok(())
@@ -272,10 +274,15 @@ impl Change<'_> {
         }
         let image = self.access.image();
         let excluded = &list(self.after, TOPICS_EXCLUDE) - &list(self.before, TOPICS_EXCLUDE);
-        check_stop_patterns(self.access, self.mirror, &Vec::from_iter(excluded), |topic| {
-            topic.is_read_only()
-                && image.mirrors.listing(self.mirror, &topic.name) != Some(Listing::Explicit)
-        })
+        check_stop_patterns(
+            self.access,
+            self.mirror,
+            &excluded.into_iter().collect::<Vec<_>>(),
+            |topic| {
+                topic.is_read_only()
+                    && image.mirrors.listing(self.mirror, &topic.name) != Some(Listing::Explicit)
+            },
+        )
     }
 
     /// Why the change needs ALTER on the cluster, if it does.
@@ -480,5 +487,5 @@ fn is_set(settings: &ExplicitSettings, name: &str) -> bool {
 fn list(settings: &ExplicitSettings, name: &str) -> BTreeSet<String> {
     let default = || config::mirror_keys().iter().find(|key| key.name == name)?.default;
     let text = settings.get(name).map(String::as_str).or_else(default);
-    BTreeSet::from_iter(split_list(text.unwrap_or_default()))
+    split_list(text.unwrap_or_default()).into_iter().collect()
 }

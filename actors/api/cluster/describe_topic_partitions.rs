@@ -111,7 +111,7 @@ fn page(
             replica_nodes: described.replicas,
             isr_nodes: described.isr,
             eligible_leader_replicas: Some(eligibility.elr.iter().map(|id| id.0).collect()),
-            last_known_elr: Some(Vec::from_iter(last_leader.map(|known| known.broker.0))),
+            last_known_elr: Some(last_leader.map(|known| known.broker.0).into_iter().collect()),
             offline_replicas: described.offline,
         }
     });

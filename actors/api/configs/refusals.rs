@@ -59,7 +59,7 @@ pub async fn refuse_unreadable_stores(
             refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));
         }
     }
-    let names = BTreeSet::from_iter(refused.iter().map(|one| &one.resource_name));
+    let names: BTreeSet<_> = refused.iter().map(|one| &one.resource_name).collect();
     resources.retain(|one| {
         one.resource_type != ResourceKind::Mirror.code() || !names.contains(&one.resource_name)
     });

@@ -309,7 +309,7 @@ async fn try_delete(
         GroupResponse::DeleteShareState(deletion) => deletion,
         other => return Err(other.into()),
     };
-    let deleted = BTreeSet::from_iter(deletion.topics.iter().map(|topic| topic.topic_id));
+    let deleted: BTreeSet<_> = deletion.topics.iter().map(|topic| topic.topic_id).collect();
     if !deleted.is_empty() {
         delete_state(context, deletion).await?;
     }

@@ -31,10 +31,10 @@ pub(super) async fn add(host: &Host, mirrors: &mut [DescribedMirror], with_addre
         mirror.bootstrap_target = target.code();
         if with_addresses {
             let queries = image.cluster.unfenced().map(|broker| query(host, broker.id, name));
-            mirror.bootstrap_ports = join_all(Vec::from_iter(queries)).await;
+            mirror.bootstrap_ports = join_all(queries.collect::<Vec<_>>()).await;
         }
     });
-    join_all(Vec::from_iter(additions)).await;
+    join_all(additions.collect::<Vec<_>>()).await;
 }
 
 async fn query(host: &Host, node: NodeId, mirror: &str) -> BrokerBootstrapPort {

@@ -370,7 +370,7 @@ pub(super) async fn own_share(broker: &Arc<Broker>, names: Vec<String>) -> Vec<D
     let image = broker.host.image();
     let me = broker.host.node_id();
     let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
-    let known = Vec::from_iter(names.iter().filter(|name| image.mirror_exists(name)).cloned());
+    let known: Vec<_> = names.iter().filter(|name| image.mirror_exists(name)).cloned().collect();
     source_ends::refresh(broker, &image, &known, false).await;
     let rows = led_here(broker, &image, &known).await;
     let rows =

@@ -57,7 +57,7 @@ pub async fn standard(
     let RequestedMirrors { allowed, denied } =
         RequestedMirrors::new(context, request.mirror_names.unwrap_or_default());
     let described = describe::own_share(&context.broker, allowed).await;
-    let mut mirrors = Vec::from_iter(described.into_iter().map(without_details));
+    let mut mirrors: Vec<_> = described.into_iter().map(without_details).collect();
     if request.include_authorized_operations {
         let access = context.access();
         for mirror in &mut mirrors {

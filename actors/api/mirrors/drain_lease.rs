@@ -68,7 +68,7 @@ pub async fn everywhere(
         sequence: request.sequence,
         image_version: host.image_version().cast_signed(),
     };
-    let brokers = Vec::from_iter(image.cluster.unfenced().map(|broker| broker.id));
+    let brokers: Vec<_> = image.cluster.unfenced().map(|broker| broker.id).collect();
     let calls = brokers.into_iter().map(|node| async move {
         let link = host.peers.link(node, Plane::Data);
         if let Err(error) = link.call(lease.clone().into(), TIMEOUT).await {

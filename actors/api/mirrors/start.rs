@@ -186,7 +186,7 @@ async fn try_preview(
     request.copy_starts = ranges.copy_starts();
     let mut results = submit(context, request, settings, Purpose::Preview).await?;
     ranges.add_notes(&mut results);
-    let mut topics = Vec::from_iter(results.into_iter().map(StartPreview::from));
+    let mut topics: Vec<_> = results.into_iter().map(StartPreview::from).collect();
     ranges.add_sizes(&mut topics);
     truncations::add(context, &preview.mirror_name, &mut topics).await;
     Box::pin(rewinds::add(context, &preview.mirror_name, &mut topics)).await;
@@ -208,7 +208,7 @@ async fn submit(
     while let Some(mut part) = parts.next() {
         // Clients move with the last part, if no topic has failed.
         part.redirect_clients &= parts.len() == 0 && all_succeeded(&results);
-        let names = Vec::from_iter(part.topics.iter().map(|topic| topic.topic_name.clone()));
+        let names: Vec<_> = part.topics.iter().map(|topic| topic.topic_name.clone()).collect();
         let configs = names.iter().filter_map(|name| configs.remove(name)).collect();
         match forward(context, part, configs, purpose).await {
             Ok(decided) => results.extend(decided),

@@ -35,7 +35,7 @@ pub async fn stop(
     let before = host.image();
     let mut response: StopMirroringResponse = admin::forward(context, request).await;
     mark_earlier_stops(&before, &mut response.topics);
-    let stopped = Vec::from_iter(succeeded(&response.topics));
+    let stopped: Vec<_> = succeeded(&response.topics).collect();
     wait_for_desired(context, &stopped, MirrorDesired::Stopped).await;
     if redirects && !stopped.is_empty() && stopped.len() == response.topics.len() {
         admin::wait_until_seen(host, |image| image.mirrors.port_leads_to_destination(&mirror))

@@ -358,7 +358,8 @@ pub(crate) fn add_session_partitions(context: &RequestContext, request: &mut Fet
     if request.session_epoch <= 0 {
         return;
     }
-    let forgotten = BTreeSet::from_iter(forgotten(request, context.version >= TOPIC_IDS_FROM));
+    let forgotten: BTreeSet<_> =
+        forgotten(request, context.version >= TOPIC_IDS_FROM).into_iter().collect();
     let known = context.broker.fetch_sessions.partitions(request.session_id).into_iter();
     request.topics.extend(known.filter(|known| !forgotten.contains(known)).map(|known| {
         let (name, id) = name_and_id(&known.topic);

@@ -218,7 +218,12 @@ impl LeaderStream {
         ToFollower::encode_heartbeat(&mut self.output.headers);
         // Partitions with an append in flight are not subscribed to their logs, so check here
         // whether they must end.
-        Vec::from_iter(self.in_flight.keys().copied()).into_iter().for_each(|id| self.check(id));
+        self.in_flight
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|id| self.check(id));
         Ok(())
     }
 

@@ -76,7 +76,7 @@ pub(super) async fn run(
     let mut may_wait = !fetched.is_empty() && limits.bytes_max > 0;
     let mut requested = requested_partitions(group, request, fetched, settings.allows_renewal);
     // Rotate the order with each request of the session, so that no partition is starved.
-    let mut all_indexes = Vec::from_iter(0..requested.len());
+    let mut all_indexes: Vec<_> = (0..requested.len()).collect();
     all_indexes.rotate_left(rotation % requested.len().max(1));
     let mut due_indexes = all_indexes.clone();
     let mut changes = FuturesUnordered::new();
@@ -157,10 +157,13 @@ fn requested_partitions(
             entry.acknowledgements.extend(named.acknowledgement_batches);
         }
     }
-    Vec::from_iter(requested.into_iter().map(|((topic_id, partition), mut entry)| {
-        entry.check_renewals(request.is_renew_ack, allows_renewal);
-        (ShareKey { group: Arc::clone(group), topic_id, partition }, entry)
-    }))
+    requested
+        .into_iter()
+        .map(|((topic_id, partition), mut entry)| {
+            entry.check_renewals(request.is_renew_ack, allows_renewal);
+            (ShareKey { group: Arc::clone(group), topic_id, partition }, entry)
+        })
+        .collect()
 }
 
 /// Checks that the caller may read the partition, and that this node leads it.

@@ -25,7 +25,7 @@ pub async fn everywhere(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirro
     }
     let image = host.image();
     let queries = image.cluster.unfenced().map(|broker| query(host, broker.id, mirrors.clone()));
-    join_all(Vec::from_iter(queries)).await.concat()
+    join_all(queries.collect::<Vec<_>>()).await.concat()
 }
 
 async fn query(host: &Host, node: NodeId, mirror_names: Vec<String>) -> Vec<DescribedMirror> {

@@ -47,10 +47,9 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     if request.stopping.is_empty() && !response.is_drained {
         return response;
     }
-    let stopping = Vec::from_iter(
-        request.stopping.iter().map(|at| TopicPartition::new(&at.topic, at.partition)),
-    );
-    let all = Arc::new(BTreeSet::from_iter(stopping.iter().cloned()));
+    let stopping: Vec<_> =
+        request.stopping.iter().map(|at| TopicPartition::new(&at.topic, at.partition)).collect();
+    let all = Arc::new(stopping.iter().cloned().collect::<BTreeSet<_>>());
     let calls = request.coordinators.clone().into_iter();
     let calls = calls.map(|index| {
         let command =

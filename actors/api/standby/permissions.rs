@@ -33,7 +33,7 @@ pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> D
     let mirror = &request.mirror_name;
     let staged = image.staging_topics_of(mirror).map(|(_, staging)| &*staging.live_name);
     let named = request.topics.iter().map(|topic| &*topic.topic_name);
-    let checked = check_swap(access, mirror, &Vec::from_iter(named.chain(staged)));
+    let checked = check_swap(access, mirror, &named.chain(staged).collect::<Vec<_>>());
     all_or_nothing(request.into(), checked)
 }
 
@@ -42,14 +42,14 @@ pub(crate) fn describe_staged(
     access: &Access<'_>,
     request: DescribeStagedTopicsRequest,
 ) -> Divided {
-    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
+    let topics: Vec<_> = request.topics.iter().map(|topic| &*topic.topic_name).collect();
     let checked = check_swap(access, &request.mirror_name, &topics);
     all_or_nothing(request.into(), checked)
 }
 
 /// A swap needs the same permissions as a start of its topics.
 pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Divided {
-    let topics = Vec::from_iter(request.topics.iter().map(|topic| &*topic.topic_name));
+    let topics: Vec<_> = request.topics.iter().map(|topic| &*topic.topic_name).collect();
     let checked = check_swap(access, &request.mirror_name, &topics);
     let checked = checked.and_then(|()| check_named_groups(access, &request));
     all_or_nothing(request.into(), checked)

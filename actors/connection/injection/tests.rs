@@ -102,7 +102,7 @@ fn errors_in(response: &Response, version: i16) -> usize {
 
 /// The samples of an API, as a client sends them, that have an item for an error to hit.
 fn samples_with_items(nodes: &TestNodes, api: ApiKey) -> Vec<(i16, Request)> {
-    let mut found = Vec::from_iter(samples(api));
+    let mut found: Vec<_> = samples(api).into_iter().collect();
     found.retain_mut(|(version, request)| {
         if let Request::Fetch(it) = request {
             (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);

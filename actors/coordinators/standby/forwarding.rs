@@ -171,11 +171,14 @@ impl Forwarder {
             producer_id: producer.id.0,
             producer_epoch: producer.epoch.0,
             action: action as i8,
-            parts: Vec::from_iter(parts.iter().map(|(at, first_offset)| RequestedPart {
-                topic: at.topic.to_string(),
-                partition: at.partition.0,
-                first_offset: first_offset.0,
-            })),
+            parts: parts
+                .iter()
+                .map(|(at, first_offset)| RequestedPart {
+                    topic: at.topic.to_string(),
+                    partition: at.partition.0,
+                    first_offset: first_offset.0,
+                })
+                .collect(),
         };
         let leads = |image: &MetadataImage| {
             parts.keys().any(|at| {

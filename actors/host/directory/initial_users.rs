@@ -23,11 +23,14 @@ pub fn write(
     config: &BrokerConfig,
     users: &[(String, SaltedPassword)],
 ) -> Result<(), Error> {
-    let records = Vec::from_iter(users.iter().map(|(user, password)| ScramRecord {
-        user: user.clone(),
-        mechanism: password.mechanism,
-        credential: Some(password.credential()),
-    }));
+    let records: Vec<_> = users
+        .iter()
+        .map(|(user, password)| ScramRecord {
+            user: user.clone(),
+            mechanism: password.mechanism,
+            credential: Some(password.credential()),
+        })
+        .collect();
     let file = path_of(config).join(FILE);
     let write = || {
         let bytes = envelope::encode(Kind::InitialUsers, VERSION, &records, BYTES_MAX);

@@ -114,12 +114,16 @@ impl OffsetOwners {
             config::standby::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror))
                 && image.mirror_topics(mirror).any(|topic| is_owned(image, topic))
         });
-        let owners = Arc::new(Owners::from_iter(forwarding.filter_map(|mirror| {
-            // The controller has validated the settings.
-            let groups = image.group_patterns(&mirror)?;
-            let has_truncated_swap = image.has_truncated_swap(&mirror);
-            Some((mirror, Owner { groups, has_truncated_swap }))
-        })));
+        let owners = Arc::new(
+            forwarding
+                .filter_map(|mirror| {
+                    // The controller has validated the settings.
+                    let groups = image.group_patterns(&mirror)?;
+                    let has_truncated_swap = image.has_truncated_swap(&mirror);
+                    Some((mirror, Owner { groups, has_truncated_swap }))
+                })
+                .collect::<Owners>(),
+        );
         self.cached.store(Arc::new((Arc::downgrade(image), Arc::clone(&owners))));
         owners
     }

@@ -224,7 +224,7 @@ mod tests {
         changes.note(ID, "g", &at(5), TimestampMs(1));
         changes.set_vanished(ID, changes.vanished(ID, |_| false));
         changes.complete(&BTreeSet::from([ID]), TimestampMs(1 + MEMORY_MS));
-        assert_eq!(Vec::from_iter(changes.vanished(ID, |_| false)), ["g"]);
+        assert_eq!(changes.vanished(ID, |_| false).into_iter().collect::<Vec<_>>(), ["g"]);
         assert!(changes.vanished(ID, |_| true).is_empty());
     }
 

@@ -55,7 +55,7 @@ impl<'a> Iterator for Parts<'a> {
 
 /// Removes duplicates, and groups that were not requested, from a response.
 pub(super) fn keep_requested<T>(groups: &mut Vec<T>, names: &[String], id: fn(&T) -> &String) {
-    let mut not_seen_yet = BTreeSet::from_iter(names);
+    let mut not_seen_yet: BTreeSet<_> = names.iter().collect();
     groups.retain(|group| not_seen_yet.remove(id(group)));
     groups.shrink_to_fit();
 }

@@ -385,7 +385,7 @@ mod tests {
         let is_wanted: TopicFilter<'_> = &|topic| topic.topic_id == Uuid::from_u128(1);
         let found =
             fetch(&client, BROKER, &names, is_wanted, &Allowance::of(&client)).await.unwrap();
-        assert_eq!(Vec::from_iter(found.iter().map(|group| group.group_id.clone())), names);
+        assert_eq!(found.iter().map(|group| group.group_id.clone()).collect::<Vec<_>>(), names);
         assert!(found.iter().all(|group| group.topics.len() == 1));
     }
 }

@@ -226,11 +226,11 @@ async fn log_ends(
         return Ok(BTreeMap::new());
     }
     let names: BTreeSet<_> = partitions.iter().map(|partition| partition.topic.clone()).collect();
-    let request = metadata_request(Some(&Vec::from_iter(names)));
+    let request = metadata_request(Some(&names.into_iter().collect::<Vec<_>>()));
     let scan = MetadataScan::new(expect(client.call(broker, request, SOURCE_TIMEOUT).await)?);
     let mut seen = BTreeSet::new();
-    let distinct =
-        Vec::from_iter(partitions.iter().filter(|partition| seen.insert(partition.id())).cloned());
+    let distinct: Vec<_> =
+        partitions.iter().filter(|partition| seen.insert(partition.id())).cloned().collect();
     let ends = source::log_ends_at_leaders(client, &scan, &distinct, SOURCE_TIMEOUT).await;
     // With a log end missing, a group would seem to have been rewound.
     if ends.len() < seen.len() {

@@ -138,7 +138,8 @@ impl RangeQuery<'_> {
     }
 
     async fn attempt(&self, topics: &[&StartMirrorTopic]) -> Result<CopyRanges, CallError> {
-        let names = Vec::from_iter(topics.iter().map(|topic| TopicName::from(&*topic.topic_name)));
+        let names: Vec<_> =
+            topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
         let scan = super::scan(self.client, Some(&names), TIMEOUT).await?;
         let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
@@ -158,7 +159,7 @@ impl RangeQuery<'_> {
             .collect();
         let ranges_in_query_order = try_join_all(queries).await?.concat();
         let partitions_in_query_order = by_leader.values().flatten();
-        let mut found = Vec::from_iter(partitions_in_query_order.zip(ranges_in_query_order));
+        let mut found: Vec<_> = partitions_in_query_order.zip(ranges_in_query_order).collect();
         found.sort_by_key(|(id, _)| id.partition);
         let mut ranges = CopyRanges::new();
         for (id, range) in found {

@@ -150,7 +150,7 @@ impl MetadataScan {
     /// Drops topics that were not requested, and refuses those that the response omits: only a
     /// faulty source does that, and an immediate retry would not help.
     pub fn restrict_to(&mut self, requested: &[TopicName]) {
-        let names = BTreeSet::from_iter(requested);
+        let names: BTreeSet<_> = requested.iter().collect();
         self.topics.retain(|name, _| names.contains(name));
         for name in requested {
             self.topics.entry(name.clone()).or_insert_with(|| {

@@ -82,7 +82,7 @@ async fn unrequested_and_repeated_topics_are_dropped() {
     let client = fake_source::start(other, handler).await;
     let topic = TopicName::from(TOPIC_NAME);
     let found = scan_for_start(client.clone(), Some(vec![topic.clone()]), WAIT_TIMEOUT).await;
-    assert_eq!(Vec::from_iter(found.unwrap().topic_names()), [&topic]);
+    assert_eq!(found.unwrap().topic_names().collect::<Vec<_>>(), [&topic]);
     let found = topic_configs(client, vec![topic.clone()], None, WAIT_TIMEOUT).await.unwrap();
     assert_eq!(found.len(), 1);
     assert_eq!(found[&topic].as_ref().unwrap().effective["retention.ms"], "2");

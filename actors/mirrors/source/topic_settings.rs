@@ -157,7 +157,7 @@ async fn describe_batch(
     );
     let response = DescribeConfigsResponse::try_from(client.call_any(request, timeout).await?)?;
     let mut described = Descriptions::default();
-    let mut awaited = BTreeSet::from_iter(names);
+    let mut awaited: BTreeSet<_> = names.iter().collect();
     for result in response.results {
         let name = TopicName::from(result.resource_name.as_str());
         if !awaited.remove(&name) {

@@ -146,7 +146,7 @@ impl SourceChecker<'_> {
                 && !group.group_state.eq_ignore_ascii_case("Empty")
                 && !excluded.matches(&group.group_id)
         });
-        let groups = Vec::from_iter(candidates.map(|group| group.group_id.clone()));
+        let groups: Vec<_> = candidates.map(|group| group.group_id.clone()).collect();
         if groups.is_empty() {
             return Ok(Vec::new());
         }
@@ -178,7 +178,7 @@ impl SourceChecker<'_> {
         subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
         let of_type = |name: &str| {
             let groups = listed.iter().filter(|group| group.group_type.eq_ignore_ascii_case(name));
-            Vec::from_iter(groups.map(|group| group.group_id.clone()))
+            groups.map(|group| group.group_id.clone()).collect::<Vec<_>>()
         };
         // Sources before Kafka 3.8 list no types.
         let groups = [of_type("classic"), of_type("")].concat();
@@ -201,7 +201,7 @@ impl SourceChecker<'_> {
         }
         let shares =
             listed.iter().filter(|group| share_groups::has_offsets(&self.client, broker, group));
-        let shares = Vec::from_iter(shares.map(|group| group.group_id.clone()));
+        let shares: Vec<_> = shares.map(|group| group.group_id.clone()).collect();
         if !shares.is_empty() {
             let request = ShareGroupDescribeRequest { group_ids: shares, ..Default::default() };
             let described: ShareGroupDescribeResponse = self.call(broker, request.into()).await?;
@@ -267,7 +267,7 @@ fn has_subscriber(group: &ConsumerGroup, topics: &Topics, presumed: Option<bool>
         .chain(assigned.map(|topic| &topic.topic_name));
     let regexes: BTreeSet<&String> =
         members().flat_map(|member| &member.subscribed_topic_regex).collect();
-    let may_match = PatternSet::new(&Vec::from_iter(regexes))
+    let may_match = PatternSet::new(&regexes.into_iter().collect::<Vec<_>>())
         .map_or(true, |patterns| topics.keys().any(|name| patterns.matches(name)));
     Some(may_match || names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }

@@ -52,7 +52,7 @@ impl SourceChecker<'_> {
         let calls =
             queries.chunks(groups_max).map(|part| self.fetch_stable(broker, part, groups_max));
         let mut pending = BTreeSet::new();
-        for mut group in try_join_all(Vec::from_iter(calls)).await?.into_iter().flatten() {
+        for mut group in try_join_all(calls.collect::<Vec<_>>()).await?.into_iter().flatten() {
             raise_partition_error(&mut group);
             let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
             let unstable = ErrorCode::UnstableOffsetCommit.code();

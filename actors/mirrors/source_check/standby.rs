@@ -37,10 +37,11 @@ impl SourceChecker<'_> {
         let metadata = self.metadata(Some(&topics)).await?;
         let allowance = Allowance::of(&self.client);
         let brokers = metadata.brokers.iter().map(|broker| broker.node_id);
-        let queries =
-            Vec::from_iter(brokers.map(|id| self.members_at(id, &included, &topics, &allowance)));
+        let queries: Vec<_> =
+            brokers.map(|id| self.members_at(id, &included, &topics, &allowance)).collect();
         let results = join_all(queries).await.into_iter();
-        let mut found = Vec::from_iter(results.map(|result| result.unwrap_or_else(after_failure)));
+        let mut found: Vec<_> =
+            results.map(|result| result.unwrap_or_else(after_failure)).collect();
         let lacks_leaders = metadata.topics.iter().any(may_lack_leader);
         let mut present = BTreeSet::new();
         for members in &mut found {
@@ -96,13 +97,13 @@ impl SourceChecker<'_> {
         });
         let mut subscribed = self.subscribed(broker, listed, topics, None).await?;
         let readers = subscribed.iter().filter(|(_, reads)| **reads == Some(true));
-        let readers = BTreeSet::from_iter(readers.map(|(group, _)| group.clone()));
+        let readers: BTreeSet<_> = readers.map(|(group, _)| group.clone()).collect();
         if !readers.is_empty() {
             return Ok(Members::Present(readers));
         }
         // Groups rebalance when brokers die, also those of other topics. Their offsets decide.
         subscribed.retain(|_, reads| reads.is_none());
-        let unclear = Vec::from_iter(subscribed.into_keys());
+        let unclear: Vec<_> = subscribed.into_keys().collect();
         let committed =
             timeout_at(self.until, fetch(&self.client, broker, &unclear, &|_| true, allowance))
                 .await;
@@ -113,7 +114,7 @@ impl SourceChecker<'_> {
                     || topics.values().any(|id| id.0 == topic.topic_id)
             })
         });
-        let readers = BTreeSet::from_iter(readers.map(|group| group.group_id.clone()));
+        let readers: BTreeSet<_> = readers.map(|group| group.group_id.clone()).collect();
         Ok(if !readers.is_empty() {
             Members::Present(readers)
         } else if committed.iter().filter(|group| !group.topics.is_empty()).count() < unclear.len()

@@ -159,9 +159,9 @@ impl Runner {
             status: before.clone().into_wire(),
         };
         let brokers = unfenced(&image);
-        let calls = Vec::from_iter(brokers.iter().map(|id| self.ask(*id, request.clone())));
+        let calls: Vec<_> = brokers.iter().map(|id| self.ask(*id, request.clone())).collect();
         let reports = join_all(calls).await;
-        let reports = BTreeMap::from_iter(brokers.into_iter().zip(reports));
+        let reports: BTreeMap<_, _> = brokers.into_iter().zip(reports).collect();
         let obstacle =
             image.failover_obstacle(&shared.name).or_else(|| self.missing_coordinator(&image));
         let decision = shared.standby.failover.lock().decide(&reports, obstacle, *after_ms);

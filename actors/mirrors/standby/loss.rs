@@ -147,13 +147,12 @@ impl LossCheck {
         listing: Option<Listing<'_>>,
     ) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
-        let topics = Vec::from_iter(
-            topics.filter(|topic| topic.is_running() && !image.is_restoring_loss(topic)),
-        );
+        let topics: Vec<_> =
+            topics.filter(|topic| topic.is_running() && !image.is_restoring_loss(topic)).collect();
         if topics.is_empty() {
             return Ok(LossCheck::default());
         }
-        let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+        let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
         let scan = if let Some(listing) = listing.filter(|listing| listing.suffices(image, &names))
         {
             listing.scan.clone()

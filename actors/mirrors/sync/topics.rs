@@ -87,10 +87,13 @@ pub(super) async fn start(
         }
     }
     let mirror_name = context.mirror().to_owned();
-    let late = Vec::from_iter(topics.iter().filter(|topic| {
-        let settings = found.get(&TopicName::from(&*topic.topic_name));
-        matches!(settings, Some(Ok(settings)) if !is_compacted(settings))
-    }));
+    let late: Vec<_> = topics
+        .iter()
+        .filter(|topic| {
+            let settings = found.get(&TopicName::from(&*topic.topic_name));
+            matches!(settings, Some(Ok(settings)) if !is_compacted(settings))
+        })
+        .collect();
     let client = &context.client;
     let now = context.host.clock.wall_time();
     let ranges = RangeQuery { client, position, now, with_sizes: false }.run(&late).await;

@@ -86,16 +86,19 @@ pub(crate) async fn learn_ends(host: Arc<Host>, mut replicas: Vec<Arc<PartitionS
             }
         }
         let queries = by_leader.into_iter().map(|(node, led)| query_leader(&host, node, led));
-        join_all(Vec::from_iter(queries)).await;
+        join_all(queries.collect::<Vec<_>>()).await;
         sleep(QUERY_INTERVAL).await;
         replicas.retain(|replica| replica.standby.lost_tail.end() == Offset(UNKNOWN));
     }
 }
 
 async fn query_leader(host: &Host, leader: NodeId, replicas: Vec<Arc<PartitionShared>>) {
-    let tails = BTreeMap::from_iter(replicas.iter().map(|replica| {
-        ((replica.topic.as_str(), replica.id().partition.0), &replica.standby.lost_tail)
-    }));
+    let tails: BTreeMap<_, _> = replicas
+        .iter()
+        .map(|replica| {
+            ((replica.topic.as_str(), replica.id().partition.0), &replica.standby.lost_tail)
+        })
+        .collect();
     let request = ListOffsetsRequest::for_partitions(tails.keys().copied(), LATEST);
     let response = host.peers.link(leader, Plane::Data).call(request.into(), QUERY_TIMEOUT).await;
     let Ok(Response::ListOffsets(response)) = response else { return };

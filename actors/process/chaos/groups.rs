@@ -105,8 +105,8 @@ impl<'a> TestedGroup<'a> {
     /// The existing topics that it reads. Members may not have noticed a new topic yet, and those
     /// that have ended may never have committed in theirs.
     pub async fn topics(&self, group: &GroupDescription) -> Result<BTreeSet<String>, Error> {
-        let mut topics =
-            BTreeSet::from_iter(group.members.iter().flat_map(|member| member.topics.clone()));
+        let mut topics: BTreeSet<_> =
+            group.members.iter().flat_map(|member| member.topics.clone()).collect();
         topics.extend(assigned(group).iter().map(|at| at.topic.to_string()));
         if group.members.is_empty() {
             topics.extend(self.commits(group).await?.keys().map(|at| at.topic.to_string()));
@@ -151,9 +151,8 @@ impl<'a> TestedGroup<'a> {
         let api = Some("Metadata".to_owned());
         let filter = RequestFilter { api, errors: true, ..RequestFilter::default() };
         let journal = self.client.cluster.neighbours().journal();
-        let mut requests = Vec::from_iter(
-            journal.into_iter().flat_map(|journal| journal.requests(&filter).entries),
-        );
+        let mut requests: Vec<_> =
+            journal.into_iter().flat_map(|journal| journal.requests(&filter).entries).collect();
         // A producer with the same client id would not name the group's topics too.
         requests.retain(|request| {
             is_from_member(request, group)
@@ -299,7 +298,7 @@ impl<'a> TestedGroup<'a> {
         journal.add_request(self.rewind_entry(&targets, began_ms)?, Frequency::Ordinary);
         let awaited = Mutex::new((targets.clone(), 0));
         deadline.wait(|| self.check_redelivery(&awaited, began_ms, journal)).await?;
-        Ok(Vec::from_iter(targets.iter().map(|(at, offset)| format!("{at}@{offset}"))).into())
+        Ok(targets.iter().map(|(at, offset)| format!("{at}@{offset}")).collect::<Vec<_>>().into())
     }
 
     /// For each partition, the first of the last `count` records that the group has committed.
@@ -308,7 +307,7 @@ impl<'a> TestedGroup<'a> {
         if group.group_type == "share" {
             return Err(ErrorKind::Invalid.because("a share group has no offsets to lower"));
         }
-        let partitions = Vec::from_iter(assigned(&group));
+        let partitions: Vec<_> = assigned(&group).into_iter().collect();
         let commits = self.commits(&group).await?;
         let starts = self.client.offsets(&partitions, OffsetSpec::Earliest).await?;
         let committed = OffsetSpec::Latest(client::admin::fetch::Isolation::Committed);

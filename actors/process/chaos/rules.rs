@@ -44,7 +44,7 @@ pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Erro
             .filter(|index| !topic.partitions.contains_key(&PartitionIndex(*index)))
             .map(|index| format!("there is no partition {name}-{index}")),
     });
-    let mut missing = Vec::from_iter(missing);
+    let mut missing: Vec<_> = missing.into_iter().collect();
     let names = [
         rule.group.as_deref().map(Name::Group),
         rule.transactional_id.as_deref().map(Name::Transaction),
@@ -82,7 +82,7 @@ pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Report,
     };
     let finished = join_all(requests.iter().map(|(request, _)| request.finished.cancelled()));
     drop(tokio::time::timeout(EXECUTION_WAIT, finished).await);
-    let hit = Vec::from_iter(requests.iter().map(describe));
+    let hit: Vec<_> = requests.iter().map(describe).collect();
     Ok(Report { warnings: rules.warnings(|other| other == name), ..hit.into() })
 }
 

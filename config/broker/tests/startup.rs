@@ -136,7 +136,10 @@ fn the_standard_authorizer_turns_acls_on() {
     let config = read(BROKER, &format!("{on} super.users=User:CN=b,O=c;User:a;")).unwrap();
     let authorizer = config.authorizer.unwrap();
     assert!(!authorizer.allow_everyone_if_no_acl_found);
-    assert_eq!(Vec::from_iter(authorizer.super_users), ["User:CN=b,O=c", "User:a"]);
+    assert_eq!(
+        authorizer.super_users.into_iter().collect::<Vec<_>>(),
+        ["User:CN=b,O=c", "User:a"]
+    );
     assert_refused(BROKER, &format!("{on} super.users=admin"), "User:admin");
 }
 

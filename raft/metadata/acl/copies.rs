@@ -166,26 +166,30 @@ impl MetadataImage {
         let held = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
         let new = theirs.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
         let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
-        let added = Vec::from_iter(theirs.iter().filter(|acl| {
-            let copiers = Vec::from_iter(acls.copiers(acl));
-            let is_local = copiers.is_empty() && acls.contains(acl);
-            let is_exception =
-                new.are_limited_by(acl) && !held.are_limited_by(acl) && acl.principal != EVERYONE;
-            let is_wanted = !is_of_stopped(acl) || is_exception;
-            !is_local && is_wanted && !copiers.contains(&&mirror)
-        }));
+        let added: Vec<_> = theirs
+            .iter()
+            .filter(|acl| {
+                let copiers: Vec<_> = acls.copiers(acl).collect();
+                let is_local = copiers.is_empty() && acls.contains(acl);
+                let is_exception = new.are_limited_by(acl)
+                    && !held.are_limited_by(acl)
+                    && acl.principal != EVERYONE;
+                let is_wanted = !is_of_stopped(acl) || is_exception;
+                !is_local && is_wanted && !copiers.contains(&&mirror)
+            })
+            .collect();
         let gone = acls.copied_by(&mirror).filter(|acl| !theirs.contains(*acl));
-        let gone = Vec::from_iter(gone.filter(|acl| !applies_to_any(acl, &stopped)));
+        let gone: Vec<_> = gone.filter(|acl| !applies_to_any(acl, &stopped)).collect();
         let bytes = added.iter().chain(&gone).map(|acl| acl.encoded_bytes_max() + mirror.len());
         if bytes.sum::<usize>() > CHANGES_BYTES_MAX {
             return invalid(format!("Too many ACLs differ: select fewer with '{ACL_INCLUDE}'."));
         }
-        let mut records = Vec::from_iter(added.into_iter().map(|acl| claim(&mirror, acl, true)));
+        let mut records: Vec<_> = added.into_iter().map(|acl| claim(&mirror, acl, true)).collect();
         records.extend(gone.into_iter().map(|acl| match acls.copiers(acl).count() {
             1 => MetadataRecord::RemoveAcl(acl.clone()),
             _ => claim(&mirror, acl, false),
         }));
-        let covered = BTreeSet::from_iter(&request.new_topics);
+        let covered: BTreeSet<_> = request.new_topics.iter().collect();
         for topic in acls.pending_topics(&mirror).cloned() {
             if self.topics.id_of(&topic).is_some_and(|id| covered.contains(&id.0)) {
                 records.push(MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls {
@@ -207,7 +211,7 @@ impl MetadataImage {
     ) -> usize {
         let grants = Grants::of(selected.iter());
         let (_, mirrored) = self.topics_by_stop(mirror);
-        let types = BTreeSet::from_iter(grants.0.keys().map(|(of, _)| *of));
+        let types: BTreeSet<_> = grants.0.keys().map(|(of, _)| *of).collect();
         let missing = omitted.iter().filter(|acl| {
             let is_for_all = acl.principal == EVERYONE && types.contains(&acl.resource_type);
             (is_for_all || grants.are_limited_by(acl))
@@ -225,7 +229,7 @@ impl MetadataImage {
         }
         let acls = Arc::make_mut(&mut self.acls);
         acls.copies.remove(mirror);
-        for topic in Vec::from_iter(acls.pending_topics(mirror).cloned()) {
+        for topic in acls.pending_topics(mirror).cloned().collect::<Vec<_>>() {
             acls.pending_topics.remove(&topic);
         }
     }

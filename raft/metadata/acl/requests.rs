@@ -44,7 +44,7 @@ impl MetadataImage {
         let (error_code, error_message) = status(&found);
         let mut found = found.unwrap_or_default();
         if let Some(mirror) = &request.copied_by_mirror {
-            let copies = BTreeSet::from_iter(self.acls.copied_by(mirror));
+            let copies: BTreeSet<_> = self.acls.copied_by(mirror).collect();
             found.retain(|acl| copies.contains(acl));
         }
         let patterns = found.chunk_by(|a, b| {

@@ -36,7 +36,7 @@ impl AclRules {
     /// A rule is invalid, or there are too many (40).
     pub fn parse(rules: &[String]) -> Result<AclRules, Error> {
         let invalid = |why| Error::InvalidConfig { reason: format!("'{ACL_INCLUDE}': {why}.") };
-        let rules = Vec::from_iter(rules.iter().flat_map(|entry| entry.split("||")));
+        let rules: Vec<_> = rules.iter().flat_map(|entry| entry.split("||")).collect();
         if rules.len() > RULES_MAX {
             return Err(invalid(format!("at most {RULES_MAX} rules are allowed")));
         }
@@ -64,7 +64,7 @@ impl AclRules {
 
 impl Rule {
     fn parse(text: &str) -> Result<Rule, String> {
-        let fields = Vec::from_iter(text.split(';').map(str::trim));
+        let fields: Vec<_> = text.split(';').map(str::trim).collect();
         if fields.len() > 6 || fields.iter().all(|field| field.is_empty()) {
             return Err(format!(
                 "'{text}' is not resourceType;resourceName;operation;permissionType;principal;host"
@@ -103,7 +103,7 @@ fn by_name<T: Display>(
     let plain = |text: &str| text.replace('_', "").to_ascii_uppercase();
     let all = || (0..i8::MAX).filter_map(decode);
     all().find(|value| plain(&value.to_string()) == plain(name)).map(Some).ok_or_else(|| {
-        let known = Vec::from_iter(all().map(|value| value.to_string())).join(", ");
+        let known = all().map(|value| value.to_string()).collect::<Vec<_>>().join(", ");
         format!("'{name}' is not one of *, {known}")
     })
 }

@@ -168,7 +168,7 @@ fn filters_select_by_pattern_and_find_mirrors_only_by_their_type() {
 
 #[test]
 fn a_request_for_too_many_acls_changes_nothing() {
-    let acls = Vec::from_iter((0..=CHANGES_MAX).map(|n| acl(Allow, Read, &format!("t{n}"))));
+    let acls: Vec<_> = (0..=CHANGES_MAX).map(|n| acl(Allow, Read, &format!("t{n}"))).collect();
     let mut image = image_of(&acls[1..]);
     assert_eq!(create(&mut image, &acls)[0], 42);
     assert_eq!(create(&mut image, &acls[..1]), [0]);
@@ -178,7 +178,7 @@ fn a_request_for_too_many_acls_changes_nothing() {
 
 #[test]
 fn filters_are_refused_once_a_request_has_searched_too_many_acls() {
-    let acls = Vec::from_iter((0..5_000).map(|n| acl(Allow, Read, &format!("t{n}"))));
+    let acls: Vec<_> = (0..5_000).map(|n| acl(Allow, Read, &format!("t{n}"))).collect();
     let codes = |filter| {
         let request = DeleteAclsRequest { filters: vec![filter; 500] };
         let results = image_of(&acls).decide_delete_acls(&request).response.filter_results;
@@ -223,9 +223,9 @@ proptest! {
         patterns in prop::collection::vec((r"[aéè*]{1,4}\+?", 3..=15_i8), 0..120),
         topic in "[aéè]{0,5}",
     ) {
-        let acls = Vec::from_iter(patterns.iter().map(|(name, operation)| {
+        let acls: Vec<_> = patterns.iter().map(|(name, operation)| {
             acl(Allow, Operation::from_code(*operation).unwrap(), name)
-        }));
+        }).collect();
         let mut image = image_of(&acls);
         let scanned = image.acls.iter().filter(|acl| acl.applies_to(&topic));
         let scanned = scanned.map(|acl| Operations::covered_by(acl.operation, Allow).0);

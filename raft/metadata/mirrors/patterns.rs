@@ -114,7 +114,7 @@ impl MetadataImage {
     }
 
     fn stopped_patterns_except(&self, mirror: &str, omitted: &[String]) -> Vec<String> {
-        let omitted = BTreeSet::from_iter(omitted);
+        let omitted: BTreeSet<_> = omitted.iter().collect();
         let stopped = self.mirrors.stopped_patterns(mirror).iter();
         stopped.filter(|pattern| !omitted.contains(pattern)).cloned().collect()
     }
@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn stopped_pattern_that_is_excluded_is_not_started_again() {
         let set = |image: &mut MetadataImage, key: &str, list: &str| {
-            let settings = ExplicitSettings::from_iter([(key.to_owned(), list.to_owned())]);
+            let settings: ExplicitSettings =
+                [(key.to_owned(), list.to_owned())].into_iter().collect();
             let none = ExplicitSettings::new();
             image
                 .replay_batch(&config_changes(ResourceKind::Mirror, "m", &none, &settings))
@@ -191,7 +192,8 @@ mod tests {
     fn stopped_patterns_survive_a_rebuild_and_a_snapshot_but_not_their_mirror() {
         let mut image = MetadataImage::default();
         let none = ExplicitSettings::new();
-        let settings = ExplicitSettings::from_iter([(INCLUDE.to_owned(), "a.*,b.*".to_owned())]);
+        let settings: ExplicitSettings =
+            [(INCLUDE.to_owned(), "a.*,b.*".to_owned())].into_iter().collect();
         image.replay_batch(&config_changes(ResourceKind::Mirror, "m", &none, &settings)).unwrap();
         let stop = image.stop_patterns(&MirrorName::from("m"), &["a.*".to_owned()]);
         image.replay_batch(&stop).unwrap();

@@ -397,7 +397,7 @@ impl<'a> Draft<'a> {
 
     /// The selected replicas whose log ends must be known before they can be compared.
     fn unreported(&self, selects: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let mut able = Vec::from_iter(self.able(selects));
+        let mut able: Vec<_> = self.able(selects).collect();
         let has_choice = able.len() > 1;
         able.retain(|id| has_choice && self.next.eligibility.log_end_of(*id).is_none());
         able

@@ -116,7 +116,7 @@ pub(super) fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Error> {
 pub(super) fn key(entity: &QuotaEntity, name: &str) -> Result<QuotaKey, Error> {
     let keys = if entity.ip == EntityName::Absent { CLIENT_KEYS } else { ADDRESS_KEYS };
     keys.iter().copied().find(|key| key.name() == name).ok_or_else(|| {
-        let names = Vec::from_iter(keys.iter().map(|key| key.name())).join(", ");
+        let names = keys.iter().map(|key| key.name()).collect::<Vec<_>>().join(", ");
         invalid(format!("'{name:.100}' is not among the quotas of this entity: {names}."))
     })
 }

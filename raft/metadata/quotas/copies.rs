@@ -29,7 +29,7 @@ impl TryFrom<&SourceQuota> for ClientQuota {
             entity_type: part.entity_type,
             entity_name: part.entity_name,
         });
-        let entity = alter::entity(&Vec::from_iter(parts))?;
+        let entity = alter::entity(&parts.collect::<Vec<_>>())?;
         let key = alter::key(&entity, &at_source.key)?;
         Ok(ClientQuota { entity, key, value: Some(alter::value(key, at_source.value)?) })
     }

@@ -140,10 +140,13 @@ impl MetadataImage {
         if !self.has_transactional_ids(mirror) {
             return Ok(false);
         }
-        let ids = BTreeSet::from_iter(records.iter().filter_map(|record| {
-            let MetadataRecord::MirrorTopicState(state) = record else { return None };
-            Some(state.topic_id)
-        }));
+        let ids: BTreeSet<_> = records
+            .iter()
+            .filter_map(|record| {
+                let MetadataRecord::MirrorTopicState(state) = record else { return None };
+                Some(state.topic_id)
+            })
+            .collect();
         let running = self.protected_topics(mirror).filter(|topic| topic.is_running());
         let (stopped, left): (Vec<_>, Vec<_>) = running.partition(|topic| ids.contains(&topic.id));
         let excluded = patterns::compile(&self.mirror_config(mirror)?.topics_exclude)?;

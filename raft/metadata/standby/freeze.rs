@@ -104,10 +104,10 @@ impl MetadataImage {
         request: &FreezeMirrorTopicsRequest,
     ) -> Result<Decision<FreezeMirrorTopicsResponse>, Error> {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
-        let mut records = Vec::from_iter(self.release_ended_hold(&mirror));
+        let mut records: Vec<_> = self.release_ended_hold(&mirror).into_iter().collect();
         let has_failed_over =
             !self.is_mirror_running(&mirror) && self.protected_topics(&mirror).next().is_some();
-        for name in BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name)) {
+        for name in request.topics.iter().map(|topic| &topic.topic_name).collect::<BTreeSet<_>>() {
             let (topic, member) = self.member(&mirror, name, TopicId::ZERO)?;
             if request.unfreeze {
                 records.extend(self.unfreezing_records(topic, member));

@@ -92,9 +92,8 @@ impl MetadataImage {
         &self,
         request: &SwapMirrorTopicsRequest,
     ) -> Result<Vec<StagedTopic<'_>>, Error> {
-        let mut remaining = BTreeSet::from_iter(
-            self.staging_topics_of(&request.mirror_name).map(|(staging, _)| staging.id),
-        );
+        let mut remaining: BTreeSet<_> =
+            self.staging_topics_of(&request.mirror_name).map(|(staging, _)| staging.id).collect();
         let mut topics = Vec::new();
         for requested in &request.topics {
             let topic =
@@ -151,7 +150,7 @@ impl MetadataImage {
             keeps_local_records: true,
             ..active_state(topic_id, mirror, staged.log_incarnation)
         };
-        let mut records = Vec::from_iter(self.staging_removal(topic_id));
+        let mut records: Vec<_> = self.staging_removal(topic_id).into_iter().collect();
         records.push(MetadataRecord::Swap(SwapRecord { topic_id, swap }));
         records.push(MetadataRecord::MirrorTopicState(state));
         records.extend(live.records_ending_restore());

@@ -239,7 +239,7 @@ fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
             broker_heartbeat_request::ReplicaReport {
                 topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
                 partition_index: 0,
-                fault: BTreeMap::from_iter(faults)[fault],
+                fault: faults.collect::<BTreeMap<_, _>>()[fault],
                 ..Default::default()
             }
         });
@@ -255,8 +255,8 @@ fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         broker_id: id,
         broker_epoch: args.get("epoch").unwrap_or(known),
         current_metadata_offset: args.get("offset").unwrap_or(i64::MAX),
-        replica_reports: Vec::from_iter(reports),
-        incomplete_leaders: Vec::from_iter(leader),
+        replica_reports: reports.into_iter().collect(),
+        incomplete_leaders: leader.into_iter().collect(),
         want_fence: args.has("fence"),
         want_shut_down: args.has("shutdown"),
         ..BrokerHeartbeatRequest::default()
@@ -620,11 +620,15 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         redirect_clients: args.text("redirect").is_some(),
         running_topics: args.texts("running"),
         keep_local_records: args.text("keep").is_some(),
-        copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
-            let mut parts = text.split(':');
-            let name = parts.next().unwrap_or_default().to_owned();
-            start_mirroring_request::CopyStart { name, offsets: parts.map(parse).collect() }
-        })),
+        copy_starts: args
+            .texts("offset")
+            .iter()
+            .map(|text| {
+                let mut parts = text.split(':');
+                let name = parts.next().unwrap_or_default().to_owned();
+                start_mirroring_request::CopyStart { name, offsets: parts.map(parse).collect() }
+            })
+            .collect(),
         ..StartMirroringRequest::default()
     };
     let mut configs: BTreeMap<TopicName, ExplicitSettings> = BTreeMap::new();

@@ -30,7 +30,7 @@ pub(super) fn report(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 /// `survivors` carries out all possible elections, and says which would have had to wait.
 pub(super) fn elect_survivors(script: &mut Script) -> Vec<String> {
     let mut lines = Vec::new();
-    for proposal in Vec::from_iter(script.image.survivor_proposals(TimestampMs(7))) {
+    for proposal in script.image.survivor_proposals(TimestampMs(7)).collect::<Vec<_>>() {
         lines.extend(script.apply(proposal.records));
         lines.push(if proposal.is_final { "= at once" } else { "= after a delay" }.to_owned());
     }

@@ -149,7 +149,7 @@ fn change(r: &PartitionChange) -> String {
 
 /// The lists that are not empty.
 fn eligibility(eligibility: &Eligibility) -> String {
-    let last_known = Vec::from_iter(eligibility.last_known_elr.iter().map(|known| known.broker));
+    let last_known: Vec<_> = eligibility.last_known_elr.iter().map(|known| known.broker).collect();
     let lists = [
         ("elr", &eligibility.elr),
         ("last_known", &last_known),

@@ -67,7 +67,7 @@ pub fn read(plan: &Plan) -> Result<(ClusterFile, Option<String>)> {
         format!(
             "The test needs three nodes that lose nothing, and writes its own input. It does not \
              use these parts of --file: {}.",
-            Vec::from_iter(unused).join(", ")
+            unused.into_iter().collect::<Vec<_>>().join(", ")
         )
     });
     Ok((file, warning))

@@ -154,7 +154,7 @@ impl Project {
         for port in &brokers {
             gateway.expose_same(*port).await?;
         }
-        let bootstrap = Vec::from_iter(brokers.iter().map(|port| format!("{HOST}:{port}")));
+        let bootstrap: Vec<_> = brokers.iter().map(|port| format!("{HOST}:{port}")).collect();
         let mut addresses = Addresses { bootstrap: bootstrap.join(","), ..Addresses::default() };
         let kafkas = self.model.brokers.clone();
         let registries = self.model.registries.clone();
@@ -194,9 +194,8 @@ impl Project {
     /// Compose waits for what those services need, and this for what the application needs.
     async fn start_others(&self, plan: &Plan) -> Result<()> {
         let others = self.model.others.iter().map(String::as_str);
-        let up = Vec::from_iter(
-            ["compose", "up", "--detach", "--no-recreate"].into_iter().chain(others),
-        );
+        let up: Vec<_> =
+            ["compose", "up", "--detach", "--no-recreate"].into_iter().chain(others).collect();
         if !self.model.others.is_empty() {
             self.docker(&up).await?;
         }
@@ -207,7 +206,7 @@ impl Project {
             let name = format!("{}-{service}", self.name);
             loop {
                 let state = self.docker(&["inspect", "--format", format, &name]).await?;
-                match (&**condition, Vec::from_iter(state.split_whitespace()).as_slice()) {
+                match (&**condition, state.split_whitespace().collect::<Vec<_>>().as_slice()) {
                     ("service_completed_successfully", ["exited", "0", ..])
                     | ("service_healthy", [_, _, "healthy"])
                     | ("service_started", _) => break,

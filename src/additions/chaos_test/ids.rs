@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn ids_of_one_key_neither_ascend_nor_descend() {
         for keys in 1..1000 {
-            let ids = Vec::from_iter((0..12).map(|turn| Ids::default().of(turn * keys)));
+            let ids: Vec<_> = (0..12).map(|turn| Ids::default().of(turn * keys)).collect();
             assert!(!ids.is_sorted() && !ids.iter().rev().is_sorted(), "{keys} keys");
         }
     }

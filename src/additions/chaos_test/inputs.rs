@@ -58,7 +58,7 @@ impl Stage<'_> {
         let mut orders = writer.valid(count);
         let mut partitions = self.history(|history| {
             let inputs = history.inputs[history.round.first..].iter();
-            Vec::from_iter(inputs.map(|input| input.at.clone()))
+            inputs.map(|input| input.at.clone()).collect::<Vec<_>>()
         });
         partitions.sort();
         partitions.dedup();

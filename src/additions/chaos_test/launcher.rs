@@ -47,9 +47,12 @@ impl Launcher {
             self.project.as_ref().map(|project| container(project, &self.plan, instance));
         let words = match &container {
             Some(name) => ["docker", "start", "--attach", name].map(str::to_owned).into(),
-            None => Vec::from_iter(
-                self.plan.command.iter().map(|word| self.addresses.fill_for(word, instance)),
-            ),
+            None => self
+                .plan
+                .command
+                .iter()
+                .map(|word| self.addresses.fill_for(word, instance))
+                .collect::<Vec<_>>(),
         };
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).envs(

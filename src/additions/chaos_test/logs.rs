@@ -78,9 +78,8 @@ impl Logs {
                 self.lines(*instance, before.map_or(0, |(_, length)| *length))
             })
         };
-        let mut found = Vec::from_iter(
-            logs(0.0).flatten().filter(|line| line.contains(id)).take(QUOTED_LINES_MAX),
-        );
+        let mut found: Vec<_> =
+            logs(0.0).flatten().filter(|line| line.contains(id)).take(QUOTED_LINES_MAX).collect();
         if found.is_empty() {
             // Nothing shows which instance has printed its error first.
             let errors = logs(fault_ms).filter_map(|mut log| log.find(|line| is_error(line)));
@@ -92,7 +91,7 @@ impl Logs {
 
     pub fn last_lines(&self, instance: usize) -> Vec<String> {
         let start = length(&self.paths[instance - 1]).saturating_sub(TAIL_BYTES);
-        last_lines(Vec::from_iter(self.lines(instance, start)).join("\n").as_bytes())
+        last_lines(self.lines(instance, start).collect::<Vec<_>>().join("\n").as_bytes())
     }
 
     fn lines(&self, instance: usize, start: u64) -> impl Iterator<Item = String> {

@@ -227,7 +227,8 @@ fn parse_acceptance(text: &str) -> Result<(String, FindingKind), String> {
         return Err(format!("'{name}' is no scenario: --help lists them"));
     }
     let kind = FindingKind::from_str(finding, false).map_err(|_| {
-        let known = Vec::from_iter(FindingKind::value_variants().iter().map(ToString::to_string));
+        let known: Vec<_> =
+            FindingKind::value_variants().iter().map(ToString::to_string).collect();
         format!("'{finding}' is no finding: use one of {}", known.join(", "))
     })?;
     Ok((name.to_owned(), kind))
@@ -301,7 +302,7 @@ impl Options {
              or declare 'tests' in {}. --help has examples",
             path.display()
         );
-        let known = Vec::from_iter(declared.iter().map(|test| &*test.name));
+        let known: Vec<_> = declared.iter().map(|test| &*test.name).collect();
         if let Some(name) = names.iter().find(|name| !known.contains(&name.as_str())) {
             bail!("{} has no test '{name}', but only {}", path.display(), known.join(", "));
         }
@@ -447,7 +448,7 @@ impl TestOptions {
                 let callee = callee.map(|index| &*plan.dependencies[index].name);
                 let names = [Some(row.name), callee, service.map(|index| &*plan.services[index])];
                 planned.push(PlannedScenario {
-                    name: Vec::from_iter(names.into_iter().flatten()).join("@"),
+                    name: names.into_iter().flatten().collect::<Vec<_>>().join("@"),
                     dependency,
                     service,
                     is_demanded: !is_default,

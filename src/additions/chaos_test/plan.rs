@@ -178,7 +178,7 @@ impl Plan {
             "there is no input: add --input TOPIC, --post URL or --feed COMMAND"
         );
         ensure!(
-            BTreeSet::from_iter(&self.services).len() == self.services.len(),
+            self.services.iter().collect::<BTreeSet<_>>().len() == self.services.len(),
             "a --service is named twice"
         );
         let has_results = !self.sinks.is_empty();

@@ -227,7 +227,7 @@ pub fn last_lines(output: &[u8]) -> Vec<String> {
     // The frames of a Java or JavaScript stack trace would hide its message.
     let is_shown = |line: &&str| !line.trim().is_empty() && !line.trim_start().starts_with("at ");
     let lines = text.lines().rev().filter(is_shown).take(LAST_LINES);
-    let mut lines = Vec::from_iter(lines.map(quoted));
+    let mut lines: Vec<_> = lines.map(quoted).collect();
     lines.reverse();
     lines
 }
@@ -235,5 +235,5 @@ pub fn last_lines(output: &[u8]) -> Vec<String> {
 pub fn quoted(line: &str) -> String {
     // A password that was cut short would no longer be recognised.
     let line = without_passwords(&terminal::strip_ansi_codes(line));
-    format!("| {}", String::from_iter(line.chars().take(LINE_CHARS_MAX)))
+    format!("| {}", line.chars().take(LINE_CHARS_MAX).collect::<String>())
 }

@@ -141,7 +141,7 @@ impl History {
         let is_per_partition = self.habits.commits_everything && self.commits_offsets();
         let scope = move |number: Number| is_per_partition.then_some(&self.inputs[number].at);
         let committed = self.after_fault().filter(|number| self.is_committed(*number));
-        let settled = BTreeSet::from_iter(committed.map(scope));
+        let settled: BTreeSet<_> = committed.map(scope).collect();
         self.after_fault().filter(move |number| !settled.contains(&scope(*number)))
     }
 

@@ -85,7 +85,7 @@ impl Format {
         };
         match self {
             Format::Text if tests > 1 => {
-                format!("== All tests\n{}", String::from_iter(verdicts.map(line)))
+                format!("== All tests\n{}", verdicts.map(line).collect::<String>())
             }
             Format::Text | Format::Json => String::new(),
         }
@@ -99,9 +99,8 @@ impl Format {
         }
         let (status, verdict) = outcome.verdict();
         // A result that came late can have changed a failure since its scenario was printed.
-        let failures = Vec::from_iter(
-            failures(outcome).map(|(result, failure)| failure_value(result, failure)),
-        );
+        let failures: Vec<_> =
+            failures(outcome).map(|(result, failure)| failure_value(result, failure)).collect();
         let value = json!({
             "test": judge.history().plan.name,
             "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
@@ -118,8 +117,8 @@ impl Format {
 
 fn scenario_value(result: &ScenarioResult) -> Value {
     let (status, summary) = result.summary();
-    let failures =
-        Vec::from_iter(result.failures.iter().map(|failure| failure_value(result, failure)));
+    let failures: Vec<_> =
+        result.failures.iter().map(|failure| failure_value(result, failure)).collect();
     json!({
         "scenario": result.scenario.name, "status": status, "summary": summary,
         "records": result.records, "seconds": result.seconds(), "lag_cost": result.lag_cost,
@@ -160,11 +159,14 @@ fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
             continue;
         }
         let same = failures(outcome).filter(|(result, failure)| key(result, failure) == own);
-        let mut others = BTreeSet::from_iter(same.map(|(result, _)| &*result.scenario.name));
+        let mut others: BTreeSet<_> = same.map(|(result, _)| &*result.scenario.name).collect();
         others.remove(&*result.scenario.name);
         let mut lines = details(result, failure);
         if !others.is_empty() {
-            lines.push(format!("Also found by: {}", Vec::from_iter(others).join(", ")));
+            lines.push(format!(
+                "Also found by: {}",
+                others.into_iter().collect::<Vec<_>>().join(", ")
+            ));
         }
         // A command that is wrapped cannot be copied.
         let repeat = printable(&result.scenario.repeat);
@@ -230,7 +232,7 @@ fn limits(outcome: &Outcome) -> Vec<String> {
 
 pub fn write_files(directory: &Path, plan: &Plan, outcome: &Outcome) -> Result<()> {
     let logs = crate::logs::file_names(plan).filter(|name| directory.join(name).exists());
-    let page = html::page(plan, outcome, &Vec::from_iter(logs));
+    let page = html::page(plan, outcome, &logs.collect::<Vec<_>>());
     for (name, text) in [("report.html", page), ("junit.xml", junit::suite(outcome))] {
         let path = directory.join(name);
         let written =
@@ -253,7 +255,7 @@ fn wrapped(text: &str) -> String {
         let indent = &line[..line.len() - line.trim_start().len()];
         let lines =
             paragraph(line.trim_start(), (!is_kept).then(|| width.saturating_sub(indent.len())));
-        String::from_iter(lines.lines().map(|line| format!("{indent}{line}\n")))
+        lines.lines().map(|line| format!("{indent}{line}\n")).collect::<String>()
     };
     text.lines().map(wrap).collect()
 }

@@ -147,7 +147,7 @@ fn bind_samples(
         return Ok(());
     }
     let admin = stage::admin(cluster).with_timeout(stage::RECOVERY_TIMEOUT);
-    let names = Vec::from_iter(plan.input_topics().map(str::to_owned));
+    let names: Vec<_> = plan.input_topics().map(str::to_owned).collect();
     let topics = driver.runtime.block_on(Box::pin(admin.topics(&names)))?;
     for sample in samples.iter_mut() {
         sample.bind(cluster, (&topics, &file.topics), &ids.of(0))?;
@@ -178,7 +178,7 @@ async fn all_rounds(
     let ordinary = async {
         let start = Box::pin(baseline::run(&stage)).await?;
         let choices = scenarios::planned(plan).filter(|choice| choice.row.kind != Kind::Failover);
-        let choices = Vec::from_iter(choices);
+        let choices: Vec<_> = choices.collect();
         let mut shown = None::<Instant>;
         // The mix comes before the scenarios that leave the application far behind.
         let mix_index = choices.partition_point(|choice| choice.row.kind != Kind::Last);

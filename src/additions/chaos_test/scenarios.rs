@@ -126,7 +126,7 @@ impl Scenario {
     pub fn targets(&self, plan: &Plan) -> Result<Vec<Target>, &'static str> {
         let mut targets = match self.fault {
             Fault::Own(_) => vec![None],
-            Fault::Dependency(_) => Vec::from_iter((0..plan.dependencies.len()).map(Some)),
+            Fault::Dependency(_) => (0..plan.dependencies.len()).map(Some).collect::<Vec<_>>(),
         };
         let mut option = "--dependency or --stub";
         targets.retain(|target| {
@@ -136,7 +136,7 @@ impl Scenario {
         let services = match matches!(self.kind, Kind::Kill | Kind::Interruption)
             && plan.services.len() > 1
         {
-            true => Vec::from_iter((0..plan.services.len()).map(Some)),
+            true => (0..plan.services.len()).map(Some).collect::<Vec<_>>(),
             false => vec![None],
         };
         let with_services = |dependency| {

@@ -166,7 +166,7 @@ impl<'a> Stage<'a> {
     /// Adds a rule for an API of the commits of each group, and returns their names.
     pub async fn inject(&self, api: &str, effect: Effect) -> Result<Vec<String>> {
         let groups = self.history(|history| history.committing_groups());
-        let groups = Vec::from_iter(groups.into_iter().filter(|_| api != "EndTxn").map(Some));
+        let groups: Vec<_> = groups.into_iter().filter(|_| api != "EndTxn").map(Some).collect();
         let mut names = Vec::new();
         for group in if groups.is_empty() { vec![None] } else { groups } {
             let rule = Rule { group, ..Rule::new(api, effect.clone()) };

@@ -125,6 +125,6 @@ fn schema_with_message(state: &State, name: &str) -> Option<Arc<Schema>> {
     let candidates = latest.filter(|version| {
         version.format == Format::Protobuf && may_declare_message(&version.text, name)
     });
-    let ids = BTreeSet::from_iter(candidates.map(|version| version.id)).into_iter().rev();
+    let ids = candidates.map(|version| version.id).collect::<BTreeSet<_>>().into_iter().rev();
     ids.filter_map(|id| state.schema(id).ok()).find(|schema| schema.has_message(name))
 }

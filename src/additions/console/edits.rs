@@ -272,5 +272,9 @@ async fn reset(
     }
     let handle = admin.group(&id).of_type(group.group_type);
     Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await.map_err(failed)?;
-    Ok(Vec::from_iter(commits.iter().map(|(at, commit)| format!("{at}@{}", commit.offset))).into())
+    Ok(commits
+        .iter()
+        .map(|(at, commit)| format!("{at}@{}", commit.offset))
+        .collect::<Vec<_>>()
+        .into())
 }

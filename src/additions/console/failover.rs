@@ -129,7 +129,7 @@ pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
         ClientListener {
             name: listener.name.clone(),
             protocol: listener.protocol.name(),
-            servers: Vec::from_iter(servers).join(","),
+            servers: servers.collect::<Vec<_>>().join(","),
         }
     };
     let config = &broker.host.config;
@@ -144,7 +144,7 @@ pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
 
 impl From<&Report> for LossReport {
     fn from(report: &Report) -> LossReport {
-        let mut topics = Vec::from_iter(report.topics());
+        let mut topics: Vec<_> = report.topics().collect();
         topics.sort_by_key(|(_, missing, _)| Reverse(missing.minimum()));
         let listed = topics.iter().take(TOPICS_MAX).map(|&(name, missing, losses)| TopicLoss {
             name: name.to_owned(),

@@ -120,7 +120,7 @@ pub async fn list(
     };
     let found = page.iter().flat_map(|(_, found)| found);
     let committed = found.flat_map(|(_, commits)| commits.keys());
-    let committed = Vec::from_iter(BTreeSet::from_iter(committed).into_iter().cloned());
+    let committed: Vec<_> = committed.collect::<BTreeSet<_>>().into_iter().cloned().collect();
     let ends = scan.offsets(&committed, END).await;
     let counts = join_all(page.iter().map(|(_, found)| async {
         let (group, commits) = found.as_ref()?;
@@ -196,7 +196,7 @@ pub async fn describe(
 
 /// The groups that read each topic; `None` if there are too many groups to read them for a list.
 pub async fn by_topic(scan: &ClusterScan<'_>) -> Option<BTreeMap<String, Vec<String>>> {
-    let all = Vec::from_iter(listings(scan).await.into_values());
+    let all: Vec<_> = listings(scan).await.into_values().collect();
     if all.len() > LIMIT_MAX {
         return None;
     }
@@ -245,7 +245,7 @@ async fn waiting(
     let mut names = commits.is_empty().then(|| topics_of(group, commits))?;
     names.retain(|name| only.is_none_or(|only| only == *name));
     let existing = names.iter().filter_map(|name| scan.topic(name).ok());
-    let all = Vec::from_iter(existing.flat_map(topics::partitions));
+    let all: Vec<_> = existing.flat_map(topics::partitions).collect();
     let starts = scan.offsets(&all, OffsetSpec::Earliest).await;
     let ends = scan.offsets(&all, END).await;
     total(all.iter().map(|at| Some(ends.get(at)?.saturating_sub(*starts.get(at)?))))
@@ -266,7 +266,7 @@ async fn read_groups(scan: &ClusterScan<'_>, groups: &[GroupListing]) -> Vec<Rea
 /// The groups of those coordinators that respond, by name.
 async fn listings(scan: &ClusterScan<'_>) -> BTreeMap<String, GroupListing> {
     let Ok(topic) = scan.topic(raft::CONSUMER_OFFSETS) else { return BTreeMap::new() };
-    let partitions = Vec::from_iter(topics::partitions(topic));
+    let partitions: Vec<_> = topics::partitions(topic).collect();
     let mut queries = Vec::new();
     for broker in scan.by_leader(&partitions).into_keys() {
         let query = Box::pin(listings_at(scan, broker));

@@ -182,7 +182,7 @@ pub fn document() -> utoipa::openapi::OpenApi {
 /// send.
 pub fn address(http_url: &str, token: Option<&str>) -> String {
     let encoded =
-        |token: &str| String::from_iter(form_urlencoded::byte_serialize(token.as_bytes()));
+        |token: &str| form_urlencoded::byte_serialize(token.as_bytes()).collect::<String>();
     let fragment = token.map(|token| format!("#token={}", encoded(token)));
     format!("{http_url}/{}", fragment.unwrap_or_default())
 }

@@ -340,7 +340,7 @@ fn summary(
 /// Leaves out what is normal after a failover: that the source is no longer heard.
 fn current_problems(mut description: Description) -> Vec<String> {
     let is_stopped = |row: &mut PartitionRow| row.is(MirroringState::Stopped);
-    let stopped = Vec::from_iter(description.rows.extract_if(.., is_stopped));
+    let stopped: Vec<_> = description.rows.extract_if(.., is_stopped).collect();
     if description.rows.is_empty() && !stopped.is_empty() {
         for status in description.mirrors.values_mut() {
             let bootstrap = status.bootstrap.clone();

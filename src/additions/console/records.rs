@@ -277,7 +277,7 @@ async fn read(
         let outcome = add_records(&mut records, &batches, offsets.start, selection);
         let listed =
             records.iter().map(|record| ListedRecord::new(partition, record, &decoder, extent));
-        (outcome, Vec::from_iter(listed))
+        (outcome, listed.collect::<Vec<_>>())
     };
     let (decoded, listed) = run_blocking(decode).await?;
     if let Err(error) = decoded {

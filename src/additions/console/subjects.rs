@@ -82,7 +82,7 @@ pub async fn list(
         });
         let (total, page) = paging.page(subjects)?;
         let versions = page.iter().filter_map(|subject| state.versions(subject).pop());
-        Ok::<_, Error>((total, Vec::from_iter(versions)))
+        Ok::<_, Error>((total, versions.collect::<Vec<_>>()))
     };
     let (total, page) = read(require(&console)?, latest).await??;
     let subjects = page.iter().map(|version| SubjectVersion::new(&console, version)).collect();

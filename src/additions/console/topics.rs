@@ -152,7 +152,7 @@ pub async fn describe(
     let scan = ClusterScan::begin(&console).await?;
     let topic = scan.topic(&name)?;
     let (total, page) = paging.page(partitions(topic))?;
-    let all = Vec::from_iter(partitions(topic));
+    let all: Vec<_> = partitions(topic).collect();
     let ((starts, ends), sizes) = tokio::join!(bounds(&scan, &all), sizes(&scan, &page));
     let partitions = page.iter().map(|at| {
         let partition = &topic.partitions[&at.partition];

@@ -25,8 +25,8 @@ pub fn decide(
     request: &Request,
 ) -> Result<Decision<String>, Error> {
     let segments = request.segments();
-    let path =
-        Vec::from_iter(segments.iter().map(|part| part.strip_prefix(":.:").unwrap_or(part)));
+    let path: Vec<_> =
+        segments.iter().map(|part| part.strip_prefix(":.:").unwrap_or(part)).collect();
     let mut handler = Handler { state, cluster_id, request, records: Vec::new() };
     let body = handler.route(&path)?;
     // Only now, because serializers rely on a 404 for /associations, whatever its parameters.
@@ -182,10 +182,10 @@ impl Handler<'_> {
     fn list_uses(&self, id: &str, describe: fn(&Version) -> Value) -> Response {
         let schema = self.find_id(id)?;
         let with_deleted = self.request.flag("deleted")?;
-        let mut versions = Vec::from_iter(self.state.with_id(schema.id));
+        let mut versions: Vec<_> = self.state.with_id(schema.id).collect();
         versions
             .retain(|other| other.is_listed(with_deleted) && other.context() == schema.context());
-        let mut uses = Vec::from_iter(versions.into_iter().map(describe));
+        let mut uses: Vec<_> = versions.into_iter().map(describe).collect();
         let mut seen = BTreeSet::new();
         uses.retain(|item| seen.insert(item.to_string()));
         self.request.page(uses)
@@ -195,7 +195,7 @@ impl Handler<'_> {
     fn list_ids(&self, guid: &str) -> Response {
         let found = self.find_guid(guid)?;
         let all = self.state.all_versions(true).filter(|version| version.guid == found.guid);
-        let ids = BTreeMap::from_iter(all.chain([found]).map(|one| (one.context(), one.id)));
+        let ids: BTreeMap<_, _> = all.chain([found]).map(|one| (one.context(), one.id)).collect();
         let name =
             |context: &str| format!(".{}", context.trim_start_matches(":.").trim_end_matches(':'));
         Ok(ids
@@ -210,7 +210,7 @@ impl Handler<'_> {
             self.state.all_versions(true).map(|version| version.context().trim_matches(':'));
         let names =
             names.chain(["."]).filter(|name| !name.is_empty() && name.starts_with(&prefix));
-        self.request.page(BTreeSet::from_iter(names).into_iter().map(Value::from).collect())
+        self.request.page(names.collect::<BTreeSet<_>>().into_iter().map(Value::from).collect())
     }
 
     /// The versions that `subjectPrefix` selects. A prefix that begins with `:*:` spans contexts.
@@ -244,7 +244,7 @@ impl Handler<'_> {
         let subjects = versions
             .chunk_by(|a, b| a.subject == b.subject)
             .filter(|versions| !only_deleted || versions.iter().all(|version| version.is_deleted));
-        let mut oldest = Vec::from_iter(subjects.map(|versions| versions[0]));
+        let mut oldest: Vec<_> = subjects.map(|versions| versions[0]).collect();
         oldest.sort_by_cached_key(|version| self.state.registration_order(version));
         self.request.page(oldest.iter().map(|version| json!(version.subject)).collect())
     }
@@ -263,7 +263,7 @@ impl Handler<'_> {
     fn list_referrers(&self, subject: &str, number: i32) -> Response {
         let target = self.state.find_version(subject, number, number != LATEST)?;
         let referrers = self.state.referrers(target, self.request.flag("deleted")?);
-        let ids = BTreeSet::from_iter(referrers.iter().map(|version| version.id));
+        let ids: BTreeSet<_> = referrers.iter().map(|version| version.id).collect();
         self.request.page(ids.into_iter().map(Value::from).collect())
     }
 

@@ -98,7 +98,7 @@ impl State {
             Change::RemoveSoftDeleted { subject } => {
                 let versions = self.versions_in_scope(subject.as_deref()).into_iter();
                 let deleted = versions.filter(|version| version.is_deleted).map(Version::key);
-                Vec::from_iter(deleted).iter().for_each(|key| self.remove(key));
+                deleted.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
             }
             Change::SetConfig { subject, config } => set(&mut self.configs, subject, config),
             Change::SetMode { subject, mode } => set(&mut self.modes, subject, mode),
@@ -157,7 +157,7 @@ impl State {
 
     /// The subjects that have a version that is not deleted, sorted.
     pub fn subjects(&self) -> Vec<String> {
-        let mut subjects = Vec::from_iter(self.all_versions(false).map(|v| v.subject.clone()));
+        let mut subjects: Vec<_> = self.all_versions(false).map(|v| v.subject.clone()).collect();
         subjects.dedup();
         subjects
     }

@@ -178,7 +178,7 @@ impl<'a> Backfill<'a> {
             .filter(|partition| partition.index() == 0 && !partition.is_frozen);
         let compacted =
             stopped.filter(|partition| partition.topic.is_compacted && !partition.topic.is_lost);
-        let names = Vec::from_iter(compacted.map(|partition| partition.topic.name().to_owned()));
+        let names: Vec<_> = compacted.map(|partition| partition.topic.name().to_owned()).collect();
         if !names.is_empty() && !config::standby::keeps_tombstones(&settings) {
             self.context.warn(FailbackNote::TombstonesNotKept { topics: names });
         }
@@ -279,9 +279,10 @@ impl<'a> Backfill<'a> {
     /// has. What needs the operator, such as another export, is left to the next run.
     pub async fn recheck_source(&mut self) -> Result<()> {
         let losses = |partitions: &[Partition]| {
-            Vec::from_iter(
-                partitions.iter().map(|partition| partition.checkpoint.known_offsets.losses()),
-            )
+            partitions
+                .iter()
+                .map(|partition| partition.checkpoint.known_offsets.losses())
+                .collect::<Vec<_>>()
         };
         let losses_before = losses(&self.partitions);
         let comparison = Box::pin(self.compare(&[])).await?;

@@ -115,7 +115,7 @@ pub struct Applied {
 pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Result<Plan, Error> {
     let Request { mirror, mut settings, topics, standby_has_login } = request;
     let available = source.all_topics().await.map_err(Error::Source)?;
-    let available = Vec::from_iter(available.into_iter().map(|topic| topic.name));
+    let available: Vec<_> = available.into_iter().map(|topic| topic.name).collect();
     let acl_rules = split_list(settings.get(ACL_INCLUDE).map_or("", String::as_str));
     let authorizer = source_has_authorizer(source, &acl_rules).await.map_err(Error::Source)?;
     let standby_has_acls = has_authorizer(&admin.admin).await?;
@@ -194,7 +194,7 @@ pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> client::Result
         row.is_running() && matches!(cause, None | Some(Cause::CatchingUp))
     };
     let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);
-    Ok(Vec::from_iter(BTreeSet::from_iter(rows.map(|row| row.topic))))
+    Ok(rows.map(|row| row.topic).collect::<BTreeSet<_>>().into_iter().collect())
 }
 
 impl From<client::Error> for Error {
@@ -334,7 +334,7 @@ impl Plan {
         }
         let newly_excluded = TopicPatterns::new(&self.exclusions(), &stored.exclusions())?;
         let running = rows.iter().filter(|row| !row.has_left_source());
-        let running = BTreeSet::from_iter(running.map(|row| &row.topic));
+        let running: BTreeSet<_> = running.map(|row| &row.topic).collect();
         let leaving = running.iter().copied().filter(|topic| newly_excluded.matches(topic));
         self.leaving_topics = leaving.cloned().collect();
         let stops_all = !running.is_empty() && self.leaving_topics.len() == running.len();
@@ -356,8 +356,8 @@ impl Plan {
             None => self.current_topics(rows)?,
         };
         let excluded = PatternSet::new(&self.exclusions())?;
-        let visible =
-            Vec::from_iter(available.iter().filter(|topic| !excluded.matches(topic)).cloned());
+        let visible: Vec<_> =
+            available.iter().filter(|topic| !excluded.matches(topic)).cloned().collect();
         let needs = Needs { source, settings: &self.settings, topics, visible: &visible };
         let missing = needs.check().await.map_err(Error::Source)?;
         if missing.prevents_copying && (rows.is_empty() || requested.is_some()) {
@@ -372,8 +372,11 @@ impl Plan {
         let patterns = split_list(self.settings.get(INCLUDE).map_or("", String::as_str));
         let included = PatternSet::new(&patterns)?;
         let named = rows.iter().filter(|row| row.is_running() && !included.matches(&row.topic));
-        let named = BTreeSet::from_iter(named.map(|row| row.topic.clone()));
-        Ok(TopicSelector { literals: Vec::from_iter(&named - &self.leaving_topics), patterns })
+        let named: BTreeSet<_> = named.map(|row| row.topic.clone()).collect();
+        Ok(TopicSelector {
+            literals: (&named - &self.leaving_topics).into_iter().collect(),
+            patterns,
+        })
     }
 
     /// The topics among `available` that the selector means. Fails if there is none.
@@ -383,13 +386,13 @@ impl Plan {
         available: &[String],
     ) -> Result<BTreeSet<String>, Error> {
         let unknown = topics.literals.iter().filter(|name| !available.contains(name));
-        let unknown = Vec::from_iter(unknown.cloned());
+        let unknown: Vec<_> = unknown.cloned().collect();
         if !unknown.is_empty() {
             return Err(Error::UnknownTopics(unknown));
         }
         let patterns = TopicPatterns::new(&topics.patterns, &self.exclusions())?;
         let matching = available.iter().filter(|name| patterns.matches(name));
-        let selected = BTreeSet::from_iter(matching.chain(&topics.literals).cloned());
+        let selected: BTreeSet<_> = matching.chain(&topics.literals).cloned().collect();
         if selected.is_empty() {
             let available = available.iter().filter(|name| !name.starts_with("__"));
             return Err(Error::NothingMatches { available: available.cloned().collect() });
@@ -410,7 +413,7 @@ impl Plan {
             return Ok(());
         }
         let selected = self.select(topics, available)?;
-        let mirrored = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
+        let mirrored: BTreeSet<_> = rows.iter().map(|row| row.topic.clone()).collect();
         self.new_topics = &selected - &mirrored;
         self.unselected_topics = &(&mirrored - &selected) - &self.leaving_topics;
         self.unselected_topics.retain(|topic| available.contains(topic));
@@ -451,7 +454,7 @@ impl Plan {
         is_due: fn(&str) -> bool,
     ) -> client::Result<()> {
         let due = self.differences.iter().filter(|change| is_due(&change.key));
-        let changes = Vec::from_iter(due.map(|change| (change.key.clone(), change.new.clone())));
+        let changes: Vec<_> = due.map(|change| (change.key.clone(), change.new.clone())).collect();
         if changes.is_empty() {
             return Ok(());
         }
@@ -471,7 +474,7 @@ impl Plan {
             return Err(client::Error::Failed(failure));
         }
         // The stop is recorded. If it takes longer than this, the status says what it waits for.
-        let names = Vec::from_iter(self.leaving_topics.iter().map(String::as_str));
+        let names: Vec<_> = self.leaving_topics.iter().map(String::as_str).collect();
         let options = WaitOptions::silent(admin.admin.timeout());
         await_writable(admin, &self.mirror, &names, 0, options).await.ok();
         Ok(())

@@ -97,13 +97,14 @@ impl DropPlan {
     /// Deletes the copies, and lets the other topics discard what the source lacks.
     pub async fn apply(&self, admin: &MirrorAdmin, mirror: &str) -> Result<Outcome> {
         if !self.frozen.is_empty() {
-            binding::unfreeze(admin, mirror, &Vec::from_iter(self.frozen.iter().cloned())).await?;
+            binding::unfreeze(admin, mirror, &self.frozen.iter().cloned().collect::<Vec<_>>())
+                .await?;
         }
         if !self.copies.is_empty() {
-            let names = Vec::from_iter(self.copies.keys().cloned());
+            let names: Vec<_> = self.copies.keys().cloned().collect();
             // A forwarding standby refuses a name that the source has given to a new topic.
-            let ids =
-                Vec::from_iter(admin.admin.topics(&names).await?.iter().map(|topic| topic.id));
+            let ids: Vec<_> =
+                admin.admin.topics(&names).await?.iter().map(|topic| topic.id).collect();
             admin.admin.delete_topics_by_id(&ids).await?.into_iter().collect::<Result<()>>()?;
         }
         if self.tails.is_empty() {

@@ -184,15 +184,16 @@ impl Standby {
         let is_readable = !working.is_empty();
         let below =
             observed.status.partitions.iter().filter(|partition| partition.is_below_min_isr);
-        let below = BTreeSet::from_iter(
-            below.map(|partition| (&partition.topic_name, partition.partition_index)),
-        );
+        let below: BTreeSet<_> =
+            below.map(|partition| (&partition.topic_name, partition.partition_index)).collect();
         unavailable.extend(working.extract_if(.., |row| {
             row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
         }));
         let source = self.source_health(is_readable, unavailable.is_empty());
         let names = |rows: Vec<&PartitionRow>| {
-            Vec::from_iter(rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)))
+            rows.iter()
+                .map(|row| TopicPartition::new(&row.topic, row.partition))
+                .collect::<Vec<_>>()
         };
         Assessment { working: names(working), unavailable: names(unavailable), source, preview }
     }

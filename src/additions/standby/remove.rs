@@ -95,7 +95,7 @@ impl Plan {
             *surplus = Surplus::of(row).min(*surplus);
         }
         let running = rows.iter().filter(|row| !row.is(MirroringState::Stopped));
-        let running = BTreeSet::from_iter(running.map(|row| row.topic.as_str()));
+        let running: BTreeSet<_> = running.map(|row| row.topic.as_str()).collect();
         let removals = Removals::count(admin, mirror, &running, &running).await;
         if let Some(error) = removals.errors.first()
             && running.iter().any(|topic| copies[*topic] == Surplus::LostAtSource)

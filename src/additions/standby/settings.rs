@@ -46,7 +46,7 @@ impl StoredSettings {
     pub async fn of(admin: &MirrorAdmin, mirror: &str) -> Result<StoredSettings> {
         let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
         // Secrets are listed only if they are requested by name.
-        let keys = Vec::from_iter(config::mirror_keys().iter().map(|key| key.name));
+        let keys: Vec<_> = config::mirror_keys().iter().map(|key| key.name).collect();
         let entries = admin.admin.describe_configs(&resource, Some(&keys)).await?.into_iter();
         let own = entries.filter(|entry| entry.config_source != DEFAULT_SOURCE);
         Ok(StoredSettings(own.map(|entry| (entry.name, entry.value)).collect()))

@@ -35,7 +35,7 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     tokio::time::sleep(COMMIT_TIMEOUT).await;
     let mut stuck = list().await?;
     stuck.retain(|producer, _| earlier.contains_key(producer));
-    let mut topics = BTreeSet::from_iter(stuck.into_values().flatten().map(|topic| topic.topic));
+    let mut topics: BTreeSet<_> = stuck.into_values().flatten().map(|topic| topic.topic).collect();
     if topics.remove(crate::backfill::OFFSETS_TOPIC) {
         for listing in standby.groups().await? {
             let group = standby.group(&listing.id).of_type(&listing.group_type);

@@ -60,7 +60,7 @@ pub(crate) async fn completed_commits(
     if by_topic.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let names = Vec::from_iter(by_topic.keys().cloned());
+    let names: Vec<_> = by_topic.keys().cloned().collect();
     let topics = Topic::open_all(admin.client(), &names).await;
     let topics = topics.into_iter().collect::<client::Result<Vec<_>>>()?;
     let logs = topics.iter().zip(by_topic.values());

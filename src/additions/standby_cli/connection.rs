@@ -187,7 +187,7 @@ fn endpoint_in_variable(machine: &dyn Machine, name: &str) -> Result<Option<Endp
 }
 
 fn choose_one<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let names = Vec::from_iter(names.into_iter().map(String::as_str));
+    let names: Vec<_> = names.into_iter().map(String::as_str).collect();
     format!("There are several standbys. Add --name with one of them: {}", names.join(", "))
 }
 
@@ -200,7 +200,7 @@ impl Connection {
     /// A line with another `standby` command for the same standby.
     pub(super) fn command(&self, arguments: &str) -> String {
         let options = self.given_options.iter().map(|word| format!(" {}", shell_word(word)));
-        format!("  heliograph standby {arguments}{}", String::from_iter(options))
+        format!("  heliograph standby {arguments}{}", options.collect::<String>())
     }
 
     /// The addresses at which the mirror reaches Kafka.

@@ -261,7 +261,7 @@ fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka
         Error::Standby(cause) => StandbyNotice::StandbyUnusable { message: cause.to_string() },
         Error::Settings(cause) => {
             // Each faulty setting has a line of its own.
-            let message = Vec::from_iter(cause.to_string().lines().map(str::trim)).join(" ");
+            let message = cause.to_string().lines().map(str::trim).collect::<Vec<_>>().join(" ");
             StandbyNotice::KafkaSettingsInvalid { message }
         }
         Error::Pattern(cause) => StandbyNotice::PatternInvalid { message: cause.to_string() },
@@ -287,7 +287,7 @@ fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka
 }
 
 async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
-    dialog.set("newTopics", Vec::from_iter(plan.new_topics.iter().cloned()));
+    dialog.set("newTopics", plan.new_topics.iter().cloned().collect::<Vec<_>>());
     if !plan.new_topics.is_empty() {
         let found =
             with_spinner("Reading Kafka", Inventory::of(&kafka.admin, &plan.new_topics)).await;
@@ -304,7 +304,8 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
         );
     }
     if !plan.unselected_topics.is_empty() {
-        let topics = some_of(&Vec::from_iter(plan.unselected_topics.iter().map(String::as_str)));
+        let topics =
+            some_of(&plan.unselected_topics.iter().map(String::as_str).collect::<Vec<_>>());
         dialog.say(&format!(
             "These topics stay in the mirror, although you no longer select them: {topics}. To \
              stop copying them and make them writable on the standby, name them in --exclude."
@@ -377,7 +378,7 @@ fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Ka
 }
 
 fn tool_topics_line(plan: &Plan) -> Option<String> {
-    let topics = Vec::from_iter(plan.tool_topics.iter().map(String::as_str));
+    let topics: Vec<_> = plan.tool_topics.iter().map(String::as_str).collect();
     (!topics.is_empty()).then(|| {
         format!(
             "These topics are left out, because they belong to tools that watch or balance Kafka: \
@@ -388,7 +389,7 @@ fn tool_topics_line(plan: &Plan) -> Option<String> {
 }
 
 fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
-    let names = some_of(&Vec::from_iter(plan.new_topics.iter().map(String::as_str)));
+    let names = some_of(&plan.new_topics.iter().map(String::as_str).collect::<Vec<_>>());
     let topics = plural(plan.new_topics.len(), if plan.is_new { "topic" } else { "more topic" });
     let size = found.bytes.map(|bytes| format!(" ({})", DecimalBytes(bytes))).unwrap_or_default();
     let mut line = format!("Kafka at {} has {topics} to copy{size}: {names}.", kafka.servers);
@@ -396,7 +397,7 @@ fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
     let others = others
         .into_iter()
         .filter_map(|(count, noun)| Some(plural(count.filter(|count| *count > 0)?, noun)));
-    let others = Vec::from_iter(others).join(" and ");
+    let others = others.collect::<Vec<_>>().join(" and ");
     if plan.is_new && !others.is_empty() {
         line += &format!(" It has {others}.");
     }
@@ -420,14 +421,14 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
     let mut lines = vec![heading.to_owned()];
     lines.extend(certain.into_iter().map(line));
     if !plan.leaving_topics.is_empty() {
-        let topics = some_of(&Vec::from_iter(plan.leaving_topics.iter().map(String::as_str)));
+        let topics = some_of(&plan.leaving_topics.iter().map(String::as_str).collect::<Vec<_>>());
         lines.push(format!(
             "These topics will no longer be copied, so their applications must use Kafka: \
              {topics}. Their copies stay on the standby as ordinary, writable topics."
         ));
     }
     if !secrets.is_empty() {
-        let keys = some_of(&Vec::from_iter(secrets.iter().map(|secret| secret.key.as_str())));
+        let keys = some_of(&secrets.iter().map(|secret| secret.key.as_str()).collect::<Vec<_>>());
         lines.push(format!(
             "Secrets cannot be compared with their stored values, so these will \
              be stored again even if they are unchanged: {keys}."
@@ -479,7 +480,7 @@ fn show_start(
     let started =
         if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
     if started.is_empty() && failures.is_some() {
-        return Err(Halt::failed(&Vec::from_iter(remark.into_iter().chain(failures))));
+        return Err(Halt::failed(&remark.into_iter().chain(failures).collect::<Vec<_>>()));
     }
     dialog.say_all(remark.into_iter().chain(notes).chain(failures));
     Ok(started)

@@ -101,8 +101,8 @@ fn refusal(plan: &DropPlan) -> Option<StandbyNotice> {
 }
 
 fn show(dialog: &Dialog, plan: &DropPlan) {
-    dialog.set("deletedTopics", Vec::from_iter(plan.copies.keys().cloned()));
-    dialog.set("truncatedTopics", Vec::from_iter(plan.tails.keys().cloned()));
+    dialog.set("deletedTopics", plan.copies.keys().cloned().collect::<Vec<_>>());
+    dialog.set("truncatedTopics", plan.tails.keys().cloned().collect::<Vec<_>>());
     dialog.say("Kafka no longer has this data, so the standby may have the last copy:");
     for (topic, offsets) in &plan.copies {
         dialog.say(&match offsets {

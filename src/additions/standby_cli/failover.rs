@@ -261,7 +261,7 @@ pub(super) async fn conclude(
 
 fn show_deleted_topics(dialog: &Dialog, connection: &Connection, standby: &Standby) {
     let Some(first) = standby.deleted_topics.first() else { return };
-    dialog.set("readOnlyTopics", Vec::from_iter(standby.deleted_topics.iter().cloned()));
+    dialog.set("readOnlyTopics", standby.deleted_topics.iter().cloned().collect::<Vec<_>>());
     dialog.say_all(standby::wording::failover::deleted_topics(standby, Clusters::STANDBY));
     let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
         .with("--mirror", &connection.mirror)

@@ -49,8 +49,8 @@ impl Memory {
         let entries =
             self.root.as_ref().and_then(|root| std::fs::read_dir(root).ok()).into_iter().flatten();
         let known = entries.flatten().filter(|entry| entry.path().join(CONNECTION_FILE).exists());
-        let mut names =
-            Vec::from_iter(known.filter_map(|entry| entry.file_name().into_string().ok()));
+        let mut names: Vec<_> =
+            known.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         names.sort();
         names
     }

@@ -73,7 +73,7 @@ impl Paste<'_> {
 fn wrap(words: &[String]) -> String {
     let mut lines = vec!["   ".to_owned()];
     for option in words.chunk_by(|_, next| !next.starts_with("--")) {
-        let option = Vec::from_iter(option.iter().map(|word| shell_word(word))).join(" ");
+        let option = option.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ");
         let line = lines.last_mut().expect("there is a first line");
         if line.len() + " ".len() + option.len() + " \\".len() > WIDTH {
             lines.push(format!("      {option}"));
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn long_command_is_broken_between_options() {
         let text = format!("heliograph kafka-acls --add --topic {} --group *", "t".repeat(50));
-        let words = Vec::from_iter(text.split(' ').map(str::to_owned));
+        let words: Vec<_> = text.split(' ').map(str::to_owned).collect();
         let topic = "t".repeat(50);
         assert_eq!(
             wrap(&words),

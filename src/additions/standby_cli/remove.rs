@@ -131,7 +131,7 @@ async fn allowed_plan(
         let advice = refusal.advice(Clusters::STANDBY).unwrap_or_default();
         format!("{} {advice}\n", refusal.text(Clusters::STANDBY))
     };
-    let reasons = String::from_iter(refusals.iter().map(line));
+    let reasons: String = refusals.iter().map(line).collect();
     Err(Halt::Refused(format!(
         "{reasons}Nothing was changed. To remove the standby all the same, add --force."
     )))
@@ -145,7 +145,7 @@ fn show_plan(dialog: &Dialog, connection: &Connection, plan: &Plan) {
         connection.kafka_servers(),
         plural(plan.copies.len(), "topic")
     ));
-    let warnings = Vec::from_iter(plan.refusals().into_iter().chain(plan.writers.warning()));
+    let warnings: Vec<_> = plan.refusals().into_iter().chain(plan.writers.warning()).collect();
     dialog.set("notes", json!(warnings));
     dialog.say_all(warnings.iter().map(StandbyNotice::line));
     show_copies(dialog, plan);
@@ -153,7 +153,8 @@ fn show_plan(dialog: &Dialog, connection: &Connection, plan: &Plan) {
 
 /// Names every topic, because the cluster forgets these facts together with the mirror.
 fn show_copies(dialog: &Dialog, plan: &Plan) {
-    let mut json = Map::from_iter([("onKafka".to_owned(), json!(plan.topics(Surplus::None)))]);
+    let mut json: Map<_, _> =
+        [("onKafka".to_owned(), json!(plan.topics(Surplus::None)))].into_iter().collect();
     for (surplus, key, heading) in SURPLUSES {
         let topics = plan.topics(surplus);
         if !topics.is_empty() {
@@ -166,7 +167,7 @@ fn show_copies(dialog: &Dialog, plan: &Plan) {
         dialog.say(&format!(
             "Warning: once the standby is removed, retention deletes old records of these copies \
              at once: {}.",
-            some_of(&Vec::from_iter(plan.expiring.iter().map(String::as_str)))
+            some_of(&plan.expiring.iter().map(String::as_str).collect::<Vec<_>>())
         ));
     }
 }
@@ -186,7 +187,7 @@ fn show_deletion(dialog: &Dialog, connection: &Connection, plan: &Plan) {
         ));
         if redundant.len() <= NAMED_TOPICS_MAX {
             show_command(
-                &Vec::from_iter(redundant.iter().map(|topic| exact_pattern(topic))).join("|"),
+                &redundant.iter().map(|topic| exact_pattern(topic)).collect::<Vec<_>>().join("|"),
             );
             remaining -= redundant.len();
         }

@@ -36,7 +36,7 @@ impl Screen {
 
     /// Returns as many entries as possible, and uses the remaining rows for their details.
     pub fn abridge(self, entries: &[Versions]) -> Vec<String> {
-        let mut shown = Vec::from_iter(entries.iter().map(|[briefest, ..]| briefest.clone()));
+        let mut shown: Vec<_> = entries.iter().map(|[briefest, ..]| briefest.clone()).collect();
         while !self.holds(&shown) {
             shown.pop();
         }

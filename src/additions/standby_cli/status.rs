@@ -196,7 +196,8 @@ impl Status<'_> {
             summary.push(format!("Kafka could not be checked now: {error}"));
             summary.extend(wording::standby::check::age_line(&self.readiness, Clusters::STANDBY));
         }
-        let next_step = Vec::from_iter(self.next_step().map(|text| format!("\n{text}")));
+        let next_step: Vec<_> =
+            self.next_step().map(|text| format!("\n{text}")).into_iter().collect();
         let findings = if shows_all {
             let all = self.problems().chain(self.readiness.warnings()).zip(1..);
             all.map(|(finding, number)| self.entry(finding, number)).chain(self.notes()).collect()
@@ -226,13 +227,12 @@ impl Status<'_> {
             .warnings()
             .partition(|warning| problems == 0 || warning.problem == Problem::TopicsDeleted);
         let listed = self.problems().chain(warnings);
-        let entries = Vec::from_iter(
-            listed.zip(1..).map(|(finding, number)| self.versions(finding, number)),
-        );
+        let entries: Vec<_> =
+            listed.zip(1..).map(|(finding, number)| self.versions(finding, number)).collect();
         let hint = |what: &str| {
             format!("\nTo see {what}, run:\n{}", self.paste.connection.command("status --all"))
         };
-        let mut complete = Vec::from_iter(entries.iter().map(|[.., complete]| complete.clone()));
+        let mut complete: Vec<_> = entries.iter().map(|[.., complete]| complete.clone()).collect();
         if !hidden.is_empty() {
             complete.push(hint(&format!("{} too", plural(hidden.len(), "warning"))));
         }
@@ -495,5 +495,5 @@ fn labelled(severity: Severity, number: usize, phrase: &str) -> String {
 fn sentence(phrase: &str) -> String {
     let mut letters = phrase.trim_end_matches('.').chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
-    format!("{}.", String::from_iter(first.into_iter().chain(letters)))
+    format!("{}.", first.into_iter().chain(letters).collect::<String>())
 }

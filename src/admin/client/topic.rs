@@ -107,7 +107,7 @@ impl Topic {
             };
             Ok(Topic { shared: Some((Arc::clone(slots), lane)), merges_queries: true, ..topic })
         });
-        let topics = futures_util::stream::iter(Vec::from_iter(topics));
+        let topics = futures_util::stream::iter(topics.collect::<Vec<_>>());
         topics.buffered(net::IN_FLIGHT_MAX).collect().await
     }
 

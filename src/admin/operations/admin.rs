@@ -244,7 +244,7 @@ impl MirrorAdmin {
     async fn send_preview(&self, request: PreviewMirrorStartRequest) -> Result<Vec<TopicPreview>> {
         let preview = || async {
             let response: PreviewMirrorStartResponse = self.send(request.clone().into()).await?;
-            Ok(Vec::from_iter(response.topics.into_iter().map(TopicPreview::from)))
+            Ok(response.topics.into_iter().map(TopicPreview::from).collect::<Vec<_>>())
         };
         let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
         let wait = Wait::new(PREVIEW_TIMEOUT, PREVIEW_PAUSE);

@@ -43,8 +43,8 @@ pub(super) async fn stop_notes(
     notes.extend(port_warnings(&all));
     notes.extend(all.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
     let running = all.rows.iter().filter(|row| row.is_running()).map(|row| &*row.topic);
-    let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
-    let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
+    let stopped: BTreeSet<_> = description.rows.iter().map(|row| &*row.topic).collect();
+    let left: Vec<_> = (&running.collect::<BTreeSet<_>>() - &stopped).into_iter().collect();
     if !left.is_empty() {
         let topics = left.into_iter().map(str::to_owned).collect();
         notes.push(Notice::RedirectedToReadOnly { topics });
@@ -79,8 +79,8 @@ pub async fn start_notes(
     let mut notes = vec![direction, Notice::ClientsNeedRestart];
     notes.extend(port_warnings(&all));
     let stopped = all.rows.iter().filter(|row| row.has_left_source()).map(|row| &*row.topic);
-    let started = BTreeSet::from_iter(started.iter().copied());
-    let left = Vec::from_iter(&BTreeSet::from_iter(stopped) - &started);
+    let started: BTreeSet<_> = started.iter().copied().collect();
+    let left: Vec<_> = (&stopped.collect::<BTreeSet<_>>() - &started).into_iter().collect();
     if !left.is_empty() {
         let topics = left.into_iter().map(str::to_owned).collect();
         notes.push(Notice::WritableInBothClusters { topics });

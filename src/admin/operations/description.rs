@@ -141,7 +141,10 @@ impl BootstrapPort {
         });
         Some(BootstrapPort {
             leads_to: BootstrapTarget::from_code(mirror.bootstrap_target)?,
-            servers: Vec::from_iter(ports().filter_map(|port| port.address.as_deref())).join(","),
+            servers: ports()
+                .filter_map(|port| port.address.as_deref())
+                .collect::<Vec<_>>()
+                .join(","),
             problems: problems.collect(),
         })
     }
@@ -169,7 +172,7 @@ mod tests {
         let mut description = Description::default();
         description.add(DescribedMirror { topics: topics.to_vec(), ..Default::default() });
         let Description { mirrors, rows } = description;
-        let copies = Vec::from_iter(rows.iter().map(|row| row.topic_status.offsets_copy));
+        let copies: Vec<_> = rows.iter().map(|row| row.topic_status.offsets_copy).collect();
         assert_eq!(copies, [OffsetsCopy::NoGroups, OffsetsCopy::Unknown, OffsetsCopy::At(0)]);
         assert!(rows.iter().all(|row| Arc::ptr_eq(&row.mirror_status, &mirrors[&row.mirror])));
     }

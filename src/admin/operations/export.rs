@@ -122,7 +122,8 @@ pub async fn start(
 
     let started = || succeeded(&outcomes).into_iter().map(str::to_owned);
     let save = async {
-        let topics = Vec::from_iter(started().filter(|topic| before.may_have_own_records(topic)));
+        let topics: Vec<_> =
+            started().filter(|topic| before.may_have_own_records(topic)).collect();
         let blocked = wait_until_compared(admin, mirror, &topics).await?;
         let saver = Saver::new(admin.client(), sink, on_event);
         let saved = saver.save_all(&blocked, &before.previews).await?;
@@ -170,7 +171,8 @@ impl Before {
         mirror: &str,
         previews: Vec<TopicPreview>,
     ) -> Result<Before> {
-        let names = Vec::from_iter(previews.iter().map(|preview| preview.outcome.topic.as_str()));
+        let names: Vec<_> =
+            previews.iter().map(|preview| preview.outcome.topic.as_str()).collect();
         let existing = admin.existing(&names).await?;
         let rows = admin.describe(Some(mirror)).await?;
         let by_topic =

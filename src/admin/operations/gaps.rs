@@ -39,7 +39,7 @@ pub async fn add_groups(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 /// The committed offsets of every group, or a share group's start offsets.
 async fn positions(admin: &MirrorAdmin) -> Result<Vec<(String, Commits)>> {
     let listed = admin.admin.groups().await?.into_iter().filter(GroupListing::has_offsets);
-    let lookups = Vec::from_iter(listed.map(|group| positions_of(admin, group)));
+    let lookups: Vec<_> = listed.map(|group| positions_of(admin, group)).collect();
     stream::iter(lookups).buffered(GROUPS_IN_FLIGHT).try_collect().await
 }
 

@@ -77,8 +77,8 @@ impl Outcome {
             return OperationError::NoTopics.into();
         }
         let names: Vec<String> = succeeded(topics).into_iter().map(str::to_owned).collect();
-        let mut failed =
-            Vec::from_iter(topics.iter().filter(|topic| topic.failure.is_some()).cloned());
+        let mut failed: Vec<_> =
+            topics.iter().filter(|topic| topic.failure.is_some()).cloned().collect();
         failed.sort_by(|a, b| a.topic.cmp(&b.topic));
         Outcome {
             change: (!names.is_empty()).then(|| change(names)),
@@ -91,5 +91,5 @@ impl Outcome {
 /// The topics that succeeded, sorted by name.
 pub fn succeeded(outcomes: &[TopicOutcome]) -> Vec<&str> {
     let done = outcomes.iter().filter(|outcome| outcome.failure.is_none());
-    BTreeSet::from_iter(done.map(|outcome| outcome.topic.as_str())).into_iter().collect()
+    done.map(|outcome| outcome.topic.as_str()).collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -41,7 +41,7 @@ impl fmt::Display for Partitions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = self.0.iter().take(ITEMS_SHOWN_MAX);
         let named = named.map(|(topic, indexes)| format!("{} {}", escape(topic), ranges(indexes)));
-        f.write_str(&Vec::from_iter(named).join(", "))?;
+        f.write_str(&named.collect::<Vec<_>>().join(", "))?;
         match self.0.len().saturating_sub(ITEMS_SHOWN_MAX) {
             0 => Ok(()),
             more => write!(f, " and {more} more topics"),

@@ -37,10 +37,10 @@ async fn mark_mirrors(
     mark_row: MarkRow,
 ) {
     let mirrors = rows.chunk_by_mut(|a, b| a.mirror == b.mirror).map(async |rows| {
-        let rows = Vec::from_iter(rows.iter_mut().filter(|row| is_affected(row)));
+        let rows: Vec<_> = rows.iter_mut().filter(|row| is_affected(row)).collect();
         let Some(first) = rows.first() else { return };
-        let topics = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
-        let topics = TopicSelector::names(Vec::from_iter(topics));
+        let topics: BTreeSet<_> = rows.iter().map(|row| row.topic.clone()).collect();
+        let topics = TopicSelector::names(topics.into_iter().collect::<Vec<_>>());
         let request = TopicRequest::new(&first.mirror, &topics);
         let check = SourceCheck { timeout_ms: TIMEOUT_MS, ..check.clone() };
         // The description itself reports a source that does not respond, or a missing permission.
@@ -56,7 +56,7 @@ fn mark_rows(status: &SourceStatus, rows: Vec<&mut PartitionRow>, mark_row: Mark
         .partitions
         .iter()
         .map(|partition| ((&*partition.topic_name, partition.partition_index), partition));
-    let found = BTreeMap::from_iter(found);
+    let found: BTreeMap<_, _> = found.collect();
     for row in rows {
         if let Some(&source) = found.get(&(row.topic.as_str(), row.partition)) {
             mark_row(row, source);

@@ -125,7 +125,7 @@ pub async fn to_be_stopped(
     let running = rows.iter().filter(|row| !row.has_left_source());
     let running: BTreeSet<&str> = running.map(|row| &*row.topic).collect();
     let stopped = running.into_iter().filter(|topic| excluded.matches(topic));
-    let stopped = Vec::from_iter(stopped.map(str::to_owned));
+    let stopped: Vec<_> = stopped.map(str::to_owned).collect();
     Ok((!stopped.is_empty()).then_some(Note::RunningTopicsExcluded(stopped)))
 }
 
@@ -145,7 +145,7 @@ pub fn outcome_after<'a>(
     outcomes: &[TopicOutcome],
 ) -> Outcome {
     let mut outcome = outcome(topics, outcomes);
-    let names = BTreeSet::from_iter(succeeded(outcomes));
+    let names: BTreeSet<_> = succeeded(outcomes).into_iter().collect();
     let started = previews.into_iter().filter(|one| names.contains(one.outcome.topic.as_str()));
     outcome.notes.extend(rewinds::notes(started));
     outcome

@@ -116,7 +116,7 @@ async fn stop(
         }
     };
     let earlier = names.iter().copied().filter(|name| !running.contains(name));
-    let earlier = Vec::from_iter(earlier.map(str::to_owned));
+    let earlier: Vec<_> = earlier.map(str::to_owned).collect();
     if !earlier.is_empty() {
         outcome.notes.push(Note::AlreadyStopped(earlier.clone()));
         outcome.notes.extend(super::start::notes(&outcomes));

@@ -92,8 +92,8 @@ impl Verifier<'_> {
             }
         }
 
-        let topics = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
-        let first_rows = Vec::from_iter(topics.iter().map(|rows| &rows[0]));
+        let topics: Vec<_> = rows.chunk_by(|a, b| a.topic == b.topic).collect();
+        let first_rows: Vec<_> = topics.iter().map(|rows| &rows[0]).collect();
         let pairs = Box::pin(self.open_topics(&first_rows)).await;
         let mut to_compare = Vec::new();
         let mut partitions = Vec::new();
@@ -120,7 +120,7 @@ impl Verifier<'_> {
         let row = |topic| PartitionRow { topic, ..PartitionRow::default() };
         let (rows, limits): (Vec<_>, Vec<_>) =
             topics.map(|(name, ends)| (row(name), ends)).unzip();
-        let mut pairs = Box::pin(self.open_topics(&Vec::from_iter(&rows))).await;
+        let mut pairs = Box::pin(self.open_topics(&rows.iter().collect::<Vec<_>>())).await;
         let mut to_compare = Vec::new();
         for (pair, limits) in pairs.iter_mut().zip(limits) {
             if let Ok(pair) = pair {
@@ -134,7 +134,7 @@ impl Verifier<'_> {
 
     /// Opens the topics in both clusters, given one row of each.
     async fn open_topics(&self, rows: &[&PartitionRow]) -> Vec<PairResult> {
-        let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
+        let names: Vec<_> = rows.iter().map(|row| row.topic.clone()).collect();
         let source_rate = Rate::new(self.rate_mb);
         let destination_rate = Rate::new(self.rate_mb);
         let source_topics = Topic::open_all(self.source, &names).await;

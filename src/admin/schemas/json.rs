@@ -102,7 +102,7 @@ impl JsonSchema {
                 ))
             });
         }
-        Vec::from_iter(verdict.err())
+        verdict.err().into_iter().collect()
     }
 
     pub fn encode(&self, value: &Value) -> Result<Vec<u8>, Error> {

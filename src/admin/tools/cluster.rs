@@ -138,7 +138,7 @@ pub fn parse_settings(
         bail!("'{key}' is a setting of mirrors, not of clients");
     }
     jaas::complete(&mut settings, |settings| {
-        Vec::from_iter(config::MissingLogin::of_client(settings))
+        config::MissingLogin::of_client(settings).into_iter().collect::<Vec<_>>()
     })?;
     let security = config::client_security(&settings)?;
     if let Some(note) = config::ignored_keys_note(settings.keys()) {

@@ -131,7 +131,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
             )),
         }
     }
-    say(&printable(&String::from_iter(lines.into_values())));
+    say(&printable(&lines.into_values().collect::<String>()));
     Ok(())
 }
 
@@ -148,7 +148,8 @@ async fn list_offsets(
             "Broker {leader} is too old for this --time. Use earliest, latest or a timestamp."
         )));
     }
-    let request = offsets::request(&Vec::from_iter(&partitions), OffsetSpec::Timestamp(timestamp));
+    let request =
+        offsets::request(&partitions.iter().collect::<Vec<_>>(), OffsetSpec::Timestamp(timestamp));
     let response: ListOffsetsResponse = admin.call(leader, request).await?;
     let mut offsets = LeaderResponse::new();
     for topic in response.topics {

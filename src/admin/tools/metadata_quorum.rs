@@ -122,7 +122,7 @@ async fn add(connection: &NodeOptions, dry_run: bool) -> Result<String> {
         .listeners
         .iter()
         .map(|listener| describe::endpoint(&listener.name, &listener.host, listener.port));
-    let endpoints = Vec::from_iter(endpoints).join(", ");
+    let endpoints = endpoints.collect::<Vec<_>>().join(", ");
     if !dry_run {
         let admin = connection.connect(TOOL).await?;
         cluster::call_controller(&admin, request.into(), |response: AddRaftVoterResponse| {

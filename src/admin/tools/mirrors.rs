@@ -204,7 +204,7 @@ async fn start_topics(
         Box::pin(wait::report_unmatched(admin, request, waits, &mut outcome)).await?;
     }
     if request.redirect_clients || !outcome.started.is_empty() {
-        let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
+        let started: Vec<_> = outcome.started.iter().map(String::as_str).collect();
         let port_notes = bootstrap::start_notes(admin, request, &started, false).await;
         outcome.notes.add(port_notes);
     }

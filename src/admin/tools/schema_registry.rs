@@ -109,7 +109,7 @@ impl SchemaRegistry {
                 && text(version, "schema").is_ok_and(|text| may_declare_message(text, name))
         });
         let ids = candidates.filter_map(|version| i32::try_from(version["id"].as_i64()?).ok());
-        for id in BTreeSet::from_iter(ids).into_iter().rev() {
+        for id in ids.collect::<BTreeSet<_>>().into_iter().rev() {
             if let Ok(Some(schema)) = self.schema(id).await
                 && schema.has_message(name)
             {

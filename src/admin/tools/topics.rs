@@ -206,7 +206,7 @@ fn parse_assignment(text: &str) -> Result<Vec<Vec<i32>>> {
         let brokers: Vec<i32> = brokers.collect::<Result<_, _>>().ok().with_context(|| {
             format!("--replica-assignment: '{replicas}' is not a list of broker ids such as 1:2")
         })?;
-        if BTreeSet::from_iter(&brokers).len() < brokers.len() {
+        if brokers.iter().collect::<BTreeSet<_>>().len() < brokers.len() {
             bail!("Partition replica lists may not contain duplicate entries: {replicas}");
         }
         if partitions.first().is_some_and(|first| first.len() != brokers.len()) {

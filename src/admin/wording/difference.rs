@@ -11,7 +11,7 @@ pub fn line(topic: &str, partition: i32, difference: &Difference) -> String {
 /// What differs, such as `another value`.
 pub fn describe(difference: &Difference) -> String {
     let phrases = difference.mismatches.iter().map(|mismatch| phrase(mismatch, difference.offset));
-    Vec::from_iter(phrases).join("; ")
+    phrases.collect::<Vec<_>>().join("; ")
 }
 
 fn phrase(mismatch: &Mismatch, offset: i64) -> String {

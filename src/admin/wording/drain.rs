@@ -30,7 +30,7 @@ pub fn activity(activity: &Activity) -> Notice {
 pub(crate) fn quiet_period(period: &QuietPeriod) -> Notice {
     Notice::QuietPeriod {
         length: humantime::format_duration(period.length).to_string(),
-        slowest: Partitions::from_iter(&period.slowest).non_empty(),
+        slowest: period.slowest.iter().collect::<Partitions>().non_empty(),
     }
 }
 

@@ -13,8 +13,8 @@ const PARTITIONS_MAX: usize = 10;
 pub fn notices(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut with_gaps = rows.iter().filter_map(|row| Some((row, row.destination.gaps.as_ref()?)));
     let first = with_gaps.by_ref().take(PARTITIONS_MAX);
-    let mut notices = Vec::from_iter(first.map(|(row, gaps)| notice(row, gaps)));
-    let others = partitions_of(&Vec::from_iter(with_gaps.map(|(row, _)| row)));
+    let mut notices: Vec<_> = first.map(|(row, gaps)| notice(row, gaps)).collect();
+    let others = partitions_of(&with_gaps.map(|(row, _)| row).collect::<Vec<_>>());
     notices.extend(others.non_empty().map(|partitions| Notice::MoreGaps { partitions }));
     notices
 }
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn partitions_beyond_the_limit_share_a_line() {
-        let found = lines(&Vec::from_iter((0..30).map(|index| with_gaps(index, 10, None))));
+        let found = lines(&(0..30).map(|index| with_gaps(index, 10, None)).collect::<Vec<_>>());
         assert_eq!(found.len(), PARTITIONS_MAX + 1);
         assert!(found[PARTITIONS_MAX].starts_with("a 10-29 also have gaps"), "{found:?}");
     }

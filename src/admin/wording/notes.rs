@@ -106,7 +106,7 @@ mod tests {
             topic: topic.to_owned(),
             code: 0,
             failure: None,
-            notes: Vec::from_iter(note.map(Problem::other)),
+            notes: note.map(Problem::other).into_iter().collect(),
             was_stopped: false,
         };
         let same = ["a", "b", "c", "d", "e", "f", "g"].map(|topic| outcome(topic, Some("x.")));

@@ -45,7 +45,7 @@ pub fn failures(errors: &[OperationError], mirror: &str) -> Vec<Notice> {
 fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
     let mirror = mirror.to_owned();
     vec![match error {
-        OperationError::Topic(topic) => return Vec::from_iter(topic.refusal()),
+        OperationError::Topic(topic) => return topic.refusal().into_iter().collect(),
         OperationError::NoTopics => Notice::SelectionEmpty { mirror },
         OperationError::NotInMirror(topic) => Notice::NotInMirror { topic: topic.clone(), mirror },
         OperationError::UnmatchedPattern(pattern) => {

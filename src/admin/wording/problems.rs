@@ -127,8 +127,8 @@ pub(crate) fn of_partitions(rows: &[PartitionRow]) -> Vec<Notice> {
 
 /// A sentence on the records of one mirror that wait for their deletion.
 fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
-    let rows =
-        Vec::from_iter(rows.iter().filter(|row| row.destination.delayed_deletion.is_some()));
+    let rows: Vec<_> =
+        rows.iter().filter(|row| row.destination.delayed_deletion.is_some()).collect();
     let deletions = || rows.iter().filter_map(|row| row.destination.delayed_deletion);
     let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
     let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
@@ -148,7 +148,7 @@ fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
 
 /// A sentence on the stopped partitions of one mirror that have grown at the source.
 fn source_growth(rows: &[PartitionRow]) -> Option<String> {
-    let grown = Vec::from_iter(rows.iter().filter(|row| row.source.growth.is_some()));
+    let grown: Vec<_> = rows.iter().filter(|row| row.source.growth.is_some()).collect();
     let records = grown.iter().filter_map(|row| row.source.growth).reduce(i64::saturating_add)?;
     Some(format!(
         "{}: the source has grown by {} beyond what was known at the failover, and those records \
@@ -196,7 +196,7 @@ pub fn selected_of_topics(
         Notice::TopicProblem { topics, cause: problem.clone().into() }
     };
     // Some callers show only the first few, so those about missed records come first.
-    let mut affected = Vec::from_iter(affected);
+    let mut affected: Vec<_> = affected.into_iter().collect();
     affected.sort_by_key(|(problem, _)| {
         !matches!(
             problem,

@@ -95,7 +95,7 @@ fn rows_of(losses: &[Loss]) -> impl Iterator<Item = &PartitionRow> {
 }
 
 fn partitions_of_losses<'a>(losses: impl Iterator<Item = &'a Loss>) -> Option<Partitions> {
-    Partitions::from_iter(losses.map(|loss| (loss.topic.as_str(), loss.partition))).non_empty()
+    losses.map(|loss| (loss.topic.as_str(), loss.partition)).collect::<Partitions>().non_empty()
 }
 
 fn uncompared(report: &Report) -> Option<Notice> {
@@ -162,8 +162,8 @@ pub fn warnings(report: &Report) -> Vec<Notice> {
     let rows = &report.description.rows;
     // Forwarded writes make the source grow too. A dry run's check names the direct ones.
     let forwarding = rows.iter().filter(|row| row.forwarding.is_some());
-    let forwarding = BTreeSet::from_iter(forwarding.map(|row| row.topic.clone()));
-    let growing = Vec::from_iter(&report.source.growing - &forwarding);
+    let forwarding: BTreeSet<_> = forwarding.map(|row| row.topic.clone()).collect();
+    let growing: Vec<_> = (&report.source.growing - &forwarding).into_iter().collect();
     let mut warnings = Vec::new();
     if !growing.is_empty() {
         warnings.push(Notice::SourceStillWritten { topics: growing });
@@ -182,7 +182,7 @@ pub fn warnings(report: &Report) -> Vec<Notice> {
         warnings.push(Notice::SourceHasOlderRecords { partitions });
     }
     let failed = rows.iter().filter(|row| row.is(MirroringState::Failed));
-    warnings.extend(problems::of_partitions(&Vec::from_iter(failed.cloned())));
+    warnings.extend(problems::of_partitions(&failed.cloned().collect::<Vec<_>>()));
     warnings.extend(problems::of_topics(rows));
     // Without the source every step fails, and one line says enough.
     let is_alive = report.source.status.heard_ms >= 0;

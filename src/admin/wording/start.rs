@@ -17,8 +17,8 @@ pub fn obstacles(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<S
 /// The [`obstacles`] with their codes.
 pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<Notice> {
     let incomparable = previews.iter().filter(|preview| is_incomparable(preview));
-    let incomparable =
-        Vec::from_iter(incomparable.filter_map(|preview| preview.outcome.refusal()));
+    let incomparable: Vec<_> =
+        incomparable.filter_map(|preview| preview.outcome.refusal()).collect();
     let losses = match policy {
         LocalRecordsPolicy::Keep => previews.iter().filter_map(losses).collect(),
         LocalRecordsPolicy::Discard => Vec::new(),
@@ -35,7 +35,7 @@ pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> 
 /// The records of each kind that a start would discard, if there are any.
 pub fn losses(preview: &TopicPreview) -> Option<Notice> {
     let topic = || preview.outcome.topic.clone();
-    let mut removals = Vec::from_iter(local_records(preview));
+    let mut removals: Vec<_> = local_records(preview).into_iter().collect();
     if let (records @ 1.., minimum) = preview.deleted_at_source.bound() {
         removals.push(Notice::HasDeletedRecords { topic: topic(), records, minimum });
     }

@@ -79,7 +79,7 @@ mod tests {
         let unread = with_copy("c", OffsetsCopy::NoGroups);
         let copies = offset_copies(&[copied, row("b", 0, 0), unread]);
         assert_eq!(
-            Vec::from_iter(copies.iter().map(Notice::to_string)),
+            copies.iter().map(Notice::to_string).collect::<Vec<_>>(),
             [
                 "The last sync found no offsets of consumer groups to copy in c.",
                 "It is not known when the offsets of consumer groups were last copied for b. \
@@ -103,7 +103,7 @@ mod tests {
             sync("groups", None, Some("no permission")),
             sync("acls", None, Some("no permission")),
         ];
-        let found = Vec::from_iter(problems(&syncs).iter().map(Problem::to_string));
+        let found: Vec<_> = problems(&syncs).iter().map(Problem::to_string).collect();
         assert_eq!(found, ["sync of groups, acls: no permission"]);
         let mirrors = [("m", syncs), ("n", Vec::new())].map(|(name, syncs)| {
             (name.to_owned(), MirrorStatus { syncs, ..MirrorStatus::default() }.into())

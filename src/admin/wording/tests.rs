@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn notice_has_typed_fields_and_the_words_of_its_tool() {
-    let partitions = Partitions::from_iter([("a", 0), ("a", 1), ("b\n", 3)]);
+    let partitions: Partitions = [("a", 0), ("a", 1), ("b\n", 3)].into_iter().collect();
     let notice = Notice::AwaitsSourceEnds { partitions };
     assert_eq!(json!(notice)["fields"], json!({"partitions": {"a": [0, 1], "b\n": [3]}}));
     assert!(notice.text(Clusters::STANDBY).ends_with(r"Kafka did not report: a 0-1, b\n 3"));

@@ -13,13 +13,13 @@ const TOPICS_MAX: usize = 5;
 
 /// The first few names, escaped, and the number of the others.
 pub fn some_of(names: &[impl Borrow<str>]) -> String {
-    some_phrases(&Vec::from_iter(names.iter().map(|name| quote(name.borrow()))))
+    some_phrases(&names.iter().map(|name| quote(name.borrow())).collect::<Vec<_>>())
 }
 
 /// Like [`some_of`], for phrases in which the names are quoted already.
 pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
-    let shown =
-        Vec::from_iter(phrases.iter().take(TOPICS_MAX).map(|phrase| escape(phrase.borrow())));
+    let shown: Vec<_> =
+        phrases.iter().take(TOPICS_MAX).map(|phrase| escape(phrase.borrow())).collect();
     match phrases.len() - shown.len() {
         0 => shown.join(", "),
         more => format!("{} and {more} more", shown.join(", ")),
@@ -38,7 +38,7 @@ pub fn places_of(rows: &[&PartitionRow]) -> String {
 
 /// Like [`places_of`], for the names of partitions.
 pub fn partition_list(partitions: &[TopicPartition]) -> String {
-    Partitions::from_iter(partitions).to_string()
+    partitions.iter().collect::<Partitions>().to_string()
 }
 
 /// Escapes a whole text, but keeps its lines. This is the last defence of a terminal: a name must
@@ -47,7 +47,7 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains('\n') {
         return escape(text);
     }
-    Vec::from_iter(text.split('\n').map(escape)).join("\n").into()
+    text.split('\n').map(escape).collect::<Vec<_>>().join("\n").into()
 }
 
 /// An integer with commas between thousands.
@@ -56,7 +56,7 @@ pub fn thousands(number: impl Display) -> String {
     let digits = text.trim_start_matches('-');
     let sign = if text.starts_with('-') { "-" } else { "" };
     let groups = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy);
-    format!("{sign}{}", Vec::from_iter(groups).join(","))
+    format!("{sign}{}", groups.collect::<Vec<_>>().join(","))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ pub fn explanation(unmatched: &UnmatchedPattern) -> Notice {
     if unmatched.matches_excluded_topics {
         return Notice::OnlyExcludedTopics { pattern };
     }
-    let topics = Vec::from_iter(unmatched.similar_topics.clone());
+    let topics: Vec<_> = unmatched.similar_topics.clone().into_iter().collect();
     let topics = Some(topics).filter(|topics| !topics.is_empty());
     let is_for_shell = !pattern.contains(['(', '[', '\\']);
     let as_regex = pattern.replace(".*", "*").replace('*', ".*");

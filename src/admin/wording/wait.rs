@@ -49,7 +49,9 @@ pub fn failures(caught_up: &CaughtUp) -> Vec<String> {
     }
     let (failed, halted): (Vec<_>, Vec<_>) =
         caught_up.ended().cloned().partition(|row| row.is(MirroringState::Failed));
-    for (topic, state) in BTreeSet::from_iter(halted.iter().map(|row| (&row.topic, &row.state))) {
+    for (topic, state) in
+        halted.iter().map(|row| (&row.topic, &row.state)).collect::<BTreeSet<_>>()
+    {
         lines.push(format!("Topic {topic} is {state}."));
     }
     lines.extend(problems::lines(&failed, &BTreeMap::new()));

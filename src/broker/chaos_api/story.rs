@@ -218,7 +218,7 @@ impl<'a> Teller<'a> {
         let relevant = between.filter(|event| self.is_relevant(event));
         let describe =
             |event: &Event| (event.time_ms, format!("{}: {}", event.kind.name(), event.text));
-        let relevant = Vec::from_iter(relevant.map(describe));
+        let relevant: Vec<_> = relevant.map(describe).collect();
         self.moments.extend(relevant);
         self.moments.sort_by(|one, other| one.0.total_cmp(&other.0));
         let lines = [vec![self.summary()], timeline(&self.moments), self.caveats()].concat();
@@ -270,7 +270,7 @@ fn timeline(moments: &[(f64, String)]) -> Vec<String> {
             if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
         format!("{} {text}{repeats}", time_of_day(*time_ms))
     };
-    let mut lines = Vec::from_iter(moments.chunk_by(|one, other| one.1 == other.1).map(line));
+    let mut lines: Vec<_> = moments.chunk_by(|one, other| one.1 == other.1).map(line).collect();
     if lines.len() > LINES_MAX {
         let hidden = LINES_MAX / 2..lines.len() - LINES_MAX / 2 + 1;
         let note = format!("... {} more lines: see 'heliograph chaos events'", hidden.len());

@@ -38,12 +38,15 @@ pub const START_AT_BEGINNING: i64 = -2;
 #[macro_export]
 macro_rules! state_batches {
     ($batches:expr => $message:ident) => {
-        Vec::from_iter($batches.iter().map(|batch| protocol::messages::$message::StateBatch {
-            first_offset: batch.first_offset,
-            last_offset: batch.last_offset,
-            delivery_state: batch.delivery_state,
-            delivery_count: batch.delivery_count,
-        }))
+        $batches
+            .iter()
+            .map(|batch| protocol::messages::$message::StateBatch {
+                first_offset: batch.first_offset,
+                last_offset: batch.last_offset,
+                delivery_state: batch.delivery_state,
+                delivery_count: batch.delivery_count,
+            })
+            .collect::<Vec<_>>()
     };
 }
 
@@ -305,7 +308,8 @@ impl Machine for ShareMachine {
         if result.is_ok() {
             self.replay(&record.key, record.value.as_ref()).expect("this machine encoded it");
         }
-        let mut effects = Vec::from_iter(self.finish(&key, result.map_err(client_code)));
+        let mut effects: Vec<_> =
+            self.finish(&key, result.map_err(client_code)).into_iter().collect();
         self.advance(now, key, &mut effects);
         effects
     }

@@ -457,7 +457,7 @@ impl Machine for TransactionMachine {
                 self.abort_mirrored(now);
                 standby::release_identities(self);
                 // A stop ends the hold of its drain.
-                for id in Vec::from_iter(self.held.keys().cloned()) {
+                for id in self.held.keys().cloned().collect::<Vec<_>>() {
                     self.run_held(now, &id);
                 }
                 self.reply(to, TransactionResponse::Aborting);

@@ -88,7 +88,7 @@ impl PatternSet {
     /// If a pattern is not a regular expression, or the patterns are too complex together.
     pub fn new<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
         let trimmed = patterns.iter().map(|pattern| pattern.as_ref().trim());
-        let patterns = Vec::from_iter(trimmed.filter(|pattern| !pattern.is_empty()));
+        let patterns: Vec<_> = trimmed.filter(|pattern| !pattern.is_empty()).collect();
         if patterns.is_empty() {
             return Ok(PatternSet(Form::Empty));
         }

@@ -353,7 +353,14 @@ impl Client {
     /// Whether all [`Client::addresses`] refuse a new connection, which means that no broker
     /// listens there. Silence proves nothing, so the caller limits the time.
     pub async fn is_refused_everywhere(&self) -> bool {
-        for addresses in Vec::from_iter(BTreeSet::from_iter(self.addresses())).chunks(DIALS_MAX) {
+        for addresses in self
+            .addresses()
+            .into_iter()
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .collect::<Vec<_>>()
+            .chunks(DIALS_MAX)
+        {
             let mut dials = FuturesUnordered::new();
             for address in addresses {
                 dials.push(self.inner.options.connector.connect(address));
@@ -443,7 +450,7 @@ impl Client {
             .filter(|(id, before)| brokers.get(id) != Some(before))
             .map(|(id, _)| *id)
             .collect();
-        let listed = BTreeSet::from_iter(brokers.keys().copied());
+        let listed: BTreeSet<_> = brokers.keys().copied().collect();
         view.brokers = brokers;
         view.cluster_id = cluster_id.or(view.cluster_id.take());
         view.controller_id = Some(controller_id).filter(|id| *id >= 0);

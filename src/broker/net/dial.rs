@@ -90,7 +90,7 @@ async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let (sender, resolved) = oneshot::channel();
     std::thread::Builder::new()
         .name("resolver".to_owned())
-        .spawn(move || drop(sender.send(address.to_socket_addrs().map(Vec::from_iter))))?;
+        .spawn(move || drop(sender.send(address.to_socket_addrs().map(Iterator::collect))))?;
     resolved.await.map_err(io::Error::other)?
 }
 

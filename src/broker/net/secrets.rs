@@ -66,7 +66,7 @@ impl SecretAccess {
         let mut values = settings.values_mut();
         values.retain(|value| has_file_placeholder(value));
         if !values.is_empty() {
-            let texts = Vec::from_iter(values.iter().map(|value| String::clone(value)));
+            let texts: Vec<_> = values.iter().map(|value| String::clone(value)).collect();
             let access = self.clone();
             let resolved = spawn_blocking(move || until_stable(|| access.replace_all(&texts)));
             let resolved = resolved.await.map_err(|_| SecretError::Stopping)??;

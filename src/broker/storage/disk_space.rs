@@ -280,7 +280,7 @@ mod tests {
         disk.set_free_bytes(100 * MIB);
         let space = DiskSpace::new(Disk::Memory(disk), Path::new("/logs"));
         assert!(space.claim(NewRecords, 95 * MIB).is_err(), "it would use up the reserve");
-        let queued = Vec::from_iter((0..100).map_while(|_| space.claim(NewRecords, MIB).ok()));
+        let queued: Vec<_> = (0..100).map_while(|_| space.claim(NewRecords, MIB).ok()).collect();
         assert_eq!(queued.len(), 37);
         drop(queued);
         space.measure();

@@ -126,7 +126,7 @@ pub async fn print(processes: &Processes, arguments: &Arguments, output: Output)
         if dropped {
             eprintln!("The journal was full, and has dropped older entries.");
         }
-        let text = String::from_iter(lines.drain(skipped..).map(|(_, line)| line + "\n"));
+        let text: String = lines.drain(skipped..).map(|(_, line)| line + "\n").collect();
         let is_read = std::io::stdout().write_all(text.as_bytes()).is_ok();
         let Some(interrupt) = interrupt.as_ref().filter(|_| is_read) else {
             if text.is_empty() {
@@ -201,10 +201,11 @@ async fn read<T: DeserializeOwned>(
     let fields = serde_json::to_value(filter).expect("a filter is plain data");
     let fields = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
     let text = |value: &serde_json::Value| value.as_str().map_or(value.to_string(), str::to_owned);
-    let fields = &Vec::from_iter(fields.map(|(name, value)| (name.as_str(), text(value))));
+    let fields = &fields.map(|(name, value)| (name.as_str(), text(value))).collect::<Vec<_>>();
     let queries = positions.iter().enumerate().map(async |(index, position)| {
         let after = position.to_string();
-        let mut query = Vec::from_iter(fields.iter().map(|(name, value)| (*name, value.as_str())));
+        let mut query: Vec<_> =
+            fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
         query.push(("after", &after));
         processes.query_one::<Page<T>>(index, path, &query).await
     });

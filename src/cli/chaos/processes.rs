@@ -29,7 +29,7 @@ fn choices(devs: &[Dev]) -> String {
         let address = dev.bootstrap.split(',').next().unwrap_or_default();
         format!("  --http {}   for the cluster at {address}", dev.url)
     };
-    Vec::from_iter(devs.iter().map(line)).join("\n")
+    devs.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// At least one process, all of the same cluster.

@@ -169,7 +169,7 @@ async fn start_requested(
 }
 
 async fn wait_for_topics(cluster: &Cluster, names: &[String]) {
-    let brokers = Vec::from_iter(cluster.nodes.brokers().values().cloned());
+    let brokers: Vec<_> = cluster.nodes.brokers().values().cloned().collect();
     for (broker, name) in
         brokers.iter().flat_map(|broker| names.iter().map(move |name| (broker, name)))
     {

@@ -35,7 +35,7 @@ impl AdminClient {
     /// It logs in as the first user, on the admin ports if the nodes have any.
     pub fn new(nodes: &DevCluster, security: &Security) -> AdminClient {
         let ports = nodes.brokers().values().filter_map(|broker| broker.host.admin_address());
-        let ports = Vec::from_iter(ports.map(|address| address.to_string()));
+        let ports: Vec<_> = ports.map(|address| address.to_string()).collect();
         let bootstrap = if ports.is_empty() { nodes.bootstrap() } else { ports.join(",") };
         let settings =
             ClientSettings { client_id: CLIENT_ID.to_owned(), security: security.of_own_client() };
@@ -159,7 +159,7 @@ async fn start_topics(
     match start::if_allowed(admin, request, policy).await? {
         Verdict::Allowed(outcomes) => names(outcomes),
         Verdict::Blocked(previews) => {
-            let losses = String::from_iter(previews.iter().flat_map(losses));
+            let losses: String = previews.iter().flat_map(losses).collect();
             if !may_discard && !losses.is_empty() {
                 let message = format!(
                     "{losses}Nothing was started. To allow this, set discard_local_records."

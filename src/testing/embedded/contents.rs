@@ -91,7 +91,7 @@ impl Cluster {
                     None => missing.push(declared.topic.clone()),
                 }
             }
-            let brokers = Vec::from_iter(self.nodes.brokers().values().cloned());
+            let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
             if let Some(broker) = brokers.first().filter(|_| !missing.is_empty()) {
                 topics::create(&broker.host, &missing).await?;
             }

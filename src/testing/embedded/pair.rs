@@ -38,7 +38,7 @@ impl MirroredPair {
         };
         let settings = config::parse_properties(&text).map_err(Error::start)?;
         let settings = settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        destination.create_mirror_with(Self::MIRROR, &Vec::from_iter(settings))?;
+        destination.create_mirror_with(Self::MIRROR, &settings.collect::<Vec<_>>())?;
         let pair = MirroredPair { destination, source, has_failed_over: AtomicBool::new(false) };
         pair.catch_up()?;
         Ok(pair)

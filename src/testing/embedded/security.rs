@@ -247,7 +247,7 @@ impl Security {
         }
         // Only now, because after a crash these files show whom to revoke.
         let files = self.former_users.iter().map(|name| ClientFiles::named(&self.directory, name));
-        let files = Vec::from_iter(files);
+        let files: Vec<_> = files.collect();
         let remove = move || files.iter().try_for_each(ClientFiles::remove);
         tokio::task::spawn_blocking(remove)
             .await?

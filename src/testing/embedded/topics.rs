@@ -35,7 +35,7 @@ impl NewTopic {
         let partitions = self.partitions.map_or(-1, |count| count.try_into().unwrap_or(i32::MAX));
         let replicas = self.replicas.map_or(-1, |count| count.try_into().unwrap_or(i16::MAX));
         let settings = self.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
-        new_topic(&self.name, partitions, replicas, &Vec::from_iter(settings))
+        new_topic(&self.name, partitions, replicas, &settings.collect::<Vec<_>>())
     }
 }
 
@@ -60,12 +60,7 @@ impl FromStr for NewTopic {
         for (key, value) in &settings {
             config::check_topic_setting(key, value).map_err(|fault| fault.to_string())?;
         }
-        Ok(NewTopic {
-            name,
-            partitions,
-            replicas: None,
-            settings: Properties::from_iter(settings),
-        })
+        Ok(NewTopic { name, partitions, replicas: None, settings: settings.into_iter().collect() })
     }
 }
 

@@ -382,7 +382,7 @@ fn start_offsets(of: &Inputs) -> Vec<Case> {
 }
 
 fn configs(of: &Inputs) -> Vec<Case> {
-    let topics = Vec::from_iter(of.topics.iter().map(|(name, _)| name.as_str()));
+    let topics: Vec<_> = of.topics.iter().map(|(name, _)| name.as_str()).collect();
     let mut cases = Vec::new();
     for (of, kind, names) in [
         (Topic, 2, topics),

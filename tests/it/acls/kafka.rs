@@ -38,7 +38,7 @@ impl Kafka {
         let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let ports @ [broker, controller] =
             free.map(|listener| listener.local_addr().unwrap().port());
-        let users = Vec::from_iter(users.map(|user| format!("user_{user}=pw"))).join(" ");
+        let users = users.map(|user| format!("user_{user}=pw")).collect::<Vec<_>>().join(" ");
         let logins = format!(
             "org.apache.kafka.common.security.plain.PlainLoginModule required username={ADMIN} \
              password=pw user_{ADMIN}=pw {users};"

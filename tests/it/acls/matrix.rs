@@ -145,7 +145,7 @@ pub fn user(permissions: &[Grant]) -> String {
 /// while they take effect.
 fn rows() -> Vec<(ApiKey, i16)> {
     let guarded = ApiKey::ALL.iter().filter(|api| !OPEN.contains(api));
-    let mut rows = Vec::from_iter(guarded.flat_map(|api| api.versions().map(|v| (*api, v))));
+    let mut rows: Vec<_> = guarded.flat_map(|api| api.versions().map(|v| (*api, v))).collect();
     rows.sort_by_key(|(api, _)| *api == ApiKey::DeleteTopics);
     rows
 }
@@ -187,7 +187,7 @@ async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
         );
     }
     target.call(ADMIN, false, 3, acls.into()).await.unwrap();
-    let mut names = BTreeSet::from_iter(rows().into_iter().map(|(api, v)| topic_for(api, v)));
+    let mut names: BTreeSet<_> = rows().into_iter().map(|(api, v)| topic_for(api, v)).collect();
     names.insert(FORBIDDEN.to_owned());
     let topics = build(|request: &mut CreateTopicsRequest| {
         each(&mut request.topics, names, |topic, name| {
@@ -200,7 +200,9 @@ async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
     let first = |api| cases_with(&ids, api, 4, 2).remove(0);
     let apis =
         [ApiKey::InitProducerId, ApiKey::Produce, ApiKey::FindCoordinator, ApiKey::OffsetCommit];
-    for case in &Vec::from_iter(apis.map(first).into_iter().chain(transactions::preparations())) {
+    for case in
+        &apis.map(first).into_iter().chain(transactions::preparations()).collect::<Vec<_>>()
+    {
         let api = case.request.api_key();
         eventually(api.name(), async || {
             target.outcome(ADMIN, case, 4).await.codes().all(|code| code == 0)
@@ -223,7 +225,7 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
         for (number, (case, mixed)) in single.iter().zip(&mixed).enumerate() {
             let denied =
                 insufficient(case).into_iter().map(|permissions| (case, permissions, "too few"));
-            let mut trials = Vec::from_iter(denied);
+            let mut trials: Vec<_> = denied.collect();
             if mixed.request != case.request {
                 trials.push((mixed, case.needs.clone(), "mixed"));
             }

@@ -27,7 +27,7 @@ async fn wait_for_users(fixture: &Fixture, expected: &str) {
     eventually(expected, async || {
         let image = fixture.any().host.image();
         assert_eq!(raft::MetadataImage::try_from(image.to_records()).unwrap().acls, image.acls);
-        let mut users = Vec::from_iter(image.acls.iter().map(|acl| &acl.principal[5..]));
+        let mut users: Vec<_> = image.acls.iter().map(|acl| &acl.principal[5..]).collect();
         users.sort_unstable();
         users.join(" ") == expected
     })

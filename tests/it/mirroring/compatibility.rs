@@ -109,7 +109,7 @@ async fn mirror_settings_of_a_topic_are_listed_only_if_set_or_named() {
     assert!(!shown.is_empty() && !shown.iter().any(|setting| setting.name.starts_with("mirror.")));
     let listed = async |key| {
         let names = settings(&destination, (TOPIC_CONFIG, "t"), key).await.into_keys();
-        Vec::from_iter(names.filter(|name| name.starts_with("mirror.")))
+        names.filter(|name| name.starts_with("mirror.")).collect::<Vec<_>>()
     };
     assert_eq!(listed(Some(KEY)).await, [KEY]);
     assert_eq!(listed(None).await, [""; 0]);

@@ -56,10 +56,13 @@ impl Producer {
         verify_only: bool,
         at: &[(&str, i32)],
     ) -> Vec<ErrorCode> {
-        let topics = Vec::from_iter(at.iter().map(|(name, index)| AddPartitionsToTxnTopic {
-            name: (*name).to_owned(),
-            partitions: vec![*index],
-        }));
+        let topics: Vec<_> = at
+            .iter()
+            .map(|(name, index)| AddPartitionsToTxnTopic {
+                name: (*name).to_owned(),
+                partitions: vec![*index],
+            })
+            .collect();
         let mut request = AddPartitionsToTxnRequest::default();
         if version < 4 {
             request.v3_and_below_transactional_id = ID.to_owned();

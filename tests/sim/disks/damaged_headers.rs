@@ -222,7 +222,7 @@ impl Story {
         let broker = Arc::clone(&cluster.running.lock().unwrap()[&leader]);
         let link = BadLink::before(broker, cluster.random.clone());
         self.links.push(Arc::clone(&link));
-        let followers = Vec::from_iter(cluster.nodes().into_iter().filter(|id| *id != leader));
+        let followers: Vec<_> = cluster.nodes().into_iter().filter(|id| *id != leader).collect();
         for follower in &followers {
             // This ends the streams that were opened before.
             cluster.faults(*follower, leader).cut();
@@ -293,7 +293,7 @@ impl Story {
     fn damage(&self, node: NodeId, offset: Offset) {
         let batches = self.stored_batches(node);
         let first = batches.partition_point(|batch| batch.header.next_offset() <= offset);
-        let index = self.pick(&[first, self.pick(&Vec::from_iter(first..batches.len()))]);
+        let index = self.pick(&[first, self.pick(&(first..batches.len()).collect::<Vec<_>>())]);
         let mut bits = std::iter::repeat_with(|| HeaderBit::random(&self.site.cluster.random));
         let bit = bits.find(|bit| !moves_within_gap(&batches, index, *bit));
         self.flip(node, &batches[index], bit.unwrap());
@@ -373,9 +373,9 @@ impl Story {
     /// Reads all replicas, which also finds damage that no follower has come across.
     fn compare_replicas(&self) -> Result<(), String> {
         let replicas = self.site.replicas(0);
-        let reads = Vec::from_iter(replicas.iter().map(|(_, log)| read_all(log)));
+        let reads: Vec<_> = replicas.iter().map(|(_, log)| read_all(log)).collect();
         reads.into_iter().collect::<Result<(), _>>()?;
-        let held = Vec::from_iter(replicas.iter().map(|(_, log)| records(log)));
+        let held: Vec<_> = replicas.iter().map(|(_, log)| records(log)).collect();
         let has_all = |held: &Records| {
             self.acknowledged.iter().all(|(offset, value)| held.get(offset) == Some(value))
         };

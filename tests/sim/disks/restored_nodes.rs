@@ -152,7 +152,7 @@ async fn check_set_aside(
         let log = check::read(&simulation.running.lock().unwrap()[&replica], TOPIC, 0);
         kept.iter().for_each(|records| check::holds(&log, records).unwrap());
     }
-    assert_eq!(Vec::from_iter(set_aside(simulation, node).into_values()), lost.values);
+    assert_eq!(set_aside(simulation, node).into_values().collect::<Vec<_>>(), lost.values);
 }
 
 /// Handing over would now lose other acknowledged records.

@@ -59,7 +59,7 @@ impl Snapshot {
     /// only some logs lose their tails.
     pub fn completed_from(mut self, newer: Snapshot) -> Snapshot {
         let directory = |path: &Path| path.parent().map(Path::to_owned);
-        let kept = BTreeSet::from_iter(self.files.keys().map(|path| directory(path)));
+        let kept: BTreeSet<_> = self.files.keys().map(|path| directory(path)).collect();
         let others = newer.files.into_iter().filter(|(path, _)| !kept.contains(&directory(path)));
         self.files.extend(others);
         self

@@ -50,14 +50,16 @@ impl Story {
 
     async fn run(&mut self, trace: &Trace) {
         let stops = Arc::new(AtomicBool::new(false));
-        let applications = Vec::from_iter((0..3).map(|number| {
-            let name = format!("application-{number}");
-            let random = Entropy::seeded(self.random.next_u64());
-            let running = &self.source.cluster.running;
-            let client = Client::new(&name, running, random, trace);
-            let application = Application::new(client, name, number > 0, 60);
-            tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
-        }));
+        let applications: Vec<_> = (0..3)
+            .map(|number| {
+                let name = format!("application-{number}");
+                let random = Entropy::seeded(self.random.next_u64());
+                let running = &self.source.cluster.running;
+                let client = Client::new(&name, running, random, trace);
+                let application = Application::new(client, name, number > 0, 60);
+                tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
+            })
+            .collect();
         self.standby.wait_for("first records", |row| row.high_watermark > 0).await;
         for _ in 0..BREAKS {
             Box::pin(self.purge_during_a_break()).await;
@@ -112,8 +114,8 @@ impl Story {
         retry("complete copies", async || {
             let (_, source) = self.source.leader(partition).await;
             let expected = start.unwrap_or(source.log_start())..source.log_end();
-            let logs =
-                Vec::from_iter(self.standby.replicas(partition).into_iter().map(|(_, log)| log));
+            let logs: Vec<_> =
+                self.standby.replicas(partition).into_iter().map(|(_, log)| log).collect();
             let is_complete = logs.len() == self.standby.cluster.nodes().len()
                 && logs.iter().all(|log| (log.log_start()..log.last_stable_offset()) == expected);
             if is_complete { Ok(logs) } else { Err(format!("{logs:?}, not {expected:?}")) }
@@ -160,7 +162,7 @@ fn check(log: &ReadView, committed: &BTreeSet<String>) {
         }
         if let Some(ControlRecord::EndTransaction { end, .. }) = record {
             let ended = open.extract_if(.., |data| data.header.producer_id == header.producer_id);
-            let ended = Vec::from_iter(ended.flat_map(|data| values(&data)));
+            let ended: Vec<_> = ended.flat_map(|data| values(&data)).collect();
             expected.extend(ended.into_iter().filter(|_| end == TransactionEnd::Commit));
         } else if record.is_none() {
             open.push(batch);

@@ -28,7 +28,7 @@ async fn start(round_trip: Duration, trace: &Trace) -> (Site, Site) {
     let standby = Site::new(Box::pin(Simulation::start(1, 1, &settings, trace)).await);
     let admin = Client::new("admin", &source.cluster.running, Entropy::seeded(0), trace);
     admin.create(TOPIC, 1, 1, &[]).await;
-    Producer::default().write(&source, 0, &Vec::from_iter(0..10)).await;
+    Producer::default().write(&source, 0, &(0..10).collect::<Vec<_>>()).await;
     standby.cluster.to_source.lead_to(&source.cluster.running, round_trip);
     standby.create_mirror(&source).await;
     standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.include", ".*").await;
@@ -61,7 +61,7 @@ fn longest_delay(groups: usize, round_trip: Duration) -> Duration {
         let response: OffsetFetchResponse = standby.call_any(request).await.unwrap();
         let copied =
             response.groups.iter().map(|group| group.topics[0].partitions[0].committed_offset);
-        assert_eq!(Vec::from_iter(copied), vec![7; groups]);
+        assert_eq!(copied.collect::<Vec<_>>(), vec![7; groups]);
         trace.end();
         source.cluster.end().await;
         standby.cluster.end().await;

@@ -46,7 +46,7 @@ fn run(topics: usize, partitions: i32, nodes: usize, story: impl AsyncFnOnce(&mu
     simulation::in_virtual_time(0, Level::WARN, async |trace: &Trace| {
         let mut settings = BTreeMap::from(SETTINGS);
         settings.insert("mirror.metadata.refresh.interval.ms", "10000");
-        let settings = Vec::from_iter(settings);
+        let settings: Vec<_> = settings.into_iter().collect();
         let source = Site::new(Box::pin(Simulation::start(0, 1, &settings, trace)).await);
         let standby = Site::new(Box::pin(Simulation::start(1, nodes, &settings, trace)).await);
         let link = Arc::new(RequestFaults::new(Entropy::seeded(0), trace));
@@ -66,12 +66,16 @@ fn run(topics: usize, partitions: i32, nodes: usize, story: impl AsyncFnOnce(&mu
 
 impl Story {
     async fn mirror_topics(&self, num_partitions: i32) {
-        let topics = Vec::from_iter(self.topics.iter().map(|name| CreatableTopic {
-            name: name.clone(),
-            num_partitions,
-            replication_factor: 1,
-            ..CreatableTopic::default()
-        }));
+        let topics: Vec<_> = self
+            .topics
+            .iter()
+            .map(|name| CreatableTopic {
+                name: name.clone(),
+                num_partitions,
+                replication_factor: 1,
+                ..CreatableTopic::default()
+            })
+            .collect();
         let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
         let response: CreateTopicsResponse = self.source.call_any(request).await.unwrap();
         assert!(response.topics.iter().all(|topic| topic.error_code == 0));

@@ -35,7 +35,7 @@ fn run(source_nodes: u8, check_interval_ms: &str, story: impl AsyncFn(&mut Site,
         let mut standby = Site::new(Box::pin(Simulation::start(1, 1, &settings, trace)).await);
         let admin = Client::new("admin", &source.cluster.running, Entropy::seeded(0), trace);
         admin.create(TOPIC, 1, source_nodes.into(), &[]).await;
-        Producer::default().write(&source, 0, &Vec::from_iter(0..10)).await;
+        Producer::default().write(&source, 0, &(0..10).collect::<Vec<_>>()).await;
         for group in GROUPS {
             source.commit_for(group, 0, OFFSET).await;
         }

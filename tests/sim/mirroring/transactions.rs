@@ -176,14 +176,16 @@ impl Story {
 
     async fn run(&mut self, seed: u64, trace: &Trace) {
         let stops = Arc::new(AtomicBool::new(false));
-        let applications = Vec::from_iter((0..3).map(|number| {
-            let name = format!("application-{number}");
-            let random = self.random.next_u64();
-            let running = &self.source.cluster.running;
-            let client = Client::new(&name, running, Entropy::seeded(random), trace);
-            let application = Application::new(client, name, number > 0, 30);
-            tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
-        }));
+        let applications: Vec<_> = (0..3)
+            .map(|number| {
+                let name = format!("application-{number}");
+                let random = self.random.next_u64();
+                let running = &self.source.cluster.running;
+                let client = Client::new(&name, running, Entropy::seeded(random), trace);
+                let application = Application::new(client, name, number > 0, 30);
+                tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
+            })
+            .collect();
         for _ in 0..2 {
             Box::pin(self.mirror_and_cut()).await;
             Box::pin(self.stop()).await;
@@ -245,7 +247,7 @@ impl Story {
         let recorded = rows.iter().flat_map(|row| {
             row.aborted_producers.iter().map(|producer| (row.partition_index, *producer))
         });
-        assert_eq!(Vec::from_iter(recorded), Vec::from_iter(logs.open().into_keys()));
+        assert_eq!(recorded.collect::<Vec<_>>(), logs.open().into_keys().collect::<Vec<_>>());
         rows.iter().map(|row| row.last_mirrored_offset + 1).collect()
     }
 
@@ -271,7 +273,7 @@ impl Story {
             let partitions = standby.check_stop().await.partitions.into_iter();
             let counts =
                 partitions.map(|partition| (partition.partition_index, partition.records_expired));
-            Vec::from_iter(BTreeMap::from_iter(counts).into_values())
+            counts.collect::<BTreeMap<_, _>>().into_values().collect::<Vec<_>>()
         };
         let previewed = expired().await;
         standby.stop().await;
@@ -345,7 +347,7 @@ fn figures_of_stops_with_transactions_match_the_model() {
 #[test]
 #[ignore = "long: many seeds"]
 fn many_seeds_of_stops_with_transactions_match_the_model() {
-    let torn = BTreeSet::from_iter(seeds(30).flat_map(run));
+    let torn: BTreeSet<_> = seeds(30).flat_map(run).collect();
     // A single seed is the repetition of a failure.
     if seeds(30).count() > 1 {
         assert_eq!(torn.len(), 2, "these seeds do not tear transactions of both protocols");

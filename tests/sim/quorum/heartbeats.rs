@@ -21,7 +21,7 @@ async fn idle(simulation: &Simulation, phase: u64) -> (NodeId, Vec<Arc<Host>>) {
     let leader = controller(simulation).unwrap();
     let nodes = simulation.running.lock().unwrap().clone();
     let others = nodes.iter().filter(|(id, _)| **id != leader);
-    let others = Vec::from_iter(others.map(|(_, node)| Arc::clone(&node.host)));
+    let others: Vec<_> = others.map(|(_, node)| Arc::clone(&node.host)).collect();
     let since_round = u64::try_from(others[0].clock.now().0 % 200).unwrap();
     sleep(Duration::from_millis(2_000 - since_round + phase)).await;
     (leader, others)

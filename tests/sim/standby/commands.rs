@@ -72,7 +72,7 @@ fn kill_last_step_at_each_point(seed: u64, access: Access, steps: &[TripStep]) {
         eprintln!("killing {command:?} at {point:?}");
         catch_unwind(|| assert_eq!(run(Kills::At(*point)).used, [*point])).is_err()
     };
-    let failed = Vec::from_iter(points.into_iter().filter(fails));
+    let failed: Vec<_> = points.into_iter().filter(fails).collect();
     assert!(failed.is_empty(), "{steps:?} with {access:?} fails after these kills: {failed:?}");
 }
 

@@ -344,7 +344,7 @@ fn commit_that_includes_a_deleted_topic_does_not_block_a_failover() {
         producer.send(&[Output::new(TOPIC, 0, 71)]).await.unwrap();
         producer.end(TransactionEnd::Commit).await.unwrap();
         let records = story.pair.standby.visible_records(&TopicPartition::new(TOPIC, 0));
-        assert_eq!(Vec::from_iter(records.into_values().skip(10)), [70, 71]);
+        assert_eq!(records.into_values().skip(10).collect::<Vec<_>>(), [70, 71]);
     });
 }
 

@@ -38,7 +38,7 @@ struct Side<'a> {
 
 impl Side<'_> {
     async fn write(&self, values: Range<u64>) {
-        Producer::default().write(self.site, 0, &Vec::from_iter(values)).await;
+        Producer::default().write(self.site, 0, &values.collect::<Vec<_>>()).await;
     }
 
     fn group(&self, id: &str) -> Group {

@@ -135,7 +135,7 @@ fn failback_queries_the_offsets_of_all_partitions_together() {
         assert!(counts.iter().sum::<usize>() < 2 * usize::from(PARTITIONS), "{counts:?}");
         for index in 0..PARTITIONS {
             let records = kafka.visible_records(&TopicPartition::new(WIDE_TOPIC, index.into()));
-            assert_eq!(Vec::from_iter(records.into_values()), [1, 2]);
+            assert_eq!(records.into_values().collect::<Vec<_>>(), [1, 2]);
         }
     });
 }

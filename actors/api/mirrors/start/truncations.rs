@@ -47,7 +47,8 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     }
     let previews = leaders.into_iter().map(|(leader, names)| async move {
         let topics = query_leader(broker, mirror, leader, &names).await.unwrap_or_default();
-        let by_name = BTreeMap::from_iter(topics.into_iter().map(|one| (one.name.clone(), one)));
+        let by_name: BTreeMap<_, _> =
+            topics.into_iter().map(|one| (one.name.clone(), one)).collect();
         (leader, names, by_name)
     });
     let previews = join_all(previews).await;

@@ -102,7 +102,7 @@ pub(super) async fn inspect(host: &Host, inspections: &mut [Inspection<'_>], syn
 
 /// Whether every unfenced broker has applied this broker's image.
 pub(super) async fn have_all_caught_up(host: &Host) -> bool {
-    let brokers = Vec::from_iter(host.image().cluster.unfenced().map(|broker| broker.id));
+    let brokers: Vec<_> = host.image().cluster.unfenced().map(|broker| broker.id).collect();
     let calls = brokers.into_iter().map(|id| call(host, id, InspectStagingLogsRequest::default()));
     join_all(calls).await.iter().all(Option::is_some)
 }

@@ -62,7 +62,7 @@ async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings 
     let image = host.image();
     let mut findings = Findings::default();
     let Ok(topics) = image.topics_to_swap(request) else { return findings };
-    let mut inspections = Vec::from_iter(topics.into_iter().flat_map(Inspection::of));
+    let mut inspections: Vec<_> = topics.into_iter().flat_map(Inspection::of).collect();
     for (inspection, required) in inspections.iter_mut().zip(partitions(request)) {
         inspection.query.sync_end = required.end_offset;
         inspection.query.last_offset = required.last_offset;

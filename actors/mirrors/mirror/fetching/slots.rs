@@ -69,8 +69,8 @@ mod tests {
 
     #[test]
     fn fetchers_are_filled_in_turn_and_then_grow_evenly() {
-        assert_eq!(Vec::from_iter(filled(2_500).counts.into_values()), [1_000, 1_000, 500]);
-        assert_eq!(Vec::from_iter(filled(64_128).counts.into_values()), [1_002; 64]);
+        assert_eq!(filled(2_500).counts.into_values().collect::<Vec<_>>(), [1_000, 1_000, 500]);
+        assert_eq!(filled(64_128).counts.into_values().collect::<Vec<_>>(), [1_002; 64]);
     }
 
     #[test]

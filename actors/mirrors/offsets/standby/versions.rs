@@ -34,10 +34,9 @@ impl LocalVersions {
     pub async fn query(context: &MirrorContext, image: &MetadataImage) -> Option<Self> {
         let topic = image.topics.by_name(raft::CONSUMER_OFFSETS);
         let topic = topic.filter(|_| image.is_forwarding(context.mirror()))?;
-        let nodes = BTreeSet::from_iter(
-            topic.partitions.values().filter_map(|partition| partition.leader),
-        );
-        let queries = Vec::from_iter(nodes.iter().map(|node| query_node(context, *node)));
+        let nodes: BTreeSet<_> =
+            topic.partitions.values().filter_map(|partition| partition.leader).collect();
+        let queries: Vec<_> = nodes.iter().map(|node| query_node(context, *node)).collect();
         let responses = join_all(queries).await;
         note_refusals(context, &responses);
         let versions = responses.iter().map(|response| response.local_version);
@@ -97,7 +96,7 @@ fn note_refusals(context: &MirrorContext, responses: &[ListGroupsResponse]) {
     let owners = &context.host.standby.offset_owners;
     let image = context.host.image();
     let own = |names: fn(&ListGroupsResponse) -> Vec<String>| {
-        let mut groups = BTreeSet::from_iter(responses.iter().flat_map(names));
+        let mut groups: BTreeSet<_> = responses.iter().flat_map(names).collect();
         groups.retain(|group| owners.mirrors_of(&image, group).contains(&context.shared.name));
         List::abbreviated(groups).non_empty()
     };

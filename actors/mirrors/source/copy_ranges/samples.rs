@@ -41,7 +41,7 @@ pub(super) async fn add(
 ) {
     let ends_at = Instant::now() + TIMEOUT;
     let non_empty = partitions.iter().zip(ranges).filter(|(_, range)| range.start < range.end);
-    let mut non_empty = Vec::from_iter(non_empty);
+    let mut non_empty: Vec<_> = non_empty.collect();
     for round in non_empty.chunks_mut(REQUESTS_MAX) {
         let time_left = ends_at.saturating_duration_since(Instant::now());
         if time_left.is_zero() {

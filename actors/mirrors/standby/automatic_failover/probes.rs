@@ -47,7 +47,8 @@ async fn probe_all(shared: &MirrorShared, clients: [&Client; 2]) {
             () = sleep_until(due_at) => due_at = Instant::now() + INTERVAL,
         }
         if shared.standby.failover.lock().suspects_outage() {
-            let addresses = BTreeSet::from_iter(clients.map(Client::addresses).concat());
+            let addresses: BTreeSet<_> =
+                clients.map(Client::addresses).concat().into_iter().collect();
             for address in addresses {
                 probes.push(probe(shared, clients[0].options(), address));
             }

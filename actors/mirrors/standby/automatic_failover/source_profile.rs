@@ -80,8 +80,8 @@ impl SourceProfile {
     async fn read(&mut self, source: &SourceChecker<'_>) -> Result<(), Error> {
         let image = source.host.image();
         let mirror = &source.shared.name;
-        let mut names =
-            Vec::from_iter(image.active_topics(mirror).map(|topic| topic.name.clone()));
+        let mut names: Vec<_> =
+            image.active_topics(mirror).map(|topic| topic.name.clone()).collect();
         names.push(TopicName::from(raft::CONSUMER_OFFSETS));
         let metadata: MetadataResponse =
             source.call_any(metadata_request(Some(&names)).into()).await?;
@@ -95,7 +95,7 @@ impl SourceProfile {
         self.broker_count = self.broker_count.max(broker_count(&metadata));
         self.default_replicas =
             default_replicas(source, &metadata).await.or(self.default_replicas);
-        let names = Vec::from_iter(replicas.keys().copied());
+        let names: Vec<_> = replicas.keys().copied().collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let response: DescribeConfigsResponse =
                 source.call_any(settings_request(names)).await?;
@@ -176,7 +176,12 @@ fn replica_counts<'a>(
 fn broker_count(metadata: &MetadataResponse) -> usize {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let replicas = partitions.flat_map(|partition| &partition.replica_nodes);
-    BTreeSet::from_iter(metadata.brokers.iter().map(|broker| &broker.node_id).chain(replicas))
+    metadata
+        .brokers
+        .iter()
+        .map(|broker| &broker.node_id)
+        .chain(replicas)
+        .collect::<BTreeSet<_>>()
         .len()
 }
 

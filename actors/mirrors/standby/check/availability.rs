@@ -121,8 +121,8 @@ impl Prober<'_> {
                 suspects.insert(partition.id(), vec![broker]);
             }
         }
-        let queries =
-            Vec::from_iter(unfetched.iter().map(|(id, led)| self.query_leader(*id, led)));
+        let queries: Vec<_> =
+            unfetched.iter().map(|(id, led)| self.query_leader(*id, led)).collect();
         faults.extend(join_all(queries).await.into_iter().flatten());
         suspects.retain(|id, _| faults.contains_key(id));
         self.shared.standby.availability.lock().faulty_brokers = suspects;
@@ -144,8 +144,8 @@ impl Prober<'_> {
     }
 
     async fn metadata(&self, led: &[SourcePartition]) -> Result<MetadataResponse, CallError> {
-        let names = BTreeSet::from_iter(led.iter().map(|partition| partition.topic.clone()));
-        let request = metadata_request(Some(&Vec::from_iter(names)));
+        let names: BTreeSet<_> = led.iter().map(|partition| partition.topic.clone()).collect();
+        let request = metadata_request(Some(&names.into_iter().collect::<Vec<_>>()));
         let metadata = MetadataResponse::try_from(self.client.call_any(request, TIMEOUT).await?)?;
         source::check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())
             .map_err(CallError::Source)?;
@@ -154,9 +154,9 @@ impl Prober<'_> {
 
     async fn shortfalls(&self, metadata: &MetadataResponse) -> BTreeMap<(String, i32), Shortfall> {
         let topics = metadata.topics.iter();
-        let named = Vec::from_iter(
-            topics.filter_map(|topic| Some((TopicName::from(topic.name.as_deref()?), topic))),
-        );
+        let named: Vec<_> = topics
+            .filter_map(|topic| Some((TopicName::from(topic.name.as_deref()?), topic)))
+            .collect();
         let client = self.client.clone();
         let until = Instant::now() + TIMEOUT;
         let checker = SourceChecker { host: self.host, shared: self.shared, client, until };

@@ -170,8 +170,8 @@ impl Comparer<'_> {
     /// Explains why topics that match the mirror's patterns are not copied.
     async fn missing_topics(&self, missing: Vec<&TopicName>) -> Vec<MissingTopic> {
         let is_taken = |name: &TopicName| self.image.topics.by_name(name).is_some();
-        let absent =
-            Vec::from_iter(missing.iter().copied().filter(|name| !is_taken(name)).cloned());
+        let absent: Vec<_> =
+            missing.iter().copied().filter(|name| !is_taken(name)).cloned().collect();
         // A mirror starts a topic only if it may read the topic's settings.
         let settings = if absent.is_empty() {
             BTreeMap::new()
@@ -241,7 +241,7 @@ impl Comparer<'_> {
     async fn settings(&self, freshness: Freshness) -> Compared {
         let topics = self.image.protected_topics(self.context.mirror());
         let names = topics.map(|topic| topic.name.clone());
-        let names = Vec::from_iter(names.filter(|name| !self.ignored.matches(name)));
+        let names: Vec<_> = names.filter(|name| !self.ignored.matches(name)).collect();
         if freshness == Freshness::Recent
             && let Some(differences) = self.unchanged_settings(&names)
         {

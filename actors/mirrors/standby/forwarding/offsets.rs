@@ -42,7 +42,7 @@ pub(super) async fn run(
     mirrors: &RunningMirrors,
     call: OffsetCall,
 ) -> OffsetResult {
-    let topics = BTreeSet::from_iter(call.step.partitions().iter().map(|id| id.topic_id));
+    let topics: BTreeSet<_> = call.step.partitions().iter().map(|id| id.topic_id).collect();
     let has_new_owner = |_: &MetadataImage| {
         let image = host.image();
         topics
@@ -102,7 +102,7 @@ async fn run_at_sources(
         let context =
             context_of(host, mirrors, &mirror).await.ok_or(OffsetFailure::Unreachable)?;
         let by_source_id = image.by_source_id(topics.iter().copied());
-        let topics = BTreeSet::from_iter(topics);
+        let topics: BTreeSet<_> = topics.into_iter().collect();
         let group =
             SourceGroup { context, image: &image, group_id, topics, by_source_id, is_unanswered };
         match (group.run(step).await, &mut merged) {

@@ -166,7 +166,9 @@ impl SourceAdmin {
         mut names: BTreeSet<TopicName>,
     ) -> Result<BTreeSet<TopicName>, Error> {
         let MirrorContext { host, shared, client } = &self.context;
-        let scan = source::scan(client, Some(&Vec::from_iter(names.clone())), TIMEOUT).await?;
+        let scan =
+            source::scan(client, Some(&names.clone().into_iter().collect::<Vec<_>>()), TIMEOUT)
+                .await?;
         check_cluster(host, &shared.name, scan.cluster_id.as_deref())?;
         let brokers = client.view().brokers.len();
         names.retain(|name| scan.presence(name, TopicId::ZERO, brokers) == Presence::Missing);

@@ -56,9 +56,11 @@ pub(in crate::mirrors) fn of_scan(
     })?;
     let topics =
         image.protected_topics(context.mirror()).filter(|topic| image.forwards_writes(topic.id));
-    let permissions = Vec::from_iter(topics.filter_map(|topic| {
-        Some((topic.name.to_string(), scan.authorized_operations(&topic.name)?))
-    }));
+    let permissions: Vec<_> = topics
+        .filter_map(|topic| {
+            Some((topic.name.to_string(), scan.authorized_operations(&topic.name)?))
+        })
+        .collect();
     if permissions.iter().any(|(_, bits)| *bits < 0) {
         return Err(Problem::PermissionsNotReported.into());
     }

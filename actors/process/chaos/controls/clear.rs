@@ -75,7 +75,7 @@ impl Controls {
         }
         let delete = |(at, start)| retry(move || self.delete_below(at, start));
         try_join_all(starts.iter().map(|(at, start)| (at, *start)).map(delete)).await?;
-        let topics = BTreeSet::from_iter(starts.keys().map(|at| &at.topic));
+        let topics: BTreeSet<_> = starts.keys().map(|at| &at.topic).collect();
         Ok(paths("topic", topics.into_iter()).into())
     }
 
@@ -121,7 +121,7 @@ async fn new_starts(
     let mut groups = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
     groups.retain(GroupListing::has_offsets);
     let (running, stopped): (Vec<_>, _) = groups.into_iter().partition(GroupListing::has_members);
-    let running = Vec::from_iter(running.into_iter().map(|group| group.id));
+    let running: Vec<_> = running.into_iter().map(|group| group.id).collect();
     let (progress, processed) = idle::check(client, &running).await?;
     let topics = select(&*client.image()?, named)?;
     let partitions = topics.iter().map(|topic| client.partitions_of(topic));
@@ -147,12 +147,12 @@ async fn new_starts(
 async fn move_group(client: &TestClient, id: &str, starts: &Offsets) -> Result<(), Error> {
     let group = client.admin.group(id);
     let known = Box::pin(group.committed(false)).await.map_err(not_yet)?;
-    let topics = BTreeSet::from_iter(known.keys().map(|at| &at.topic));
+    let topics: BTreeSet<_> = known.keys().map(|at| &at.topic).collect();
     let moved = starts.iter().filter(|(at, start)| {
         topics.contains(&at.topic) && known.get(at).is_none_or(|old| old.offset < **start)
     });
     let commit = |offset| Commit { offset, leader_epoch: -1 };
-    let commits = Commits::from_iter(moved.map(|(at, start)| (at.clone(), commit(*start))));
+    let commits: Commits = moved.map(|(at, start)| (at.clone(), commit(*start))).collect();
     if commits.is_empty() {
         return Ok(());
     }

@@ -71,8 +71,8 @@ pub async fn check(
         let partitions = topics.iter().map(|topic| client.partitions_of(topic));
         described.push((group, description, partitions.collect::<Result<Vec<_>, _>>()?.concat()));
     }
-    let all = BTreeSet::from_iter(described.iter().flat_map(|(.., partitions)| partitions));
-    let all = Vec::from_iter(all.into_iter().cloned());
+    let all: BTreeSet<_> = described.iter().flat_map(|(.., partitions)| partitions).collect();
+    let all: Vec<_> = all.into_iter().cloned().collect();
     let starts = client.offsets(&all, OffsetSpec::Earliest).await?;
     let ends = client.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
     let mut progress = Vec::new();

@@ -76,7 +76,7 @@ impl Controls {
         }
         let image = self.image()?;
         let running = self.running();
-        let others = Vec::from_iter(running.iter().filter(|node| node.host.node_id() != id));
+        let others: Vec<_> = running.iter().filter(|node| node.host.node_id() != id).collect();
         let Some(config) = others.first().map(|node| &node.host.config) else {
             return refuse(format!("node {id} is the only one that runs"));
         };
@@ -108,7 +108,8 @@ impl Controls {
 
 /// Puts the broker with the fewest replicas in the place of each replica on `leaving`.
 fn replacements(image: &MetadataImage, leaving: NodeId) -> Result<Vec<ReassignableTopic>, Error> {
-    let mut loads = BTreeMap::from_iter(image.cluster.unfenced().map(|broker| (broker.id, 0)));
+    let mut loads: BTreeMap<_, _> =
+        image.cluster.unfenced().map(|broker| (broker.id, 0)).collect();
     for (_, partition) in image.topics.partitions() {
         for replica in partition.target_replicas().iter() {
             loads.entry(*replica).and_modify(|load: &mut usize| *load += 1);

@@ -95,7 +95,7 @@ impl Model {
         let mut originals = root["services"].as_object().cloned().unwrap_or_default();
         alias_links(&mut originals);
         for name in &plan.services {
-            let known = Vec::from_iter(originals.keys().map(String::as_str)).join(", ");
+            let known = originals.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
             ensure!(originals.contains_key(name), "--service {name} is none of {known}");
         }
         let team = root["name"].as_str().unwrap_or_default();
@@ -148,7 +148,7 @@ impl Model {
         if plan.sinks.iter().any(|sink| matches!(sink, Sink::Stub(stub) if stub == name)) {
             let exposed = items(&service["expose"])
                 .chain(items(&service["ports"]).map(|port| &port["target"]));
-            let mut ports = Vec::from_iter(exposed.filter_map(number));
+            let mut ports: Vec<_> = exposed.filter_map(number).collect();
             ports.extend(self.ports_named(&names));
             ports.sort_unstable();
             ports.dedup();
@@ -323,12 +323,12 @@ impl Model {
     fn callers(&mut self, endpoint: &Endpoint, plan: &Plan) -> impl Iterator<Item = &mut Value> {
         let is_replaced = !self.services.contains_key(&endpoint.names[0]);
         let is_caller = move |name: &String| is_replaced || plan.services.contains(name);
-        let callers = Vec::from_iter(
-            self.services
-                .iter_mut()
-                .filter(|(name, _)| is_caller(name))
-                .map(|(_, service)| service),
-        );
+        let callers: Vec<_> = self
+            .services
+            .iter_mut()
+            .filter(|(name, _)| is_caller(name))
+            .map(|(_, service)| service)
+            .collect();
         callers.into_iter()
     }
 
@@ -355,9 +355,9 @@ impl Model {
         }
         let mut replace = |text: &mut String| {
             for name in &endpoint.names {
-                let found = Vec::from_iter(
-                    addresses_in(text, name).filter(|(_, port)| endpoint.ports.contains(port)),
-                );
+                let found: Vec<_> = addresses_in(text, name)
+                    .filter(|(_, port)| endpoint.ports.contains(port))
+                    .collect();
                 is_told |= !found.is_empty();
                 found.into_iter().rev().for_each(|(range, _)| text.replace_range(range, address));
             }
@@ -426,7 +426,7 @@ fn replace_host_and_port(
             && endpoint.ports.contains(&number(variables.get(&other)?)?);
         is_own.then(|| (name.clone(), other))
     };
-    let pairs = Vec::from_iter(variables.iter().filter_map(port_variable));
+    let pairs: Vec<_> = variables.iter().filter_map(port_variable).collect();
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     for (host_variable, port_variable) in &pairs {
         variables
@@ -452,8 +452,8 @@ fn add_host(service: &mut Value, name: &str, host: &str) {
 
 /// A link, as in `db:database`, is one more name of a service.
 fn alias_links(services: &mut Map<String, Value>) {
-    let links =
-        Vec::from_iter(services.values().flat_map(|service| items(&service["links"])).cloned());
+    let links: Vec<_> =
+        services.values().flat_map(|service| items(&service["links"])).cloned().collect();
     for (name, alias) in links.iter().filter_map(|link| link.as_str()?.split_once(':')) {
         if let Some(service) = services.get_mut(name) {
             let aliases = &mut service["networks"]["default"]["aliases"];

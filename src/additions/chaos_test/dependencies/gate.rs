@@ -144,7 +144,7 @@ impl Gate {
 
     /// The kinds of call that a scenario should hit, beginning with one that has an id.
     pub fn kinds(&self) -> Vec<CallKind> {
-        let mut kinds = Vec::from_iter(self.state.lock().kinds.iter().cloned());
+        let mut kinds: Vec<_> = self.state.lock().kinds.iter().cloned().collect();
         if kinds.iter().any(|kind| kind.is_work) {
             kinds.retain(|kind| kind.is_work || kind.route.is_some());
         } else if kinds.first().is_some_and(|kind| kind.route.is_none()) {
@@ -272,7 +272,7 @@ impl Gate {
                 drop(state.held.remove(0));
             }
             state.held.push(sender);
-            (fate, exchange.route.clone(), Vec::from_iter(exchange.records.iter().copied()))
+            (fate, exchange.route.clone(), exchange.records.iter().copied().collect::<Vec<_>>())
         });
         async move {
             let Some((fate, request, records)) = held else { return Fate::Pass };

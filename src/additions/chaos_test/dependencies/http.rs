@@ -96,7 +96,7 @@ fn route_of(method: &Method, path: &str) -> String {
         let is_version = segment.starts_with('v') && segment.len() <= 3;
         if has_digit && !is_version || segment.len() > SEGMENT_BYTES_MAX { "*" } else { segment }
     });
-    format!("{method} {}", Vec::from_iter(shown).join("/"))
+    format!("{method} {}", shown.collect::<Vec<_>>().join("/"))
 }
 
 /// Reads a body, unless that exceeds the gate's budget.

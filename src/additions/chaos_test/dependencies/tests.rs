@@ -141,6 +141,6 @@ async fn stub_tells_routes_apart_and_executes_a_held_request_whose_client_has_le
         accepted.push(notices(&stub).len());
     }
     assert_eq!(accepted, [1, 0, 1, 1, 0]);
-    let routes = Vec::from_iter(stub.gate.kinds().into_iter().filter_map(|kind| kind.route));
+    let routes: Vec<_> = stub.gate.kinds().into_iter().filter_map(|kind| kind.route).collect();
     assert_eq!(routes, ["POST /charge", "POST /receipt", "PUT /orders/*"]);
 }

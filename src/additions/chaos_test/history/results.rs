@@ -42,7 +42,7 @@ impl Results {
     /// The longest time in which a round has got no result, until its last one.
     pub fn longest_pause_ms(&self, round: &Round) -> Option<f64> {
         let seen = self.by_record.range(round.first..).map(|(_, found)| found.seen_ms);
-        let mut times = Vec::from_iter(seen.chain([round.began_ms]));
+        let mut times: Vec<_> = seen.chain([round.began_ms]).collect();
         times.sort_by(f64::total_cmp);
         times.windows(2).map(|pair| pair[1] - pair[0]).reduce(f64::max)
     }

@@ -99,7 +99,11 @@ impl<'a> Caller<'a> {
                 failed.partition(|number| history.is_begun(*number));
             let spared = begun.iter().position(|number| !history.has_results(*number));
             spared.map(|index| begun.remove(index));
-            Vec::from_iter(begun.into_iter().chain(others.into_iter().step_by(2)).take(RESENT_MAX))
+            begun
+                .into_iter()
+                .chain(others.into_iter().step_by(2))
+                .take(RESENT_MAX)
+                .collect::<Vec<_>>()
         };
         if self.stage.history(|history| history.round.refused.is_none()) {
             self.stage.refresh().await?;

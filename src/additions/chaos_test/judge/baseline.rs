@@ -106,7 +106,7 @@ fn unfit_plan(history: &History) -> Option<String> {
 
 fn summary(history: &History) -> String {
     let totals = (0..history.samples).map(|sample| history.expected_total(sample));
-    let totals = BTreeSet::from_iter(totals);
+    let totals: BTreeSet<_> = totals.collect();
     match (totals.first(), totals.last()) {
         (Some(least), Some(most)) if least != most => {
             format!("each record has {least} to {most} results, by its sample")
@@ -147,7 +147,7 @@ fn reason(why: &Unlearnable, sink: &str) -> String {
 }
 
 fn advice(history: &History, why: &Unlearnable, sink: &Sink) -> String {
-    let others = Vec::from_iter(history.habits.written_topics.iter().map(String::as_str));
+    let others: Vec<_> = history.habits.written_topics.iter().map(String::as_str).collect();
     let advice = match why {
         _ if !history.dead_letters.is_empty() => {
             "The input became dead letters: give records that it accepts with --input TOPIC=FILE"

@@ -109,8 +109,8 @@ impl<'a> Case<'a> {
     pub fn writes_since(&self, time_ms: f64) -> impl Iterator<Item = &'a RequestEntry> {
         let is_ahead = |topic: &&String| self.other_topics(self.number).all(|own| own != *topic);
         let passages = self.history.passages().filter(is_ahead).map(String::as_str);
-        let topics =
-            Vec::from_iter(passages.chain(self.results.and_then(|results| results.sink.topic())));
+        let topics: Vec<_> =
+            passages.chain(self.results.and_then(|results| results.sink.topic())).collect();
         self.history.requests_since(time_ms).filter(move |request| {
             request.time_ms >= time_ms && topics.iter().any(|topic| is_write_to(request, topic))
         })

@@ -94,9 +94,8 @@ mod tests {
     #[test]
     fn each_cause_has_its_own_name_and_a_golden_case() {
         let files = std::fs::read_dir(GOLDEN.directory()).unwrap();
-        let scripts = String::from_iter(
-            files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()),
-        );
+        let scripts: String =
+            files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect();
         for rules in [RULES, REQUEST_RULES] {
             for (name, ..) in rules {
                 assert_eq!(rules.iter().filter(|row| row.0 == *name).count(), 1, "{name}");

@@ -49,8 +49,8 @@ pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>
     let round = &history.round;
     let mut findings = Vec::new();
     let mut add = |kind, records: &mut dyn Iterator<Item = Number>| {
-        let records =
-            Vec::from_iter(records.filter(|record| !reported.contains(&(kind, *record))));
+        let records: Vec<_> =
+            records.filter(|record| !reported.contains(&(kind, *record))).collect();
         findings.extend((!records.is_empty()).then_some(Finding { kind, records }));
     };
     if round.open_transaction.is_none() {

@@ -34,9 +34,11 @@ fn sequences(history: &History) -> impl Iterator<Item = (&Results, Sequences)> {
 /// Whether a query has sorted the results, as one does that reads an index.
 fn is_sorted_by_id(history: &History, results: &Results, sequences: &Sequences) -> bool {
     let pairs = sequences.iter().flat_map(|sequence| sequence.windows(2));
-    let ascents = Vec::from_iter(pairs.map(|pair| {
-        (history.ids.of(pair[0].0) < history.ids.of(pair[1].0)) == (pair[0].1 < pair[1].1)
-    }));
+    let ascents: Vec<_> = pairs
+        .map(|pair| {
+            (history.ids.of(pair[0].0) < history.ids.of(pair[1].0)) == (pair[0].1 < pair[1].1)
+        })
+        .collect();
     results.sink.may_be_sorted()
         && ascents.len() >= PAIRS_MIN
         && ascents.iter().all(|ascends| *ascends == ascents[0])

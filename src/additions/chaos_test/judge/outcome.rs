@@ -189,7 +189,7 @@ impl Outcome {
             (false, _) => &["any other service that the application calls"],
         };
         let names = parts.map(|(_, name)| name).chain(self.spared(plan, false));
-        Vec::from_iter(names.chain(others.iter().copied())).join("; ")
+        names.chain(others.iter().copied()).collect::<Vec<_>>().join("; ")
     }
 
     fn find_gap(&self, history: &History) -> Option<String> {

@@ -42,7 +42,7 @@ impl Story {
         });
         let own = case.into_iter().flat_map(moments).chain(exits.take(EXITS_SHOWN));
         let own = own.map(|(time_ms, text)| Moment { time_ms, is_fault: false, text });
-        let mut moments = Vec::from_iter(faults.chain(own));
+        let mut moments: Vec<_> = faults.chain(own).collect();
         moments.sort_by(|one, other| one.time_ms.total_cmp(&other.time_ms));
         let (ending, quotation) = match case {
             Some(case) => (ending(case), round.printed.get(&case.number)),
@@ -64,10 +64,12 @@ fn moments(case: &Case<'_>) -> Vec<(f64, String)> {
     let Case { history, origin, input, .. } = *case;
     let hop = (input.at != origin.at).then_some(input);
     let copies = origin.parts.iter().chain([origin]).chain(hop);
-    let mut moments = Vec::from_iter(copies.flat_map(|copy| match &copy.request {
-        Some(attempts) => request_moments(copy, attempts),
-        None => record_moments(history, copy),
-    }));
+    let mut moments: Vec<_> = copies
+        .flat_map(|copy| match &copy.request {
+            Some(attempts) => request_moments(copy, attempts),
+            None => record_moments(history, copy),
+        })
+        .collect();
     // Of all calls that have failed, one with the record's id says most.
     let calls = || history.failed_calls_since(case.first_delivery_ms().unwrap_or(f64::MAX));
     let own = calls().find(|(.., call)| call.records.contains(&case.number));

@@ -47,7 +47,7 @@ impl Script {
     fn run_command(&mut self, line: &str) -> String {
         self.time_ms += 100.0;
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let mut numbers = Vec::from_iter(rest.split(' ').filter_map(|word| word.parse().ok()));
+        let mut numbers: Vec<_> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
         let at = TopicPartition::new("orders", 0);
         match command {
             "test" => self.begin(rest, 1),
@@ -73,7 +73,7 @@ impl Script {
                 self.add(Event::Declined { record: numbers[0], outcome: "no response".into() })
             }
             "call-failed" => {
-                let words = Vec::from_iter(rest.split(' '));
+                let words: Vec<_> = rest.split(' ').collect();
                 let call = json!({"records": numbers, "failure": value(words[1])});
                 self.add_json(json!({"call-failed": {"dependency": words[0], "call": call}}));
             }
@@ -190,7 +190,7 @@ fn verdict(saved: &str) -> String {
         return error.to_string();
     }
     let Judge { outcome, history, .. } = &*recorder.judge();
-    let mut lines = Vec::from_iter(outcome.all_warnings().into_iter().cloned());
+    let mut lines: Vec<_> = outcome.all_warnings().into_iter().cloned().collect();
     for result in &outcome.scenarios {
         lines.extend(result.lag_cost.clone());
         for Failure { finding, story, cause, .. } in &result.failures {

@@ -94,7 +94,7 @@ impl Settings {
             let text = error.to_string();
             let problem =
                 text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
-            anyhow!("{}", Vec::from_iter(problem.split_whitespace()).join(" "))
+            anyhow!("{}", problem.split_whitespace().collect::<Vec<_>>().join(" "))
         })
     }
 
@@ -144,7 +144,7 @@ impl Declared {
         }
         let parser = parser();
         let keys = parser.get_arguments().map(key_of).filter(|key| *key != "file");
-        test.check_keys(&Vec::from_iter(keys))?;
+        test.check_keys(&keys.collect::<Vec<_>>())?;
         let mut settings = Vec::new();
         let mut reasons = BTreeMap::new();
         let mut places = Vec::new();
@@ -164,9 +164,10 @@ impl Declared {
                 COMMAND if value.is_scalar() => {
                     ["/bin/sh", "-c", value.text("")?].map(str::to_owned).into()
                 }
-                _ if is_switch(key) => Vec::from_iter(
-                    (test.parsed(key, "true or false")? == Some(true)).then(String::new),
-                ),
+                _ if is_switch(key) => (test.parsed(key, "true or false")? == Some(true))
+                    .then(String::new)
+                    .into_iter()
+                    .collect::<Vec<_>>(),
                 _ => values_of(key, value)?,
             };
             settings.extend((!values.is_empty()).then(|| (key.clone(), values)));

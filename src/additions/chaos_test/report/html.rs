@@ -20,9 +20,9 @@ const INTERVALS: u8 = 4;
 /// `logs` has the names of the files with the application's output.
 pub(super) fn page(plan: &Plan, outcome: &Outcome, logs: &[String]) -> String {
     let paragraphs = |lines: Vec<String>| {
-        String::from_iter(lines.iter().map(|line| format!("<p>{}</p>\n", escaped(line))))
+        lines.iter().map(|line| format!("<p>{}</p>\n", escaped(line))).collect::<String>()
     };
-    let links = Vec::from_iter(logs.iter().map(|name| format!("<a href=\"{name}\">{name}</a>")));
+    let links: Vec<_> = logs.iter().map(|name| format!("<a href=\"{name}\">{name}</a>")).collect();
     let scenarios = || outcome.scenarios.iter().enumerate();
     let failed = scenarios().filter(|(_, result)| !result.failures.is_empty());
     format!(
@@ -31,9 +31,11 @@ pub(super) fn page(plan: &Plan, outcome: &Outcome, logs: &[String]) -> String {
          <p><code>{}</code></p>\n<table>\n{}</table>\n{}{}</html>\n",
         escaped(&outcome.verdict().1),
         escaped(&[&plan.command[..], &plan.services].concat().join(" ")),
-        String::from_iter(scenarios().map(row)),
+        scenarios().map(row).collect::<String>(),
         paragraphs([limits(outcome), notes(outcome)].concat()),
-        String::from_iter(failed.map(|(index, result)| section(index, result, &links.join(", ")))),
+        failed
+            .map(|(index, result)| section(index, result, &links.join(", ")))
+            .collect::<String>(),
     )
 }
 
@@ -58,7 +60,7 @@ fn section(index: usize, result: &ScenarioResult, links: &str) -> String {
     format!(
         "<h2 id=\"scenario-{index}\">{}</h2>\n{}<p>{links}</p>\n<p>Repeat: <code>{}</code></p>\n",
         escaped(&result.scenario.name),
-        String::from_iter(failures),
+        failures.collect::<String>(),
         escaped(&result.scenario.repeat),
     )
 }
@@ -102,7 +104,7 @@ fn timeline(moments: &[Moment]) -> String {
         "<svg viewBox=\"0 0 {WIDTH} {}\" role=\"img\" aria-label=\"Timeline\">\n{}\
          <text x=\"{labels}\" dx=\"6\" y=\"{}\">after {}</text></svg>\n",
         bottom + ROW,
-        String::from_iter(ticks.chain(rows)),
+        ticks.chain(rows).collect::<String>(),
         bottom + ROW / 2.0,
         time_of_day(first.time_ms),
     )

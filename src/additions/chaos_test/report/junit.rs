@@ -15,15 +15,15 @@ pub(super) fn suite(outcome: &Outcome) -> String {
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuite name=\"heliograph chaos test\" \
          tests=\"{tests}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\">\n\
          {}  {}\n</testsuite>\n",
-        String::from_iter(cases),
+        cases.collect::<String>(),
         output(&[notes(outcome), limits(outcome)].concat()),
     )
 }
 
 fn scenario(result: &ScenarioResult) -> String {
     let (status, summary) = result.summary();
-    let mut lines =
-        Vec::from_iter(result.failures.iter().flat_map(|failure| details(result, failure)));
+    let mut lines: Vec<_> =
+        result.failures.iter().flat_map(|failure| details(result, failure)).collect();
     let content = match status {
         Status::Passed | Status::Accepted => String::new(),
         Status::NotExercised | Status::NotChecked => {

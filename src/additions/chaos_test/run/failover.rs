@@ -182,7 +182,7 @@ impl Crossing {
     /// Moves the history to a stage on another cluster, before that is observed. What the
     /// application had finished is no longer its responsibility.
     async fn to(stage: &Stage<'_>) -> Result<Crossing> {
-        let mut waiting = stage.history(|history| Vec::from_iter(history.valid_from(0)));
+        let mut waiting = stage.history(|history| history.valid_from(0).collect::<Vec<_>>());
         let mut processed = waiting.clone();
         stage
             .history(|history| processed.retain(|number| history.lacking_sink(*number).is_none()));

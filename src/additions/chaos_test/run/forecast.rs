@@ -23,8 +23,8 @@ pub fn time_for(stage: &Stage<'_>, choices: &[Choice<'_>], start: Duration) -> D
                 })
         });
         let guess = FIRST_GUESS + if has_restart { start } else { Duration::ZERO };
-        let seconds =
-            Vec::from_iter(alike.map(|result| result.seconds()).chain([guess.as_secs_f64()]));
+        let seconds: Vec<_> =
+            alike.map(|result| result.seconds()).chain([guess.as_secs_f64()]).collect();
         Duration::try_from_secs_f64(seconds.iter().sum::<f64>() / seconds.len() as f64)
             .unwrap_or(guess)
     };

@@ -185,7 +185,7 @@ async fn read_groups(stage: &Stage<'_>) -> Result<()> {
     stopped.append(&mut running);
     stage.members.set((members, is_stable));
     if stage.history(|history| history.commits != stopped) {
-        stage.record(Event::Commits(Vec::from_iter(stopped)));
+        stage.record(Event::Commits(stopped.into_iter().collect::<Vec<_>>()));
     }
     Ok(())
 }

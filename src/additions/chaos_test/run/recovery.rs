@@ -56,7 +56,7 @@ async fn await_work(stage: &Stage<'_>) {
 async fn restart_at(stage: &Stage<'_>, offsets: Offsets) -> Result<()> {
     stage.kill(&[]).await?;
     if !offsets.is_empty() && stage.history(History::has_sent_commit) {
-        stage.record(Event::Skipped(Vec::from_iter(offsets.clone())));
+        stage.record(Event::Skipped(offsets.clone().into_iter().collect::<Vec<_>>()));
         for group in stage.history(|history| history.habits.groups.clone()) {
             raise(stage, &group, &offsets).await?;
         }
@@ -73,5 +73,5 @@ async fn raise(stage: &Stage<'_>, group: &str, offsets: &Offsets) -> Result<()> 
     };
     let commit = |offset: &i64| Commit { offset: *offset, leader_epoch: -1 };
     let raised = offsets.iter().filter(is_behind).map(|(at, offset)| (at.clone(), commit(offset)));
-    Ok(Box::pin(group.commit(&Committer::OUTSIDER, &Commits::from_iter(raised))).await?)
+    Ok(Box::pin(group.commit(&Committer::OUTSIDER, &raised.collect::<Commits>())).await?)
 }

@@ -60,7 +60,7 @@ async fn await_consumers(
 ) -> Result<Option<String>> {
     let plan = stage.plan;
     let began = Instant::now();
-    let names = Vec::from_iter(plan.input_topics().map(str::to_owned));
+    let names: Vec<_> = plan.input_topics().map(str::to_owned).collect();
     let topics = Box::pin(stage.admin.topics(&names)).await?;
     let partitions: BTreeSet<TopicPartition> =
         topics.iter().flat_map(|topic| topic.topic_partitions()).collect();
@@ -86,7 +86,7 @@ async fn await_consumers(
         })
         .await;
     let limit = format_duration(Duration::from_secs(began.elapsed().as_secs()));
-    let others = Vec::from_iter(stage.history(other_topics)).join(", ");
+    let others = stage.history(other_topics).into_iter().collect::<Vec<_>>().join(", ");
     Ok(Some(match unread() {
         _ if is_ready() => return Ok(None),
         _ if !is_connected() => format!(

@@ -21,10 +21,15 @@ pub async fn run(stage: &Stage<'_>) -> Result<()> {
     let is_void = stage.history(|history| history.is_invariant_void);
     let Some(command) = stage.plan.verify.as_ref().filter(|_| !is_void) else { return Ok(()) };
     let values = stage.history(|history| {
-        Vec::from_iter(history.inputs.iter().enumerate().filter_map(|(number, input)| {
-            input.offset.or(history.is_begun(number).then_some(0))?;
-            Some(samples[input.kind.sample()?].value(&ids.of(number)) + "\n")
-        }))
+        history
+            .inputs
+            .iter()
+            .enumerate()
+            .filter_map(|(number, input)| {
+                input.offset.or(history.is_begun(number).then_some(0))?;
+                Some(samples[input.kind.sample()?].value(&ids.of(number)) + "\n")
+            })
+            .collect::<Vec<_>>()
     });
     let path = directory.join("input.txt");
     std::fs::write(&path, values.concat()).with_context(|| path.display().to_string())?;

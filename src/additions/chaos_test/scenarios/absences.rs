@@ -21,7 +21,7 @@ const DELETED_RECORDS: usize = 24;
 /// The application must go on, whether it then begins at the start or at the end.
 pub async fn retention(stage: &Stage<'_>) -> Result<()> {
     let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
-    let names = Vec::from_iter(stage.plan.input_topics().map(str::to_owned));
+    let names: Vec<_> = stage.plan.input_topics().map(str::to_owned).collect();
     let settings = Box::pin(admin.topic_settings(&names)).await?;
     let mut policies =
         settings.values().filter_map(|own| own.get("cleanup.policy")?.value.as_ref());

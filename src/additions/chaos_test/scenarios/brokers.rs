@@ -76,11 +76,10 @@ pub async fn crash_leader(stage: &Stage<'_>) -> Result<()> {
         let requests = history
             .requests_since(released_ms)
             .filter(|request| request.node == victim && request.error.is_none());
-        Vec::from_iter(
-            requests
-                .filter(|request| outputs.iter().any(|topic| is_write_to(request, topic)))
-                .cloned(),
-        )
+        requests
+            .filter(|request| outputs.iter().any(|topic| is_write_to(request, topic)))
+            .cloned()
+            .collect::<Vec<_>>()
     };
     stage.until_history(ACKNOWLEDGEMENT_WAIT, |history| !at_risk(history).is_empty()).await;
     // Until their input is committed, an exit after the crash would make up for the lost writes.
@@ -136,7 +135,7 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     let outputs = stage.history(History::written_topics);
     let names = outputs.iter().cloned().chain(plan.input_topics().map(str::to_owned));
     let mut moved_ms = 0.0;
-    for topic in Box::pin(stage.admin.topics(&Vec::from_iter(names))).await? {
+    for topic in Box::pin(stage.admin.topics(&names.collect::<Vec<_>>())).await? {
         let is_output = outputs.contains(&topic.name);
         for partition in topic
             .partitions
@@ -237,11 +236,11 @@ pub async fn slow_down(stage: &Stage<'_>) -> Result<()> {
 /// The nodes stay up, and their supervisors restart these actors.
 pub async fn kill_actors(stage: &Stage<'_>) -> Result<()> {
     let inputs = stage.plan.input_topics().map(str::to_owned);
-    let names = Vec::from_iter(inputs.chain(stage.history(History::written_topics)));
+    let names: Vec<_> = inputs.chain(stage.history(History::written_topics)).collect();
     ensure!(!names.is_empty(), Miss::NoMoment("it uses no topic"));
     let topics = Box::pin(stage.admin.topics(&names)).await?;
     let partitions = topics.iter().flat_map(|topic| topic.topic_partitions());
-    let mut paths = Vec::from_iter(partitions.map(|at| actor_path(&format!("leader:{at}"))));
+    let mut paths: Vec<_> = partitions.map(|at| actor_path(&format!("leader:{at}"))).collect();
     if let Ok(group) = group(stage)
         && let Some(node) = resolve(stage, &NodeRef::Coordinator(group)).await
     {
@@ -264,7 +263,7 @@ pub async fn isolate_partition(stage: &Stage<'_>, topic: &str) -> Result<i32> {
             history.requests_since(history.round.began_ms).filter(|request| is_write(request));
         let entries =
             writes.flat_map(|write| &write.partitions).filter(|entry| entry.topic == topic);
-        BTreeSet::from_iter(entries.filter_map(|entry| entry.partition))
+        entries.filter_map(|entry| entry.partition).collect::<BTreeSet<_>>()
     };
     let has_several = stage.until_history(stage.plan.wait, |history| written(history).len() > 1);
     ensure!(has_several.await, Miss::NoMoment("it writes to only one partition"));

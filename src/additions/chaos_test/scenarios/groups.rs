@@ -103,7 +103,7 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)>
                 history.is_passed(*number)
                     && (stage.plan.services.len() <= 1 || history.lacking_sink(*number).is_none())
             });
-            BTreeSet::from_iter(passed.map(partition))
+            passed.map(partition).collect::<BTreeSet<_>>()
                 == history.current().map(partition).collect()
         })
     };

@@ -39,9 +39,8 @@ pub async fn abort_transaction(stage: &Stage<'_>) -> Result<()> {
 async fn await_fetches(stage: &Stage<'_>) -> Result<()> {
     let is_fetched = |history: &History| {
         let inputs = &history.inputs[history.round.first..];
-        let fetched = Vec::from_iter(
-            inputs.iter().filter(|input| history.deliveries(input).next().is_some()),
-        );
+        let fetched: Vec<_> =
+            inputs.iter().filter(|input| history.deliveries(input).next().is_some()).collect();
         inputs.iter().all(|input| fetched.iter().any(|other| other.at == input.at))
     };
     let is_fetched = stage.until_history(stage.plan.stuck_after, is_fetched).await;
@@ -89,13 +88,13 @@ async fn has_changelog(stage: &Stage<'_>) -> Result<bool> {
     let names = stage.history(|History { habits, positions, .. }| {
         let is_read = |name: &&String| positions.keys().any(|at| at.topic.as_str() == *name);
         let read_back = habits.written_topics.iter().filter(is_read);
-        BTreeSet::from_iter(read_back.chain(&habits.created_topics).cloned())
+        read_back.chain(&habits.created_topics).cloned().collect::<BTreeSet<_>>()
     });
     if names.is_empty() {
         return Ok(false);
     }
     let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
-    let topics = Box::pin(admin.topic_settings(&Vec::from_iter(names))).await?;
+    let topics = Box::pin(admin.topic_settings(&names.into_iter().collect::<Vec<_>>())).await?;
     let mut policies =
         topics.values().filter_map(|settings| settings.get("cleanup.policy")?.value.as_ref());
     Ok(policies.any(|policy| policy.contains("compact")))

@@ -126,7 +126,7 @@ impl<'a> TopicReader<'a> {
     ) -> Result<BTreeSet<Number>, Undecodable> {
         let subject = self.stage.subject;
         let decoder = &self.decoder;
-        let mut decoded = Vec::from_iter(record.key.iter().flat_map(|key| decoder.decode(key)));
+        let mut decoded: Vec<_> = record.key.iter().flat_map(|key| decoder.decode(key)).collect();
         let needs_schema = subject.encoded_output.iter().any(|name| name == self.name);
         match record.value.as_ref().map(|value| decoder.decode(value)) {
             Some(Ok(text)) => decoded.push(text),

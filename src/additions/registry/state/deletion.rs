@@ -80,7 +80,7 @@ impl State {
     }
 
     fn check_unreferenced(&self, versions: &[&Version], with_deleted: bool) -> Result<(), Error> {
-        let keys = BTreeSet::from_iter(versions.iter().map(|version| version.key()));
+        let keys: BTreeSet<_> = versions.iter().map(|version| version.key()).collect();
         for user in self.all_versions(with_deleted) {
             if let Some(target) = self.targets(user).find(|target| keys.contains(&target.key()))
                 && !keys.contains(&user.key())

@@ -233,12 +233,12 @@ impl<'a> Candidate<'a> {
         if stored.format != self.submission.schema.format {
             return false;
         }
-        let stored_references = BTreeSet::from_iter(&stored.references);
+        let stored_references: BTreeSet<_> = stored.references.iter().collect();
         if stored.is_archived() {
             let references = self.state.archived_references(self.subject, &self.references);
-            return stored_references == BTreeSet::from_iter(&references);
+            return stored_references == references.iter().collect::<BTreeSet<_>>();
         }
-        stored_references == BTreeSet::from_iter(&self.references)
+        stored_references == self.references.iter().collect::<BTreeSet<_>>()
     }
 
     fn new_version(&self) -> Result<Version, Error> {

@@ -31,7 +31,7 @@ impl State {
     }
 
     pub(crate) fn effective_config(&self, subject: Option<&str>) -> Object {
-        let mut config = Object::from_iter([(LEVEL.to_owned(), "BACKWARD".into())]);
+        let mut config: Object = [(LEVEL.to_owned(), "BACKWARD".into())].into_iter().collect();
         for scope in scopes(subject).into_iter().rev() {
             config.extend(self.config(scope).cloned().unwrap_or_default());
         }
@@ -64,13 +64,13 @@ impl State {
         subject: Option<&str>,
         level: &str,
     ) -> Result<Decision<()>, Error> {
-        let update = Object::from_iter([("compatibility".to_owned(), level.into())]);
+        let update: Object = [("compatibility".to_owned(), level.into())].into_iter().collect();
         Ok(Decision { records: self.decide_config(subject, &update)?, response: () })
     }
 
     /// Sets whether the subject's schemas are normalized, unless it is set so already.
     pub fn decide_normalize(&self, subject: &str, normalize: bool) -> Result<Decision<()>, Error> {
-        let update = Object::from_iter([("normalize".to_owned(), normalize.into())]);
+        let update: Object = [("normalize".to_owned(), normalize.into())].into_iter().collect();
         Ok(Decision { records: self.decide_config(Some(subject), &update)?, response: () })
     }
 

@@ -53,8 +53,8 @@ impl Comparison {
     /// Compares the logs up to the source's `ends`. Hanging transactions count as aborted.
     pub async fn make(backfill: &mut Backfill<'_>, ends: SourceEnds) -> Result<Comparison> {
         let Backfill { context, partitions, staying_topics, .. } = backfill;
-        let mut blockers =
-            Vec::from_iter(missing_permission_to_abort(partitions, &ends.hanging).await?);
+        let mut blockers: Vec<_> =
+            missing_permission_to_abort(partitions, &ends.hanging).await?.into_iter().collect();
         blockers.extend(Box::pin(missing_permissions(context, partitions)).await?);
         let step = context.events.begin(ProgressStep::ReadingSource);
         Box::pin(compare_logs(context, partitions, &ends)).await?;
@@ -123,9 +123,9 @@ async fn missing_permissions(
     partitions: &[Partition],
 ) -> Result<Vec<Blocker>> {
     let grown = topics::of(partitions).filter(|topic| topic.has_grown());
-    let grown = Vec::from_iter(grown.map(|topic| topic.name().to_owned()));
+    let grown: Vec<_> = grown.map(|topic| topic.name().to_owned()).collect();
     let existing = topics::of(partitions).filter(|topic| !topic.is_missing());
-    let existing = Vec::from_iter(existing.map(|topic| topic.name().to_owned()));
+    let existing: Vec<_> = existing.map(|topic| topic.name().to_owned()).collect();
     let (unwritable, unalterable, denied_groups) = tokio::join!(
         Box::pin(context.source.denied_topics(&existing, Operation::Write)),
         Box::pin(context.source.denied_topics(&grown, Operation::Alter)),

@@ -145,10 +145,13 @@ pub async fn export_open_transactions(
 /// Saves the records of the transactions that the checkpoints leave out, and returns their number.
 /// Every run does so, because the file of an earlier one may be on a machine that is gone.
 pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) -> Result<u64> {
-    let due = Vec::from_iter(partitions.iter().filter(|partition| {
-        let left_out = &partition.checkpoint.left_out_producers;
-        partition.completed.keys().any(|producer| left_out.contains(producer))
-    }));
+    let due: Vec<_> = partitions
+        .iter()
+        .filter(|partition| {
+            let left_out = &partition.checkpoint.left_out_producers;
+            partition.completed.keys().any(|producer| left_out.contains(producer))
+        })
+        .collect();
     if due.is_empty() {
         return Ok(0);
     }
@@ -202,7 +205,7 @@ pub async fn export_counted(
 ) -> Result<u64> {
     let _step = context.events.begin(ProgressStep::Exporting);
     let due = partitions.iter().filter(|partition| partition.totals.only_at_source > 0);
-    let due = Vec::from_iter(due);
+    let due: Vec<_> = due.collect();
     let mut records = 0;
     for chunk in due.chunks(CONCURRENCY) {
         let tails = chunk

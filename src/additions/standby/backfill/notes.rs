@@ -113,7 +113,7 @@ impl Report {
 }
 
 fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
-    let shifts = BTreeSet::from_iter(all.iter().filter_map(|partition| partition.shift));
+    let shifts: BTreeSet<_> = all.iter().filter_map(|partition| partition.shift).collect();
     let shifted = shifts.into_iter().map(|shift| {
         partitions_where(all, |partition| partition.shift == Some(shift))
             .map(|partitions| Note::OffsetsShift { partitions, reason: shift.into() })
@@ -172,7 +172,7 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
         groups_where(|group| !group.left_alone.is_empty())
             .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
     ];
-    let mut notes = Vec::from_iter(shared.into_iter().flatten());
+    let mut notes: Vec<_> = shared.into_iter().flatten().collect();
     notes.extend(all.iter().filter_map(missed_records_note));
     notes.extend(all.iter().filter_map(held_back_note));
     notes.extend(all.iter().filter_map(rewound_note));
@@ -227,7 +227,7 @@ fn partitions_where(
 }
 
 fn non_empty<T>(names: impl Iterator<Item = T>) -> Option<Vec<T>> {
-    let names = Vec::from_iter(names);
+    let names: Vec<_> = names.collect();
     (!names.is_empty()).then_some(names)
 }
 
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn note_lists_all_affected_groups_in_its_fields_and_five_in_its_text() {
         let group = |id: u8| Group { id: id.to_string(), is_inexact: id > 0, ..Group::default() };
-        let notes = group_notes(&Vec::from_iter((0..8).map(group)));
-        assert_eq!(Vec::from_iter(notes.iter().map(Note::code)), ["groups-may-repeat"]);
+        let notes = group_notes(&(0..8).map(group).collect::<Vec<_>>());
+        assert_eq!(notes.iter().map(Note::code).collect::<Vec<_>>(), ["groups-may-repeat"]);
         let fields = json!({"groups": ["1", "2", "3", "4", "5", "6", "7"]});
         assert_eq!(json!(notes[0])["fields"], fields);
         assert!(notes[0].to_string().contains("1, 2, 3, 4, 5 and 2 more"));

@@ -62,7 +62,7 @@ pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<
     }
     Box::pin(check_nobody_reads_padding(context, partitions)).await?;
     let _step = context.events.begin(ProgressStep::Padding);
-    let due = Vec::from_iter(partitions.iter_mut().filter(|partition| is_due(partition)));
+    let due: Vec<_> = partitions.iter_mut().filter(|partition| is_due(partition)).collect();
     let offsets = due.iter().map(|partition| partition.totals.padding).sum();
     let store = &context.store;
     let meter = &Meter::new(context.events, offsets, context.options.rate_mb);
@@ -101,7 +101,7 @@ async fn check_nobody_reads_padding(
     partitions: &[Partition],
 ) -> Result<()> {
     let padded = partitions.iter().filter(|partition| partition.totals.padding > 0);
-    let topics = BTreeSet::from_iter(padded.map(|partition| &partition.id.topic));
+    let topics: BTreeSet<_> = padded.map(|partition| &partition.id.topic).collect();
     let mut listings = context.source.groups().await.map_err(Error::at_source)?;
     listings.retain(|listing| listing.has_members() && listing.has_offsets());
     let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
@@ -114,7 +114,7 @@ async fn check_nobody_reads_padding(
         let mut assigned = members.iter().flat_map(|member| &member.assignment);
         Ok(assigned.any(|partition| topics.contains(&partition.topic)).then_some(id))
     });
-    let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
+    let groups: Vec<_> = concurrently(checks).await?.into_iter().flatten().collect();
     if groups.is_empty() {
         Ok(())
     } else {

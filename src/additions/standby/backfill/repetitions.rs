@@ -59,7 +59,7 @@ pub async fn decide(
     }
     let findings = Box::pin(evidence::find(context, partitions, &candidates)).await?;
     if !findings.missing_topics.is_empty() && !options.is_forced {
-        let topics = Vec::from_iter(findings.missing_topics);
+        let topics: Vec<_> = findings.missing_topics.into_iter().collect();
         return Ok(vec![Blocker::TransactionsSplit { topics }]);
     }
     let mut decided = BTreeMap::<_, Vec<_>>::new();
@@ -169,7 +169,7 @@ fn has_outcome(partitions: &[Partition], producer: i64, outcome: Outcome) -> boo
 fn describe(partitions: &[Partition], producer: i64, evidence: &Evidence) -> FailbackDetail {
     let written =
         partitions.iter().filter(|partition| partition.completed.contains_key(&producer));
-    let mut groups = Vec::from_iter(evidence.readers.iter().map(|(group, _)| group.clone()));
+    let mut groups: Vec<_> = evidence.readers.iter().map(|(group, _)| group.clone()).collect();
     groups.dedup();
     FailbackDetail::RepeatedTransaction {
         producer,

@@ -84,7 +84,7 @@ impl Report {
 
     /// Roughly how long the writes take, with an optional limit in MB/s.
     pub fn duration_estimate(&self, rate_mb: Option<u32>) -> Duration {
-        let totals = Vec::from_iter(self.partitions.iter().map(|partition| partition.totals));
+        let totals: Vec<_> = self.partitions.iter().map(|partition| partition.totals).collect();
         estimate::duration(&totals, self.round_trip, rate_mb)
     }
 

@@ -43,7 +43,7 @@ pub(crate) fn is_relaxed(settings: &Settings) -> bool {
 /// Must follow the first checkpoints of a run, and precede its first write.
 pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
     let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
-    let names = Vec::from_iter(lost.map(|partition| partition.topic.name().to_owned()));
+    let names: Vec<_> = lost.map(|partition| partition.topic.name().to_owned()).collect();
     if names.is_empty() {
         return Ok(());
     }
@@ -103,10 +103,10 @@ async fn apply(source: &Admin, mut topics: BTreeMap<String, SettingChanges>) -> 
     if topics.is_empty() {
         return Ok(());
     }
-    let resources = topics
-        .iter()
-        .map(|(name, changes)| (Resource::topic(name), Vec::from_iter(changes.clone())));
-    for part in Vec::from_iter(resources).chunks(TOPICS_MAX) {
+    let resources = topics.iter().map(|(name, changes)| {
+        (Resource::topic(name), changes.clone().into_iter().collect::<Vec<_>>())
+    });
+    for part in resources.collect::<Vec<_>>().chunks(TOPICS_MAX) {
         source.ensure_configs(part).await.map_err(Error::at_source)?;
     }
     let poll = || source.retry(|| are_in_force(source, &topics));
@@ -122,7 +122,7 @@ async fn are_in_force(
     source: &Admin,
     topics: &BTreeMap<String, SettingChanges>,
 ) -> client::Result<bool> {
-    let names = Vec::from_iter(topics.keys().cloned());
+    let names: Vec<_> = topics.keys().cloned().collect();
     let keys = RELAXED.map(|(key, _)| key);
     for broker in source.brokers().await? {
         let found = source.topic_settings_at(Some(broker), &names, Some(&keys)).await?;

@@ -77,7 +77,8 @@ impl StagingTopics {
             let id = &partition.id;
             Ok((id.clone(), seed_end(partition, source_starts[id]..source_ends[id]).await?))
         });
-        let seed_ends = SourceOffsets::from_iter(Box::pin(concurrently(seed_ends)).await?);
+        let seed_ends: SourceOffsets =
+            Box::pin(concurrently(seed_ends)).await?.into_iter().collect();
         let start = |partition: &Partition| {
             let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
@@ -157,7 +158,7 @@ impl StagingTopics {
                 && (self.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
             {
                 self.ignores_lagging_replicas = true;
-                events.send(Event::ReplicasLeftOut(&Vec::from_iter(logs.keys().cloned())));
+                events.send(Event::ReplicasLeftOut(&logs.keys().cloned().collect::<Vec<_>>()));
                 return Ok(true);
             }
             let problem = logs.values().find_map(|log| log.problem.clone()).map(Problem::decode);
@@ -178,8 +179,8 @@ impl StagingTopics {
 
 /// Describes the staging logs. With `sync`, the brokers also write them to disk.
 pub async fn describe(backfill: &Backfill<'_>, sync: bool) -> Result<StagedLogs> {
-    let names =
-        Vec::from_iter(topics::of(&backfill.partitions).map(|topic| topic.name().to_owned()));
+    let names: Vec<_> =
+        topics::of(&backfill.partitions).map(|topic| topic.name().to_owned()).collect();
     backfill.staging().describe(&names, sync).await.map_err(staging_error)
 }
 
@@ -207,7 +208,7 @@ async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Resu
 }
 
 fn stall_failure(logs: &StagedLogs, reason: Option<Problem>) -> FailbackFailure {
-    let partitions = Vec::from_iter(logs.keys().cloned());
+    let partitions: Vec<_> = logs.keys().cloned().collect();
     if reason.is_none() && logs.values().all(|log| !log.has_enough_replicas) {
         return FailbackFailure::TooFewStagingReplicas { partitions };
     }

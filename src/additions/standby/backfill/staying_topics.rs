@@ -30,7 +30,7 @@ pub struct StayingTopics {
 impl StayingTopics {
     /// `all` has the partitions of the mirror, of which the backfill copies those `selected`.
     pub fn new(all: &[PartitionRow], selected: &[PartitionRow]) -> StayingTopics {
-        let selected = BTreeSet::from_iter(selected.iter().map(|row| &row.topic));
+        let selected: BTreeSet<_> = selected.iter().map(|row| &row.topic).collect();
         let others = all
             .iter()
             .filter(|row| row.is(MirroringState::Stopped) && !selected.contains(&row.topic));
@@ -82,7 +82,7 @@ impl StayingTopics {
     /// The mirror's topics that are neither selected nor left behind on purpose, and that were
     /// written since the stop, or may have been.
     async fn written_unselected_topics(&self, context: &Context<'_>) -> Result<Vec<String>> {
-        let mut ids = Vec::from_iter(self.unselected.keys().cloned());
+        let mut ids: Vec<_> = self.unselected.keys().cloned().collect();
         ids.retain(|id| !context.options.left_behind.iter().any(|name| name == id.topic.as_str()));
         if ids.is_empty() {
             return Ok(Vec::new());
@@ -101,7 +101,7 @@ impl StayingTopics {
         // The result is cached: a drain needs it in every round, and the response can be large.
         if topics.iter().any(|topic| !self.is_mirrored.contains_key(&topic.id)) {
             let rows = context.standby.retry(|| context.admin.describe(None)).await?;
-            let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
+            let mirrored: BTreeSet<_> = rows.iter().map(|row| &row.topic).collect();
             let found = topics.iter().map(|topic| (topic.id, mirrored.contains(&topic.name)));
             self.is_mirrored = found.collect();
         }
@@ -117,7 +117,7 @@ pub async fn changed_since(
     topics: &[TopicDescription],
     stop_times: impl Iterator<Item = i64>,
 ) -> client::Result<Vec<TopicPartition>> {
-    let mut ids = Vec::from_iter(topics.iter().flat_map(TopicDescription::topic_partitions));
+    let mut ids: Vec<_> = topics.iter().flat_map(TopicDescription::topic_partitions).collect();
     if ids.is_empty() {
         return Ok(ids);
     }

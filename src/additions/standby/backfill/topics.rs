@@ -70,8 +70,8 @@ pub async fn open(
     options: &Options,
     now: TimestampMs,
 ) -> Result<Vec<Partition>> {
-    let rows_by_topic = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
-    let first_rows = Vec::from_iter(rows_by_topic.iter().map(|rows| &rows[0]));
+    let rows_by_topic: Vec<_> = rows.chunk_by(|a, b| a.topic == b.topic).collect();
+    let first_rows: Vec<_> = rows_by_topic.iter().map(|rows| &rows[0]).collect();
     let topics = open_pairs(standby, source, &first_rows, now).await?;
     let shift = why_no_fillers(options, &topics).await?;
     let mut partitions = Vec::new();
@@ -95,7 +95,7 @@ async fn open_pairs(
     rows: &[&PartitionRow],
     now: TimestampMs,
 ) -> Result<Vec<TopicPair>> {
-    let names = Vec::from_iter(rows.iter().map(|row| row.topic.clone()));
+    let names: Vec<_> = rows.iter().map(|row| row.topic.clone()).collect();
     let (our_settings, their_settings, our_topics, their_topics) = tokio::join!(
         Box::pin(standby.topic_settings(&names)),
         Box::pin(source.topic_settings(&names)),

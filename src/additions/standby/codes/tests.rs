@@ -75,7 +75,7 @@ fn reference_entry(row: &Row) -> String {
     let Some((code, fields)) = all_codes().find(|(code, _)| *code == row.code) else {
         return format!("\n## {}\n\n", row.code.trim_matches(['[', ']']));
     };
-    let arguments = Vec::from_iter(fields.iter().map(|name| (*name, &Ellipsis as &dyn Show)));
+    let arguments: Vec<_> = fields.iter().map(|name| (*name, &Ellipsis as &dyn Show)).collect();
     let style = Style::new(Clusters::MIRROR);
     let column = |key| Some(fill(&row.column(key)?.replace("#}", "}"), &arguments, style));
     let fields =
@@ -89,14 +89,14 @@ fn reference_entry(row: &Row) -> String {
 #[test]
 fn table_has_exactly_one_row_for_each_code() {
     let rows = all_rows().map(|row| row.code).filter(|code| !code.starts_with('['));
-    let codes = Vec::from_iter(all_codes().map(|(code, _)| code));
-    assert_eq!(Vec::from_iter(rows), codes);
-    assert_eq!(BTreeSet::from_iter(&codes).len(), codes.len());
+    let codes: Vec<_> = all_codes().map(|(code, _)| code).collect();
+    assert_eq!(rows.collect::<Vec<_>>(), codes);
+    assert_eq!(codes.iter().collect::<BTreeSet<_>>().len(), codes.len());
 }
 
 #[test]
 fn reference_of_problems_is_current() {
-    let entries = String::from_iter(all_rows().map(reference_entry));
+    let entries: String = all_rows().map(reference_entry).collect();
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../guides/reference/problems.md");
     GOLDEN.check(page, &format!("{INTRODUCTION}{entries}"));
 }

@@ -132,7 +132,8 @@ impl Needs<'_> {
         for pattern in &self.topics.patterns {
             let set = PatternSet::new(&[pattern])?;
             let matching = self.visible.iter().filter(|topic| set.matches(topic));
-            let matching = self.authorized_operations(&Vec::from_iter(matching.cloned())).await?;
+            let matching =
+                self.authorized_operations(&matching.cloned().collect::<Vec<_>>()).await?;
             existing.extend(matching.clone());
             let (resource, example) = resource_of(pattern);
             let future = self.authorized_operations(&[example]).await?.into_values().next();
@@ -203,8 +204,8 @@ impl Needs<'_> {
                 continue;
             }
             let listed = self.source.groups().await?.into_iter().map(|group| group.id);
-            let listed =
-                Vec::from_iter(listed.filter(|id| copied.matches(id) && !ignored.matches(id)));
+            let listed: Vec<_> =
+                listed.filter(|id| copied.matches(id) && !ignored.matches(id)).collect();
             let count = listed.len();
             let denied = self.denied_groups(listed, operation).await?;
             if denied.len() == count {
@@ -251,8 +252,8 @@ impl Needs<'_> {
     ) -> Result<Vec<String>> {
         let mut denied = Vec::new();
         for part in groups.chunks(GROUP_PROBES_MAX) {
-            let probes =
-                Vec::from_iter(part.iter().map(|group| self.probe(request(group.clone()))));
+            let probes: Vec<_> =
+                part.iter().map(|group| self.probe(request(group.clone()))).collect();
             for (group, response) in part.iter().zip(try_join_all(probes).await?) {
                 let code = response.map(|response| ErrorCode::from_code(response.error_code()));
                 if code == Some(ErrorCode::GroupAuthorizationFailed) {

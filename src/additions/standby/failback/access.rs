@@ -88,10 +88,10 @@ impl AclDifferences {
         own_principal: Option<&str>,
     ) -> AclDifferences {
         let is_of_others = |acl: &Acl| Some(acl.principal.as_str()) != own_principal;
-        let mut missing = Vec::from_iter(copied - at_source);
+        let mut missing: Vec<_> = (copied - at_source).into_iter().collect();
         missing.sort_by_key(|acl| acl.permission != DENY);
-        let only_at_source =
-            Vec::from_iter((at_source - on_standby).into_iter().filter(is_of_others));
+        let only_at_source: Vec<_> =
+            (at_source - on_standby).into_iter().filter(is_of_others).collect();
         let differ = !missing.is_empty() || !only_at_source.is_empty();
         let needs_consent = differ && at_source.iter().any(is_of_others);
         AclDifferences { missing, only_at_source, needs_consent }
@@ -113,7 +113,7 @@ pub(super) async fn missing_users(standby: &Admin, source: &Admin) -> Result<Vec
     if on_standby.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(Vec::from_iter(&on_standby - &inventory::users(source).await?))
+    Ok((&on_standby - &inventory::users(source).await?).into_iter().collect())
 }
 
 fn remove_existing(copied: &mut BTreeMap<Entity, Quotas>, at_source: &BTreeMap<Entity, Quotas>) {

@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(blockers(&without_permission(1), false), []);
         let fields = serde_json::json!({"permission": "write-fillers", "names": []});
         let found = blockers(&without_permission(0), true);
-        assert_eq!(Vec::from_iter(found.iter().map(Blocker::code)), ["missing-permission"]);
+        assert_eq!(found.iter().map(Blocker::code).collect::<Vec<_>>(), ["missing-permission"]);
         assert_eq!(serde_json::json!(found)[0]["fields"], fields);
     }
 

@@ -142,7 +142,7 @@ fn acl_changes(
 ) -> Vec<Change> {
     let is_listed = |acl: &Acl| Some(acl.principal.as_str()) != own_principal;
     let added = (on_standby - at_source).into_iter().filter(is_listed);
-    let mut changes = Vec::from_iter(added.map(Change::AclOnlyOnStandby));
+    let mut changes: Vec<_> = added.map(Change::AclOnlyOnStandby).collect();
     // Unless ACLs are copied, the standby has never had the source's.
     if are_copied {
         let removed = (at_source - on_standby).into_iter().filter(is_listed);

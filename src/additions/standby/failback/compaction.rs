@@ -26,7 +26,7 @@ pub(super) async fn check(
     )?;
     let compacts_more =
         |topic: &&String| theirs.get(*topic).map(lag_ms) < ours.get(*topic).map(lag_ms);
-    let topics = Vec::from_iter(topics.iter().filter(compacts_more).cloned());
+    let topics: Vec<_> = topics.iter().filter(compacts_more).cloned().collect();
     Ok((!topics.is_empty()).then_some(Blocker::SourceCompactsMore { topics }))
 }
 

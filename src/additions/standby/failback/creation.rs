@@ -341,7 +341,7 @@ fn is_usable(key: &str, value: &str, defaults: &Properties, replicas: i16) -> bo
 }
 
 async fn count_offsets(cluster: &Admin, topic: &TopicDescription) -> Result<i64> {
-    let ids = Vec::from_iter(topic.topic_partitions());
+    let ids: Vec<_> = topic.topic_partitions().collect();
     let starts = cluster.offsets(&ids, OffsetSpec::Earliest).await?;
     let ends = cluster.offsets(&ids, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
     if ends.len() < ids.len() {
@@ -353,7 +353,7 @@ async fn count_offsets(cluster: &Admin, topic: &TopicDescription) -> Result<i64>
 /// The median number of replicas of these topics. The source's default is often only 1.
 fn usual_replicas<'a>(topics: impl Iterator<Item = &'a TopicDescription>) -> Option<usize> {
     let partitions = topics.filter_map(|topic| topic.partitions.first());
-    let mut counts = Vec::from_iter(partitions.map(|partition| partition.replicas.len()));
+    let mut counts: Vec<_> = partitions.map(|partition| partition.replicas.len()).collect();
     counts.sort_unstable();
     counts.get(counts.len() / 2).copied()
 }

@@ -94,6 +94,6 @@ impl<E> From<backfill::Error> for Error<E> {
 pub(super) fn refuse_if_any<E>(
     blockers: impl IntoIterator<Item = Blocker>,
 ) -> Result<(), Error<E>> {
-    let blockers = Vec::from_iter(blockers);
+    let blockers: Vec<_> = blockers.into_iter().collect();
     if blockers.is_empty() { Ok(()) } else { Err(Error::Blocked(blockers)) }
 }

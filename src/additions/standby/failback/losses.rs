@@ -65,7 +65,7 @@ pub(super) async fn topics_with_lost_tail(
     rows: &[&PartitionRow],
 ) -> Result<Vec<String>> {
     let id = |row: &PartitionRow| TopicPartition::new(&row.topic, row.partition);
-    let ids = Vec::from_iter(rows.iter().map(|row| id(row)));
+    let ids: Vec<_> = rows.iter().map(|row| id(row)).collect();
     if ids.is_empty() {
         return Ok(Vec::new());
     }

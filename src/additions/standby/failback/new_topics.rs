@@ -56,8 +56,8 @@ impl NewTopics {
         if let Some(unknown) = taken_along.iter().find(|name| find(&topics, name).is_none()) {
             return Err(Error::Failed(format!("the standby has no topic {unknown}")));
         }
-        let mirrored =
-            BTreeSet::from_iter(admin.describe(None).await?.into_iter().map(|row| row.topic));
+        let mirrored: BTreeSet<_> =
+            admin.describe(None).await?.into_iter().map(|row| row.topic).collect();
         topics.retain(|topic| {
             !topic.is_internal
                 && !mirrored.contains(&topic.name)

@@ -118,18 +118,20 @@ impl Standby {
         known.extend(self.new_topics.names());
 
         let named = options.topics.iter().flat_map(|topics| &topics.literals);
-        let topics = Vec::from_iter(named.filter(|name| left_behind.contains(name)).cloned());
+        let topics: Vec<_> = named.filter(|name| left_behind.contains(name)).cloned().collect();
         if !topics.is_empty() {
             return Ok(Some(Blocker::AlsoLeftBehind { topics }));
         }
         if let Some(blocker) = unknown_topics(options, &known)? {
             return Ok(Some(blocker));
         }
-        let topics = Vec::from_iter(topics_where(&self.rows, |row| {
+        let topics: Vec<_> = topics_where(&self.rows, |row| {
             left_behind.contains(&row.topic)
                 && !row.has_left_source()
                 && !row.is(MirroringState::Failed)
-        }));
+        })
+        .into_iter()
+        .collect();
         if !topics.is_empty() {
             return Ok(Some(Blocker::RunningTopicsLeftBehind { topics }));
         }
@@ -153,7 +155,7 @@ impl Standby {
         if options.goal != Goal::Mirroring {
             return Ok(None);
         }
-        let topics = Vec::from_iter(self.postponed_topics(options)?);
+        let topics: Vec<_> = self.postponed_topics(options)?.into_iter().collect();
         if topics.is_empty() && !unselected.is_empty() {
             return Ok(Some(Blocker::NewTopicsUnselected { topics: unselected }));
         }
@@ -170,11 +172,12 @@ impl Scope {
         let exclusions = settings.list(EXCLUDE);
         let excluded = PatternSet::new(&exclusions)?;
         let mut rows = Box::pin(compared_rows(admin, mirror)).await?;
-        let deleted_topics = Vec::from_iter(topics_where(&rows, PartitionRow::is_deleted_copy));
+        let deleted_topics: Vec<_> =
+            topics_where(&rows, PartitionRow::is_deleted_copy).into_iter().collect();
         rows.retain(|row| !row.is_deleted_copy() && !row.is_frozen());
         let stopped =
             rows.iter().filter(|row| row.has_left_source() && !excluded.matches(&row.topic));
-        let stopped = Vec::from_iter(stopped.cloned());
+        let stopped: Vec<_> = stopped.cloned().collect();
         let finding = NewTopics::find(admin, &settings, &stopped, left_behind, taken_along);
         let standby = Standby {
             new_topics: Box::pin(finding).await?,
@@ -197,8 +200,8 @@ impl Scope {
         let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
         let is_selected = selection(options)?;
         let mut rows = Box::pin(compared_rows(admin, &options.mirror)).await?;
-        let running_topics =
-            Vec::from_iter(topics_where(&rows, |row| row.is(MirroringState::Mirroring)));
+        let running_topics: Vec<_> =
+            topics_where(&rows, |row| row.is(MirroringState::Mirroring)).into_iter().collect();
         let has_failed_over = rows.iter().any(|row| {
             let matters = is_selected(&row.topic) || running_topics.is_empty();
             row.has_left_source() && !excluded.matches(&row.topic) && matters
@@ -209,10 +212,10 @@ impl Scope {
         rows.retain(|row| !row.has_left_source() && is_selected(&row.topic));
         let mut topics = Box::pin(LostTopics::find(admin, source, &rows)).await?.names;
         topics.extend(topics_where(&rows, |row| row.is_frozen() || has_lost_tail(row)));
-        let others = Vec::from_iter(rows.iter().filter(|row| !topics.contains(&row.topic)));
+        let others: Vec<_> = rows.iter().filter(|row| !topics.contains(&row.topic)).collect();
         topics.extend(Box::pin(topics_with_lost_tail(source, &others)).await?);
         rows.retain(|row| topics.contains(&row.topic));
-        let topics = Vec::from_iter(topics);
+        let topics: Vec<_> = topics.into_iter().collect();
         let has_begun = rows.iter().any(PartitionRow::is_frozen);
         Ok(Scope {
             topics: TopicSelector::names(topics.clone()),
@@ -250,7 +253,7 @@ impl Scope {
                 && !staying.contains(&row.topic)
                 && !new_topics.returning.contains_key(&row.topic)
         });
-        let returning = Vec::from_iter(returning.cloned());
+        let returning: Vec<_> = returning.cloned().collect();
         let selected_topics = topics_where(&returning, |_| true);
         let stopped = topics_where(&rows, PartitionRow::has_left_source);
 
@@ -259,7 +262,7 @@ impl Scope {
         // The start of an excluded pattern would lift its exclusion.
         stopped_patterns.retain(|pattern| is_last && !exclusions.contains(pattern));
         let abandoned = left_behind.iter().filter(|topic| is_last && !excluded.matches(topic));
-        let abandoned_topics = Vec::from_iter(abandoned.cloned());
+        let abandoned_topics: Vec<_> = abandoned.cloned().collect();
         let turns_port = is_last && port_leads_to_standby(&rows);
         Ok(Scope {
             topics: TopicSelector {
@@ -267,16 +270,16 @@ impl Scope {
                 patterns: stopped_patterns,
             },
             has_other_topics_at_source: rows.iter().any(|row| !stopped.contains(&row.topic)),
-            selected_topics: Vec::from_iter(selected_topics),
-            running_topics: Vec::from_iter(topics_where(&rows, |row| {
-                row.is(MirroringState::Mirroring)
-            })),
+            selected_topics: selected_topics.into_iter().collect(),
+            running_topics: topics_where(&rows, |row| row.is(MirroringState::Mirroring))
+                .into_iter()
+                .collect(),
             new_topics,
             has_begun: returning.iter().any(|row| row.backfill.is_some()),
             route: forwarding.or(turns_port.then_some(Route::BootstrapPort)).unwrap_or_default(),
-            postponed_topics: Vec::from_iter(postponed),
-            left_behind: Vec::from_iter(staying),
-            blocked_topics: Vec::from_iter(blocked),
+            postponed_topics: postponed.into_iter().collect(),
+            left_behind: staying.into_iter().collect(),
+            blocked_topics: blocked.into_iter().collect(),
             turns_port,
             postpones_port: !is_last && port_leads_to_standby(&rows),
             may_be_sealed: rows
@@ -316,7 +319,7 @@ impl Scope {
     pub(super) fn staying_topics_in(&self, previews: &[TopicPreview]) -> Option<Blocker> {
         let starting = previews.iter().filter(|preview| preview.outcome.failure.is_none());
         let names = starting.map(|preview| preview.outcome.topic.clone());
-        let topics = Vec::from_iter(names.filter(|name| self.left_behind.contains(name)));
+        let topics: Vec<_> = names.filter(|name| self.left_behind.contains(name)).collect();
         (!topics.is_empty()).then_some(Blocker::StayingTopicsWouldStart { topics })
     }
 
@@ -372,7 +375,7 @@ impl Scope {
     /// The topics that the mirror's patterns would start at the cost of records, and that cannot
     /// be backfilled because they are not stopped.
     pub(super) fn uncopied_topics(&self, previews: &[TopicPreview]) -> Vec<String> {
-        let returning = BTreeSet::from_iter(self.returning_topics());
+        let returning: BTreeSet<_> = self.returning_topics().into_iter().collect();
         let losing = previews.iter().filter(|preview| needs_consent(preview));
         let names = losing.map(|preview| preview.outcome.topic.clone());
         names.filter(|name| !returning.contains(name)).collect()

@@ -79,7 +79,7 @@ async fn send_freeze(
 ) -> Result<()> {
     let patient = admin.patient();
     let wait = Wait::new(TIMEOUT, POLL_PAUSE);
-    let topics = BTreeSet::from_iter(request.topics.iter().map(|topic| &topic.topic_name));
+    let topics: BTreeSet<_> = request.topics.iter().map(|topic| &topic.topic_name).collect();
     admin.send_patiently::<FreezeMirrorTopicsResponse>(request.clone().into()).await?;
     let first_awaited = || async {
         let rows = patient.retry(|| admin.describe(Some(&request.mirror_name))).await?;

@@ -39,7 +39,7 @@ pub async fn update_backfill(
     updates: &[(TopicPartition, BackfillUpdate)],
 ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
     let requests = updates.chunks(PARTITIONS_MAX).map(|chunk| send_updates(admin, mirror, chunk));
-    let mut responses = stream::iter(Vec::from_iter(requests)).buffered(REQUESTS_MAX);
+    let mut responses = stream::iter(requests.collect::<Vec<_>>()).buffered(REQUESTS_MAX);
     let mut stored = BTreeMap::new();
     while let Some(response) = responses.next().await {
         for topic in response?.topics {

@@ -116,7 +116,7 @@ impl<'a> Staging<'a> {
             // Only the controller knows whether a staging topic is gone or merely new.
             let named =
                 |name: &String| TopicToStage { topic_name: name.clone(), ..Default::default() };
-            let named = Vec::from_iter(topics.iter().map(named));
+            let named: Vec<_> = topics.iter().map(named).collect();
             self.act(StagingAction::Renew, named).await?;
         }
         let id = |log: &DescribedLog| TopicPartition::new(&log.topic_name, log.partition_index);

@@ -58,7 +58,7 @@ fn lines<'a>(
 ) -> Vec<Line> {
     let found = among(topics).into_iter().map(|(application, topics)| {
         let advice = advice(application);
-        let topics = some_of(&Vec::from_iter(topics));
+        let topics = some_of(&topics.into_iter().collect::<Vec<_>>());
         Line::Item(format!("{} ({topics}): {}", advice.name, clusters.fill(text(&advice))))
     });
     found.collect()

@@ -32,8 +32,8 @@ pub fn exclusions(mirror: &str, settings: &StoredSettings, active: &[Activity]) 
             groups.extend(names.iter().map(String::as_str));
         }
     }
-    let topics = Vec::from_iter(topics.into_iter().filter(|name| is_literal(name)));
-    let groups = Vec::from_iter(groups.into_iter().filter(|name| is_usable(name)));
+    let topics: Vec<_> = topics.into_iter().filter(|name| is_literal(name)).collect();
+    let groups: Vec<_> = groups.into_iter().filter(|name| is_usable(name)).collect();
     let mut commands = exclude_running_topics(Some(&settings.exclusions().join(",")), &topics);
     let excluded_groups = settings.list(GROUPS_EXCLUDE).join(",");
     commands.extend(exclude(mirror, GROUPS_EXCLUDE, Some(&excluded_groups), &groups));

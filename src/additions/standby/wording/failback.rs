@@ -109,7 +109,7 @@ pub fn export_advice(route: Route) -> &'static str {
 
 /// The first few names, quoted where necessary, and the number of the others.
 pub fn short_list(items: impl IntoIterator<Item = impl ToString>) -> String {
-    let names = Vec::from_iter(items.into_iter().map(|item| item.to_string()));
+    let names: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     some_of(&names)
 }
 

@@ -187,7 +187,7 @@ fn losses(report: &Report, clusters: Clusters) -> [Line; 3] {
 
 fn lost_records(report: &Report, clusters: Clusters) -> String {
     let Clusters { source, destination } = clusters;
-    let rows = Vec::from_iter(&report.description.rows);
+    let rows: Vec<_> = report.description.rows.iter().collect();
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
     // A log that is being copied again may lack writes that the standby once had.
     let is_copied = !rows.iter().any(|row| row.destination.copy_incomplete);
@@ -263,14 +263,14 @@ fn lost_transactions(report: &Report, clusters: Clusters) -> String {
 fn warnings(report: &Report, clusters: Clusters) -> Vec<Line> {
     let destination = clusters.destination;
     let incomplete = report.description.rows.iter().filter(|row| row.destination.copy_incomplete);
-    let incomplete = Vec::from_iter(incomplete);
-    let mut warnings = Vec::from_iter((!incomplete.is_empty()).then(|| {
+    let incomplete: Vec<_> = incomplete.collect();
+    let mut warnings: Vec<_> = (!incomplete.is_empty()).then(|| {
         let places = wording::text::places_of(&incomplete);
         Line::Warning(format!(
             "{destination} has not finished its first copy of these partitions, so it lacks some \
              of their records: {places}."
         ))
-    }));
+    }).into_iter().collect();
     warnings.extend(lay_out(&wording::report::warnings(report), clusters));
     if warnings.len() > WARNINGS_MAX {
         let more = plural(warnings.len() - WARNINGS_MAX, "more warning");

@@ -58,8 +58,8 @@ impl Command {
 /// has no remedy, or if the caller may not see the names that they would need.
 pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
     let Some(remedy) = finding.remedy else { return Vec::new() };
-    let names = Vec::from_iter(usable_items(finding).filter_map(Item::name));
-    let topics = Vec::from_iter(names.iter().copied().filter(|name| is_literal(name)));
+    let names: Vec<_> = usable_items(finding).filter_map(Item::name).collect();
+    let topics: Vec<_> = names.iter().copied().filter(|name| is_literal(name)).collect();
     let argument = finding.remedy_argument.as_deref();
     let on_topics = |action: &str| change_topics(mirror, action, &topics);
     // For actions that do nothing to a healthy topic. A start would also add topics to the mirror.
@@ -74,7 +74,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
     let allow = |operations: &[&str], option: &str, resources: &[&str]| {
         let start = grant(argument, operations);
         let command = resources.iter().fold(start, |command, name| command.with(option, name));
-        Vec::from_iter((!resources.is_empty()).then_some(command))
+        (!resources.is_empty()).then_some(command).into_iter().collect::<Vec<_>>()
     };
     let allow_reading = || allow(&["Read", "DescribeConfigs"], "--topic", &topics);
     let allow_on_cluster = |operation: &str| {
@@ -94,7 +94,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::RestoreTopics if finding.problem == Problem::SourceLostTopics => {
             vec![Command::new(Side::Standby, "standby restore")]
         }
-        Remedy::RestoreTopics => Vec::from_iter(on_lost_topics("standby restore", finding)),
+        Remedy::RestoreTopics => on_lost_topics("standby restore", finding).into_iter().collect(),
         Remedy::AlterTopics => one_for_each(finding, alter_topic),
         Remedy::CreateUsers => one_for_each(finding, create_user),
         Remedy::CopyAcls => vec![set("mirror.acl.include=*")],
@@ -140,7 +140,7 @@ pub fn drop_command(finding: &Finding) -> Option<Command> {
 
 fn on_lost_topics(start: &str, finding: &Finding) -> Option<Command> {
     let names = usable_items(finding).filter_map(Item::name).filter(|name| is_literal(name));
-    let topics = Vec::from_iter(names).join(",");
+    let topics = names.collect::<Vec<_>>().join(",");
     (!topics.is_empty()).then(|| Command::new(Side::Standby, start).with("--topics", &topics))
 }
 
@@ -234,14 +234,14 @@ pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
 /// The patterns that exclude `names` in addition to what is `excluded` already.
 fn exclusions(excluded: Option<&str>, names: &[&str]) -> Option<String> {
     let excluded = excluded.filter(|list| !names.is_empty() && escape(list) == *list)?;
-    let added = Vec::from_iter(names.iter().map(|name| exact_pattern(name))).join(",");
+    let added = names.iter().map(|name| exact_pattern(name)).collect::<Vec<_>>().join(",");
     Some(format!("{excluded},{added}").trim_start_matches(',').to_owned())
 }
 
 /// The command that adds names to the mirror's setting `key`, whose value is `excluded` so far.
 pub fn exclude(mirror: &str, key: &str, excluded: Option<&str>, names: &[&str]) -> Vec<Command> {
     let setting = exclusions(excluded, names).map(|list| format!("{key}=[{list}]"));
-    Vec::from_iter(setting.map(|setting| alter("mirrors", mirror, &setting)))
+    setting.map(|setting| alter("mirrors", mirror, &setting)).into_iter().collect()
 }
 
 /// The command that takes topics out of a mirror, and keeps what is `excluded` already.
@@ -298,7 +298,7 @@ mod tests {
         finding.remedy = Some(remedy);
         finding.remedy_argument = argument.map(str::to_owned);
         let line = |command: Command| {
-            let words = Vec::from_iter(command.words.iter().map(|word| shell_word(word)));
+            let words: Vec<_> = command.words.iter().map(|word| shell_word(word)).collect();
             format!("{:?}: {}", command.cluster, words.join(" "))
         };
         commands("m", &finding).into_iter().map(line).collect()

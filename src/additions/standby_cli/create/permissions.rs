@@ -23,7 +23,7 @@ pub(super) fn lines(
 ) -> Vec<String> {
     let json = missing.operations.iter();
     let json = json.map(|(resource, denied)| json!({"resource": resource, "operations": denied}));
-    dialog.set("missingPermissions", Vec::from_iter(json));
+    dialog.set("missingPermissions", json.collect::<Vec<_>>());
     let is_kafka_secured = kafka.security.has_login() || kafka.security.tls.is_some();
     let anonymous = (!kafka.security.has_login()).then(|| "User:ANONYMOUS".to_owned());
     let principal = kafka.principal().or(anonymous);
@@ -46,8 +46,8 @@ fn commands(principal: Option<&str>, missing: &MissingPermissions) -> Vec<Comman
         }
     }
     let commands = shared.into_iter().map(|((operations, is_prefixed), resources)| {
-        let names = Vec::from_iter(operations.iter().map(|operation| format!("{operation:?}")));
-        let start = grant(principal, &Vec::from_iter(names.iter().map(String::as_str)));
+        let names: Vec<_> = operations.iter().map(|operation| format!("{operation:?}")).collect();
+        let start = grant(principal, &names.iter().map(String::as_str).collect::<Vec<_>>());
         let command = resources.into_iter().fold(start, with_resource);
         if is_prefixed { command.with("--resource-pattern-type", "prefixed") } else { command }
     });

@@ -28,7 +28,7 @@ pub(super) async fn create(
         skip_after_intervention(&admin.describe(Some(mirror)).await?)?;
     }
     let topics = admin.admin.all_topics().await?.into_iter().map(|topic| topic.name);
-    let topics = Vec::from_iter(topics.filter(|name| !name.starts_with("__")));
+    let topics: Vec<_> = topics.filter(|name| !name.starts_with("__")).collect();
     // A first installation must fail on a wrong address. A cluster in use may outlive Kafka.
     let is_in_use = !topics.is_empty();
     let kafka = match Kafka::connect(connection, from).await {
@@ -44,15 +44,15 @@ pub(super) async fn create(
         planned => planned.map_err(|error| explain(dialog, error, connection, &kafka))?,
     };
     // An operator who stays on the standby for good may have deleted the mirror.
-    let writable =
-        Vec::from_iter(topics.into_iter().filter(|topic| plan.new_topics.contains(topic)));
+    let writable: Vec<_> =
+        topics.into_iter().filter(|topic| plan.new_topics.contains(topic)).collect();
     if !writable.is_empty() {
         return Err(Halt::Skipped(
             StandbyNotice::SkippedExistingTopics { topics: writable }.into(),
         ));
     }
     if !plan.leaving_topics.is_empty() {
-        let topics = Vec::from_iter(plan.leaving_topics);
+        let topics: Vec<_> = plan.leaving_topics.into_iter().collect();
         return Err(Halt::Refused(
             dialog.record_errors([StandbyNotice::ExclusionWouldStop { topics }]),
         ));

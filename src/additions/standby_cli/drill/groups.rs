@@ -23,7 +23,7 @@ pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
         let commits = admin.group(&id).of_type(&group_type).committed(false).await?;
         let wanted = commits.into_iter().filter(|(partition, _)| ends.contains_key(partition));
         let offsets = wanted.map(|(partition, commit)| (partition, commit.offset));
-        anyhow::Ok((id, Offsets::from_iter(offsets)))
+        anyhow::Ok((id, offsets.collect::<Offsets>()))
     });
     let mut groups: GroupOffsets =
         stream::iter(reads).buffer_unordered(net::IN_FLIGHT_MAX).try_collect().await?;
@@ -41,7 +41,8 @@ pub async fn compare(
 ) -> Result<Vec<GroupResult>> {
     let after = read(standby, ends).await?;
     let copied = read(copy, ends).await?;
-    let starts = copy.offsets(&Vec::from_iter(ends.keys().cloned()), OffsetSpec::Earliest).await?;
+    let starts =
+        copy.offsets(&ends.keys().cloned().collect::<Vec<_>>(), OffsetSpec::Earliest).await?;
     let mut results = Vec::new();
     for (group, offsets) in before {
         let mut result = GroupResult { group: group.clone(), ..GroupResult::default() };

@@ -24,7 +24,7 @@ pub fn render(report: &Report) -> String {
         figures = figures(report),
         steps = steps(report),
         findings = findings(report),
-        limits = String::from_iter(limits),
+        limits = limits.collect::<String>(),
         tables = topics(report) + &groups(report),
         version = report.version,
     )
@@ -73,10 +73,14 @@ fn figure(name: &str, value: Option<String>, caption: String) -> String {
 }
 
 fn steps(report: &Report) -> String {
-    String::from_iter(report.steps.iter().map(|step| {
-        let (tone, label) = if step.passed { ("good", "Passed") } else { ("bad", "Failed") };
-        status_row(tone, label, step.name, &step.detail)
-    }))
+    report
+        .steps
+        .iter()
+        .map(|step| {
+            let (tone, label) = if step.passed { ("good", "Passed") } else { ("bad", "Failed") };
+            status_row(tone, label, step.name, &step.detail)
+        })
+        .collect()
 }
 
 fn findings(report: &Report) -> String {
@@ -87,16 +91,20 @@ fn findings(report: &Report) -> String {
         .map(|why| format!("Kafka could not be checked during the drill: {why}"));
     let checked_at =
         check.checked_ms.map(|time_ms| format!("As of {}.", readable_time(&utc(time_ms))));
-    let introduction = Vec::from_iter(checked_at.into_iter().chain(source_error)).join(" ");
-    let rows = String::from_iter(check.findings.iter().map(|finding| {
-        let (tone, label) = match finding.severity {
-            Severity::Blocker => ("bad", "Blocker"),
-            Severity::Unknown => ("warn", "Unknown"),
-            Severity::Warning => ("warn", "Warning"),
-            Severity::Ok => ("good", "OK"),
-        };
-        status_row(tone, label, finding.subject.title(), finding)
-    }));
+    let introduction = checked_at.into_iter().chain(source_error).collect::<Vec<_>>().join(" ");
+    let rows: String = check
+        .findings
+        .iter()
+        .map(|finding| {
+            let (tone, label) = match finding.severity {
+                Severity::Blocker => ("bad", "Blocker"),
+                Severity::Unknown => ("warn", "Unknown"),
+                Severity::Warning => ("warn", "Warning"),
+                Severity::Ok => ("good", "OK"),
+            };
+            status_row(tone, label, finding.subject.title(), finding)
+        })
+        .collect();
     format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(introduction))
 }
 
@@ -134,7 +142,7 @@ fn table<const N: usize>(
     header: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) -> String {
-    let rows = String::from_iter(rows.map(|cells| format!("<tr><td>{}\n", cells.join("<td>"))));
+    let rows: String = rows.map(|cells| format!("<tr><td>{}\n", cells.join("<td>"))).collect();
     if rows.is_empty() {
         return rows;
     }

@@ -66,7 +66,7 @@ impl<'a> Rehearsal<'a> {
         let settings = read_settings(connection.command_config(), NAME)?;
         let standby = MirrorAdmin::new(settings.client(servers));
         let rows = standby.describe(Some(mirror)).await?;
-        let mirrored = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
+        let mirrored: BTreeSet<_> = rows.iter().map(|row| &row.topic).collect();
         let selection =
             select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
         fail_if_any(selection.failures.iter().flat_map(|failure| {
@@ -203,7 +203,7 @@ impl<'a> Rehearsal<'a> {
         if check.verdict != Verdict::Ready {
             let lines =
                 check.blockers().map(|finding| format!(" {}: {finding}", finding.subject.title()));
-            bail!("{verdict}{}", String::from_iter(lines));
+            bail!("{verdict}{}", lines.collect::<String>());
         }
         Ok(format!("{} {verdict}", wording::standby::check::state_line(mirror, &check.protection)))
     }
@@ -219,7 +219,7 @@ impl<'a> Rehearsal<'a> {
         let caught_up = caught_up.context("The copy did not catch up.")?;
         fail_if_any(wording::wait::failures(&caught_up))?;
         let rows = caught_up.rows.iter();
-        let all = Vec::from_iter(rows.map(|row| TopicPartition::new(&row.topic, row.partition)));
+        let all: Vec<_> = rows.map(|row| TopicPartition::new(&row.topic, row.partition)).collect();
         self.ends =
             self.copy.admin.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
         ensure!(
@@ -291,7 +291,7 @@ impl<'a> Rehearsal<'a> {
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
         }
         let empty = self.report.topics.iter().filter(|topic| topic.equal_offsets == 0);
-        let empty = Vec::from_iter(empty.map(|topic| topic.topic.as_str()));
+        let empty: Vec<_> = empty.map(|topic| topic.topic.as_str()).collect();
         if !empty.is_empty() {
             let names = some_of(&empty);
             let line = format!(
@@ -352,7 +352,7 @@ impl<'a> Rehearsal<'a> {
 
 /// Fails with the lines, if there are any.
 fn fail_if_any(failures: impl IntoIterator<Item = String>) -> Result<()> {
-    let lines = Vec::from_iter(failures);
+    let lines: Vec<_> = failures.into_iter().collect();
     ensure!(lines.is_empty(), lines.join("\n"));
     Ok(())
 }

@@ -68,7 +68,7 @@ pub async fn show(
     let mut lines = Vec::new();
     for (subject, changes) in lists {
         let changes =
-            changes.map(|changes| Vec::from_iter(changes.iter().filter(stays).map(sentence)));
+            changes.map(|changes| changes.iter().filter(stays).map(sentence).collect::<Vec<_>>());
         match &changes {
             Ok(changes) => {
                 lines.extend(changes.iter().take(SHOWN_MAX).map(|change| format!("- {change}")));

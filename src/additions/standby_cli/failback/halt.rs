@@ -178,7 +178,8 @@ impl EndedRun<'_> {
     }
 
     fn steps_for_taken_names(&self, topics: &[String]) -> String {
-        let pattern = Vec::from_iter(topics.iter().map(|topic| exact_pattern(topic))).join("|");
+        let pattern =
+            topics.iter().map(|topic| exact_pattern(topic)).collect::<Vec<_>>().join("|");
         let delete = Command::new(Side::Source, "kafka-topics --delete").with("--topic", &pattern);
         let alternative = match self.options.is_restore {
             true => {

@@ -15,7 +15,7 @@ pub fn set_preview(dialog: &Dialog, preview: &Report) {
     dialog.set("recordsToCopy", preview.records());
     dialog.set("recordsOnlyOnKafka", preview.records_only_at_source());
     let conflicts = preview.offset_conflicts.iter().map(conflict_json);
-    dialog.set("offsetConflicts", Vec::from_iter(conflicts));
+    dialog.set("offsetConflicts", conflicts.collect::<Vec<_>>());
     set_details(dialog, preview);
 }
 
@@ -50,10 +50,10 @@ pub fn set_result(dialog: &Dialog, report: &Report) {
 fn set_details(dialog: &Dialog, report: &Report) {
     let mut partitions = report.partitions.iter();
     dialog.set("readOnly", partitions.any(|partition| partition.phase.is_read_only()));
-    dialog.set("partitions", Vec::from_iter(report.partitions.iter().map(partition_json)));
-    dialog.set("groups", Vec::from_iter(report.groups.iter().map(group_json)));
+    dialog.set("partitions", report.partitions.iter().map(partition_json).collect::<Vec<_>>());
+    dialog.set("groups", report.groups.iter().map(group_json).collect::<Vec<_>>());
     let mapping = report.mapping().into_iter().map(|(id, range)| mapping_json(id, &range));
-    dialog.set("offsetMapping", Vec::from_iter(mapping));
+    dialog.set("offsetMapping", mapping.collect::<Vec<_>>());
     dialog.set("notes", json!(report.notes()));
 }
 
@@ -88,7 +88,7 @@ fn group_json(group: &Group) -> Value {
             "heldBackFrom": moved.and(placement).and_then(|placement| placement.held_back_from),
         })
     });
-    let offsets = Vec::from_iter(offsets);
+    let offsets: Vec<_> = offsets.collect();
     json!({"group": group.id, "moved": !group.moved.is_empty(), "offsets": offsets})
 }
 

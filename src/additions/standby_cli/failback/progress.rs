@@ -169,7 +169,7 @@ impl View {
     }
 
     fn show_activities(&mut self, activities: &[FailbackDetail]) {
-        let texts = Vec::from_iter(activities.iter().map(FailbackDetail::to_string));
+        let texts: Vec<_> = activities.iter().map(FailbackDetail::to_string).collect();
         if texts != self.waiting_for && self.last_drain_notice.elapsed() >= NOTICE_PERIOD {
             say(&format!("Waiting for:\n- {}", texts.join("\n- ")));
             if let Some(advice) = drain_advice(activities).filter(|_| !self.has_advised) {

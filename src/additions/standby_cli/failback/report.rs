@@ -47,7 +47,7 @@ impl<'a> Notes<'a> {
             return;
         }
         let paragraph = |note: &FailbackNote| fit(&note.to_string(), Some(REPORT_COLUMNS));
-        let mut paragraphs = Vec::from_iter(notes.iter().map(paragraph));
+        let mut paragraphs: Vec<_> = notes.iter().map(paragraph).collect();
         paragraphs.extend((!mapping.is_empty()).then(|| tables::mapping(&mapping)));
         let text = paragraphs.join("\n");
         let path = self.path.display();

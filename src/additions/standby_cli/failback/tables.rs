@@ -14,7 +14,7 @@ pub const REPORT_COLUMNS: usize = 80;
 /// A row for each topic.
 pub fn topics(report: &Report) -> String {
     let topics = report.partitions.chunk_by(|previous, next| previous.id.topic == next.id.topic);
-    columns(HEADER, &Vec::from_iter(topics.map(topic_row)), &[0], terminal_width())
+    columns(HEADER, &topics.map(topic_row).collect::<Vec<_>>(), &[0], terminal_width())
 }
 
 fn topic_row(partitions: &[PartitionReport]) -> [String; 5] {
@@ -49,7 +49,7 @@ pub fn mapping(mapping: &[(&TopicPartition, MappedRange)]) -> String {
         };
         [id.to_string(), offsets, conversion(low)]
     });
-    let table = columns(MAPPING_HEADER, &Vec::from_iter(rows), &[0], None);
+    let table = columns(MAPPING_HEADER, &rows.collect::<Vec<_>>(), &[0], None);
     format!("{}\n{table}", fit(MAPPING_ADVICE, Some(REPORT_COLUMNS)))
 }
 
@@ -82,8 +82,8 @@ mod tests {
         });
         let text = mapping(&ranges);
         let rows = text.lines().filter(|line| line.starts_with("t-0"));
-        let rows =
-            Vec::from_iter(rows.map(|row| Vec::from_iter(row.split_whitespace()).join(" ")));
+        let rows: Vec<_> =
+            rows.map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         let expected =
             ["t-0 48 to 272 replace it with 50", "t-0 273 to 281 subtract 223", "t-0 282 add 8"];
         assert_eq!(rows, expected);

@@ -103,7 +103,7 @@ impl Admin {
 
     /// The brokers rarely change, so the known ones are queried while their list is checked.
     async fn groups_once(&self) -> Result<Vec<GroupListing>> {
-        let known = Vec::from_iter(self.client.view().brokers.into_keys());
+        let known: Vec<_> = self.client.view().brokers.into_keys().collect();
         let mut listing = Box::pin(maybe_done(self.groups_of(&known)));
         let current = match select(Box::pin(self.brokers()), listing.as_mut()).await {
             Either::Left((current, _)) => current?,

@@ -54,7 +54,7 @@ impl Admin {
             entity: entity.into_iter().map(part).collect(),
             ops: quotas.into_iter().map(operation).collect(),
         });
-        for entries in Vec::from_iter(entries).chunks(ENTITIES_MAX) {
+        for entries in entries.collect::<Vec<_>>().chunks(ENTITIES_MAX) {
             let request = AlterClientQuotasRequest { entries: entries.to_vec(), validate_only };
             let response: AlterClientQuotasResponse = self.send(request).await?;
             for result in response.entries {

@@ -185,7 +185,7 @@ impl Session<'_> {
             members.insert(member.member_id.clone(), subscription.topics);
         }
         let names: BTreeSet<String> = members.values().flatten().cloned().collect();
-        let names = Vec::from_iter(names);
+        let names: Vec<_> = names.into_iter().collect();
         let sizes = self.sizes(&names).await?;
         let shares = assignor.assign(&members, &sizes);
         self.assigned_topics = Some((names, sizes));

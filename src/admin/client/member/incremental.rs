@@ -101,7 +101,7 @@ async fn heartbeat(
     if target == owned {
         return Ok((interval, None));
     }
-    let topics = member.admin.topics_by_id(&Vec::from_iter(target.keys().copied())).await?;
+    let topics = member.admin.topics_by_id(&target.keys().copied().collect::<Vec<_>>()).await?;
     let partitions = topics.iter().flat_map(|topic| {
         let indexes = target.get(&topic.id).into_iter().flatten();
         indexes.map(|index| TopicPartition::new(&topic.name, *index))

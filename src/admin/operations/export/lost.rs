@@ -182,7 +182,7 @@ mod tests {
             .into_iter()
             .zip(0..)
             .map(|(batch, offset)| batch.at(Offset(offset), LeaderEpoch(0)));
-        let log = Vec::from_iter(log);
+        let log: Vec<_> = log.collect();
         let mut lost = LostRecords::new(6..10);
         for (part, may_begin_earlier) in [(6..10, true), (2..6, true), (1..2, false)] {
             log[part].iter().for_each(|batch| lost.add(batch).unwrap());
@@ -190,8 +190,8 @@ mod tests {
         }
         let saved =
             log.iter().map(|batch| &batch.header).filter(|header| lost.first_in(header).is_some());
-        let saved =
-            Vec::from_iter(saved.map(|header| (header.base_offset.0, lost.is_open(header))));
+        let saved: Vec<_> =
+            saved.map(|header| (header.base_offset.0, lost.is_open(header))).collect();
         assert_eq!(saved, [(2, false), (4, true), (9, false)]);
     }
 }

@@ -83,7 +83,7 @@ mod tests {
         let json = json!(PartitionRow::from(described));
         let fields = json.as_object().unwrap().iter();
         let negative = fields.filter(|(_, value)| value.as_i64().is_some_and(i64::is_negative));
-        let mut keys = Vec::from_iter(negative.map(|(key, _)| key.as_str()));
+        let mut keys: Vec<_> = negative.map(|(key, _)| key.as_str()).collect();
         keys.sort_unstable();
         assert_eq!(
             keys,

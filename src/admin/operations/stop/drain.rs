@@ -257,11 +257,11 @@ impl Drain {
             }
         });
         let writers = running().flat_map(|row| standby::direct_writers(row, period(row)));
-        let writers = BTreeSet::from_iter(writers);
+        let writers: BTreeSet<_> = writers.collect();
         active.extend((!writers.is_empty()).then_some(Activity::DirectProducers(writers)));
         active.extend(self.used_groups(status));
         let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
-        let new = Vec::from_iter(new.map(|topic| topic.topic_name.clone()));
+        let new: Vec<_> = new.map(|topic| topic.topic_name.clone()).collect();
         active.extend((!new.is_empty()).then_some(Activity::NewTopics(new)));
         active.extend(special_groups(&status.groups));
         let longest = running().map(period).max();
@@ -339,7 +339,7 @@ fn lagging_followers(status: &SourceStatus) -> Option<Activity> {
         partitions.filter(|at_source| (0..end(at_source)).contains(&at_source.high_watermark));
     let names = behind
         .map(|at_source| TopicPartition::new(&at_source.topic_name, at_source.partition_index));
-    let names = Vec::from_iter(names);
+    let names: Vec<_> = names.collect();
     let why = PartitionActivity::SourceFollowersBehind;
     (!names.is_empty()).then_some(Activity::Partitions(why, names))
 }

@@ -69,7 +69,7 @@ impl QuietPeriods {
     /// The topics whose gaps the next sample should have.
     pub fn topics_to_measure(&self) -> Vec<String> {
         let due = self.partitions.iter().filter(|(_, gap)| gap.is_due);
-        BTreeSet::from_iter(due.map(|((topic, _), _)| topic)).into_iter().cloned().collect()
+        due.map(|((topic, _), _)| topic).collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 
     /// The period for groups, and the shortest for a partition.

@@ -124,8 +124,8 @@ impl Removals {
             TornSummary {
                 producer_id: *producer_id,
                 is_certain: commits.iter().any(|commit| commit.is_certain),
-                committed_in: Vec::from_iter(BTreeSet::from_iter(committed)),
-                aborted_in: Vec::from_iter(BTreeSet::from_iter(aborted)),
+                committed_in: committed.collect::<BTreeSet<_>>().into_iter().collect(),
+                aborted_in: aborted.collect::<BTreeSet<_>>().into_iter().collect(),
             }
         })
     }

@@ -155,13 +155,14 @@ impl Report {
         };
         json!({
             "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
-            "tornTransactions": Vec::from_iter(self.removals.torn()),
+            "tornTransactions": self.removals.torn().collect::<Vec<_>>(),
             "source": {
                 "answered": self.source.status.heard_ms >= 0,
-                "errors": Vec::from_iter(self.source.status.errors.iter().map(Problem::decode)),
+                "errors":
+                    self.source.status.errors.iter().map(Problem::decode).collect::<Vec<_>>(),
                 "growingTopics": self.source.growing,
                 "topicsWithOlderRecords":
-                    BTreeSet::from_iter(self.starting_later().iter().map(|row| &row.topic)),
+                    self.starting_later().iter().map(|row| &row.topic).collect::<BTreeSet<_>>(),
                 "unmirroredTopics": self.unmirrored(),
             },
         })

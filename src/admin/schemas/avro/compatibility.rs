@@ -146,7 +146,8 @@ impl<'a> Comparison<'a> {
         for (field, member) in read.fields.iter().zip(&record.members) {
             self.steps += 1 + member.aliases.len();
             let place = Some((split_name(&record.full_name).1, &*member.name));
-            let names = iter::once(&member.name).chain(BTreeSet::from_iter(&member.aliases));
+            let names =
+                iter::once(&member.name).chain(member.aliases.iter().collect::<BTreeSet<_>>());
             let mut matches = names.filter_map(|name| positions.get(name));
             if let Some(position) = matches.next() {
                 if matches.next().is_some() {

@@ -75,7 +75,7 @@ impl<'a> Decoder<'a> {
             }
             (Schema::Map(map), Datum::Map(data)) => {
                 let mut object = Vec::new();
-                for (key, datum) in BTreeMap::from_iter(data) {
+                for (key, datum) in data.iter().collect::<BTreeMap<_, _>>() {
                     object.push((key.clone(), self.convert(&map.types, datum)?));
                 }
                 Document::Object(object)

@@ -12,7 +12,7 @@ const MAX_STEPS: usize = 500_000;
 
 /// Describes the first default that does not fit its field.
 pub(super) fn find_misfit(types: &Types<'_>) -> Option<String> {
-    let mut named = Vec::from_iter(types.resolved.get_names().values());
+    let mut named: Vec<_> = types.resolved.get_names().values().collect();
     named.sort_by_key(|schema| types.label(schema));
     let mut steps = 0;
     for schema in named {

@@ -65,8 +65,8 @@ fn inner_types(node: &mut Document) -> Vec<&mut Document> {
         return branches.iter_mut().collect();
     }
     match node.get_str("type") {
-        Some("array") => Vec::from_iter(get_mut(node, "items")),
-        Some("map") => Vec::from_iter(get_mut(node, "values")),
+        Some("array") => get_mut(node, "items").into_iter().collect(),
+        Some("map") => get_mut(node, "values").into_iter().collect(),
         Some("record" | "error") => {
             let Some(Document::Array(fields)) = get_mut(node, "fields") else { return Vec::new() };
             fields.iter_mut().filter_map(|field| get_mut(field, "type")).collect()

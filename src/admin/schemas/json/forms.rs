@@ -48,10 +48,10 @@ impl<'a> Form<'a> {
         }
         forms.extend(["not", "if"].into_iter().filter(|name| node.has(name)).map(Self::Keyword));
         for keyword in ["allOf", "anyOf", "oneOf"] {
-            let mut members = Vec::from_iter(node.members(keyword));
+            let mut members: Vec<_> = node.members(keyword).collect();
             members
                 .dedup_by(|one, other| are_equal_leaves(&graph.nodes[*one], &graph.nodes[*other]));
-            match Vec::from_iter(members.into_iter().map(Self::Subschema)) {
+            match members.into_iter().map(Self::Subschema).collect::<Vec<_>>() {
                 // A single member is usually the target of a `$ref`.
                 members if members.len() <= usize::from(keyword == "allOf") => {
                     forms.extend(members);
@@ -81,7 +81,7 @@ impl<'a> Form<'a> {
             Self::Nothing => "false".to_owned(),
             Self::Type(name, _) | Self::Keyword(name) => (*name).to_owned(),
             Self::Combination(keyword, members) => {
-                let members = Vec::from_iter(members.iter().take(4).map(Self::describe));
+                let members: Vec<_> = members.iter().take(4).map(Self::describe).collect();
                 format!("{keyword}({})", members.join(", "))
             }
         }
@@ -188,7 +188,7 @@ impl<'a> Comparison<'a> {
         if self.spend(readers.len() / MEMBERS_PER_STEP).is_err() {
             return false;
         }
-        let mut positions = Vec::from_iter(0..readers.len());
+        let mut positions: Vec<_> = (0..readers.len()).collect();
         positions.sort_by_key(|position| partners[*position].is_some());
         self.depth += 1;
         let found = positions.into_iter().find(|&position| {

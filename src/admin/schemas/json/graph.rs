@@ -214,7 +214,7 @@ impl Graph {
 
     /// The subschemas that a property must match. There is at least one.
     pub fn property_schemas(&self, node: &Node, name: &str) -> Result<Vec<usize>, String> {
-        let mut schemas = Vec::from_iter(node.named("properties", name));
+        let mut schemas: Vec<_> = node.named("properties", name).into_iter().collect();
         for child in node.children("patternProperties") {
             if self.regex(&child.name)?.is_match(name) {
                 schemas.push(child.index);

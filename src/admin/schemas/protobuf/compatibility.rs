@@ -43,7 +43,8 @@ impl Check {
         reader: impl Iterator<Item = MessageDescriptor>,
         writer: impl Iterator<Item = MessageDescriptor>,
     ) {
-        let mut by_name = BTreeMap::from_iter(reader.map(|read| (read.name().to_owned(), read)));
+        let mut by_name: BTreeMap<_, _> =
+            reader.map(|read| (read.name().to_owned(), read)).collect();
         for written in writer.filter(|written| !written.is_map_entry()) {
             match by_name.remove(written.name()) {
                 Some(read) => self.pending.push_back((read, written)),

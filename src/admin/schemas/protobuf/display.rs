@@ -112,7 +112,7 @@ impl Converter<'_> {
                 let entry = kind.as_message().ok_or("a map has no type for its entries")?;
                 let kind = entry.map_entry_value_field().kind();
                 let mut entries = Vec::new();
-                for (key, value) in BTreeMap::from_iter(map) {
+                for (key, value) in map.iter().collect::<BTreeMap<_, _>>() {
                     entries.push((key_text(key), self.value(value, &kind, depth)?));
                 }
                 return Ok(Document::Object(entries));

@@ -104,7 +104,7 @@ fn faulty_path(message: &MessageDescriptor, json: &Json) -> String {
     for (name, value) in json.as_object().into_iter().flatten() {
         let field = message.get_field_by_json_name(name).or(message.get_field_by_name(name));
         let Some(field) = field else { break };
-        let alone = Json::from_iter([(name.clone(), value.clone())]);
+        let alone: Json = [(name.clone(), value.clone())].into_iter().collect();
         if DynamicMessage::deserialize(message.clone(), &alone).is_err() {
             let inner = field.kind().as_message().map(|inner| faulty_path(inner, value));
             return format!(".{name}{}", inner.unwrap_or_default());

@@ -25,7 +25,7 @@ impl Wording {
     pub fn compare(&self, other: &Self) -> Spelling {
         let names = |wording: &Self| {
             let lists = wording.options.values();
-            Vec::from_iter(lists.flatten().map(|(name, _)| name.clone()))
+            lists.flatten().map(|(name, _)| name.clone()).collect::<Vec<_>>()
         };
         let is_written = !self.is_generated && !other.is_generated;
         let has_other_types = self

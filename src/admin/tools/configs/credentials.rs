@@ -24,7 +24,8 @@ use crate::cluster::call;
 /// A line for the user, or for each user, that has credentials.
 pub async fn describe(admin: &Admin, user: Option<&str>) -> Result<String> {
     // Not null for all users: Kafka sends no response if it denies that request.
-    let users = Some(Vec::from_iter(user.map(|name| UserName { name: name.to_owned() })));
+    let users =
+        Some(user.map(|name| UserName { name: name.to_owned() }).into_iter().collect::<Vec<_>>());
     let response: DescribeUserScramCredentialsResponse =
         call(admin, DescribeUserScramCredentialsRequest { users }).await?;
     check_code(response.error_code, response.error_message.as_deref())?;
@@ -40,7 +41,7 @@ pub async fn describe(admin: &Admin, user: Option<&str>) -> Result<String> {
             format!("{name}=iterations={}", info.iterations)
         });
         let user = printable(&result.user);
-        let list = Vec::from_iter(credentials).join(", ");
+        let list = credentials.collect::<Vec<_>>().join(", ");
         lines.push(format!("SCRAM credential configs for user-principal '{user}' are {list}\n"));
     }
     lines.sort();

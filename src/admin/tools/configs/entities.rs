@@ -47,7 +47,7 @@ pub async fn describe(
     entity: &Entity,
 ) -> Result<Option<Vec<DescribeConfigsResourceResult>>> {
     // A mirror's secrets and unset keys are listed only when they are requested by name.
-    let mirror_keys = || Vec::from_iter(config::mirror_keys().iter().map(|key| key.name));
+    let mirror_keys = || config::mirror_keys().iter().map(|key| key.name).collect::<Vec<_>>();
     let keys = is_heliograph_mirror(admin, entity).await?.then(mirror_keys);
     let settings = match admin.describe_configs(&resource(entity), keys.as_deref()).await {
         Err(Error::Net(net::Error::UnknownBroker { .. })) => return Ok(None),
@@ -69,8 +69,8 @@ pub async fn alter(
     add: BTreeMap<String, String>,
     delete: Vec<String>,
 ) -> Result<()> {
-    let mirror_keys =
-        Vec::from_iter(add.keys().map(|key| config::mirror_key_name(key).to_owned()));
+    let mirror_keys: Vec<_> =
+        add.keys().map(|key| config::mirror_key_name(key).to_owned()).collect();
     if let Some(note) = config::ignored_keys_note(mirror_keys.iter())
         && is_heliograph_mirror(admin, entity).await?
     {

@@ -41,8 +41,8 @@ pub type Part = (QuotaType, Option<String>);
 /// A line for each entity that matches and has quotas. Without `parts`, all match.
 pub async fn describe(admin: &Admin, parts: &[Part]) -> Result<String> {
     let entries = entries(admin, parts).await?;
-    let mut lines =
-        Vec::from_iter(entries.iter().map(|(entity, quotas)| line(entity, quotas) + "\n"));
+    let mut lines: Vec<_> =
+        entries.iter().map(|(entity, quotas)| line(entity, quotas) + "\n").collect();
     lines.sort();
     Ok(printable(&lines.concat()).into_owned())
 }
@@ -100,6 +100,6 @@ pub fn line(entity: &Entity, quotas: &Quotas) -> String {
         })
     });
     let values = quotas.iter().map(|(key, value)| format!("{key}={}", java_double(*value)));
-    let values = Vec::from_iter(values).join(", ");
-    format!("Quota configs for {} are {values}", Vec::from_iter(parts).join(", "))
+    let values = values.collect::<Vec<_>>().join(", ");
+    format!("Quota configs for {} are {values}", parts.collect::<Vec<_>>().join(", "))
 }

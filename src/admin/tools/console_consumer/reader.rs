@@ -179,7 +179,7 @@ impl Reader {
 
     async fn on_assignment(&mut self, assignment: Assignment) -> Result<()> {
         self.commit_or_warn().await?;
-        let partitions = BTreeSet::from_iter(assignment.partitions);
+        let partitions: BTreeSet<_> = assignment.partitions.into_iter().collect();
         self.cursors.retain(|partition, _| partitions.contains(partition));
         if let Some(group) = self.group.as_ref().filter(|_| partitions.len() > self.cursors.len())
         {

@@ -83,5 +83,5 @@ pub async fn offsets(
         });
     say(&format!("\n{}", table.render()));
     let failure = (refused > 0).then(|| anyhow!("{refused} of the offsets were not deleted."));
-    Ok(Vec::from_iter(failure))
+    Ok(failure.into_iter().collect())
 }

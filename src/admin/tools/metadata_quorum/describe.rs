@@ -127,15 +127,15 @@ impl Quorum {
             }
             let node = self.nodes.iter().filter(|node| node.node_id == replica.replica_id);
             let listeners = node.flat_map(|node| &node.listeners);
-            let endpoints = Vec::from_iter(
-                listeners.map(|listener| endpoint(&listener.name, &listener.host, listener.port)),
-            );
+            let endpoints: Vec<_> = listeners
+                .map(|listener| endpoint(&listener.name, &listener.host, listener.port))
+                .collect();
             if !endpoints.is_empty() {
                 fields += &format!(", \"endpoints\": {endpoints:?}");
             }
             format!("{{{fields}}}")
         };
-        format!("[{}]", Vec::from_iter(replicas.iter().map(object)).join(", "))
+        format!("[{}]", replicas.iter().map(object).collect::<Vec<_>>().join(", "))
     }
 }
 

@@ -73,7 +73,8 @@ fn size(previews: &[&TopicPreview]) -> Option<String> {
 }
 
 fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
-    let new = Vec::from_iter(previews.iter().filter(|preview| preview.offsets_to_copy.is_some()));
+    let new: Vec<_> =
+        previews.iter().filter(|preview| preview.offsets_to_copy.is_some()).collect();
     if let Some(size) = size(&new).filter(|_| new.len() > 1) {
         outcome.output +=
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
@@ -88,7 +89,9 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
     let (first_ms, last_ms) = preview.timestamps.unzip();
     let rewound = preview.rewinds.as_ref().ok().map(|rewinds| {
         let rewinds = rewinds.iter();
-        Vec::from_iter(rewinds.map(|one| json!({"group": one.group_id, "offsets": one.distance})))
+        rewinds
+            .map(|one| json!({"group": one.group_id, "offsets": one.distance}))
+            .collect::<Vec<_>>()
     });
     json!({
         "topic": preview.outcome.topic,

@@ -25,7 +25,7 @@ pub(super) async fn run(
     let failures = Messages::uncoded(wording::outcome::unmatched_filters(&unmatched));
     let mut printout = Printout { failures, ..Printout::default() };
     let rows_in = |state| description.rows.iter().filter(move |row| row.is(state));
-    let mut failed_topics = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
+    let mut failed_topics: BTreeSet<_> = rows_in(Failed).map(|row| row.topic.clone()).collect();
     // Leave out paused topics, because the resume request would also end their pause.
     for row in rows_in(Paused).chain(rows_in(Pausing)) {
         if failed_topics.remove(&row.topic) {
@@ -39,7 +39,7 @@ pub(super) async fn run(
         printout.output = format!("No partition to recover in mirror {mirror}\n");
         return Ok(printout);
     }
-    let outcomes = admin.resume(mirror, &Vec::from_iter(failed_topics)).await?;
+    let outcomes = admin.resume(mirror, &failed_topics.into_iter().collect::<Vec<_>>()).await?;
     printout.failures.add(outcomes.iter().filter_map(TopicOutcome::refusal));
     let names = succeeded(&outcomes);
     if !names.is_empty() {

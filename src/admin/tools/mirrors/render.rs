@@ -159,7 +159,7 @@ mod tests {
             (row("t", 0, -1).with(|row| row.source.age_ms = Some(27_400)), "?"),
         ] {
             let text = table(std::slice::from_ref(&row), None);
-            let cells = Vec::from_iter(text.lines().last().unwrap().split_whitespace());
+            let cells: Vec<_> = text.lines().last().unwrap().split_whitespace().collect();
             assert_eq!(cells[5..], [expected, row.state.name()]);
         }
     }

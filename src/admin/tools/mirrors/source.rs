@@ -14,7 +14,7 @@ use crate::properties::read_properties;
 pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
     let context = || config.display().to_string();
     let settings = MirrorConfig::from_settings(&read_properties(config)?).with_context(context)?;
-    let servers = Vec::from_iter(settings.bootstrap_servers.iter().map(ToString::to_string));
+    let servers: Vec<_> = settings.bootstrap_servers.iter().map(ToString::to_string).collect();
     let client_id = format!("kafka-mirrors-{action}");
     Ok(ClientSettings { client_id, security: settings.security }.client(&servers.join(",")))
 }

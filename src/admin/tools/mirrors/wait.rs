@@ -23,7 +23,7 @@ pub(super) async fn report_unmatched(
     waits: bool,
     outcome: &mut Printout,
 ) -> Result<()> {
-    let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
+    let started: Vec<_> = outcome.started.iter().map(String::as_str).collect();
     for found in unmatched::find(admin, request, &started).await? {
         let explanation = wording::unmatched::explanation(&found);
         if !waits {

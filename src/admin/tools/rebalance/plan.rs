@@ -358,7 +358,10 @@ mod tests {
         assert_eq!(per_broker(&layout, "other", 6), [1; 6]);
         assert_eq!(layout.replicas[&TopicPartition::new("many", 0)].len(), 4);
         for replicas in layout.replicas.values().take(6) {
-            assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| &layout.racks[id])).len(), 3);
+            assert_eq!(
+                replicas.iter().map(|id| &layout.racks[id]).collect::<BTreeSet<_>>().len(),
+                3
+            );
         }
         assert_eq!(plan(&layout, &BTreeSet::new()).unwrap(), []);
     }
@@ -396,8 +399,8 @@ mod tests {
             let rack_count = racks.chars().collect::<BTreeSet<_>>().len();
             for (partition, replicas) in &layout.replicas {
                 let factor = before.replicas[partition].len();
-                assert_eq!(BTreeSet::from_iter(replicas).len(), factor, "seed {seed}");
-                let used = BTreeSet::from_iter(replicas.iter().map(|id| &layout.racks[id]));
+                assert_eq!(replicas.iter().collect::<BTreeSet<_>>().len(), factor, "seed {seed}");
+                let used: BTreeSet<_> = replicas.iter().map(|id| &layout.racks[id]).collect();
                 assert_eq!(used.len(), factor.min(rack_count), "seed {seed}");
             }
             for topic in ["", "t0"].into_iter().filter(|_| ["-----", "abcd"].contains(&racks)) {

@@ -98,7 +98,7 @@ pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
                 reassignment.to.len()
             )
         });
-    let raised: String = BTreeSet::from_iter(raised).into_iter().collect();
+    let raised: String = raised.collect::<BTreeSet<_>>().into_iter().collect();
     format!(
         "{}\n{raised}{}{running}: {} to copy, about {}.\n",
         columns(header, &rows, &[1], terminal_width()),

@@ -175,8 +175,9 @@ impl<'a> Watch<'a> {
                 let topic = topics::find(&topics, reassignment.partition.topic.as_str())?;
                 let index = usize::try_from(reassignment.partition.partition.0).ok()?;
                 let replicas = &topic.partitions.get(index)?.replicas;
-                (BTreeSet::from_iter(replicas) != BTreeSet::from_iter(&reassignment.to))
-                    .then_some((reassignment, replicas))
+                (replicas.iter().collect::<BTreeSet<_>>()
+                    != reassignment.to.iter().collect::<BTreeSet<_>>())
+                .then_some((reassignment, replicas))
             });
             let Some((planned, replicas)) = elsewhere else { return Ok(()) };
             if !wait.pause().await {

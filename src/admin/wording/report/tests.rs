@@ -246,7 +246,7 @@ fn source_without_a_response_is_reported_once_as_either_slow_or_failed() {
         let status = SourceStatus { errors: vec![error.encode()], ..Default::default() };
         let source = Observation { status, is_unconfirmed, ..Observation::default() };
         let report = Report::new(Description::default(), source, Removals::default());
-        Vec::from_iter(details(&report).iter().map(|detail| detail.code().to_owned()))
+        details(&report).iter().map(|detail| detail.code().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(codes(Problem::SourceTimedOut, true), ["source-too-slow"]);
     assert_eq!(codes(Problem::SourceUnreachable, false), ["source-not-checked"]);

@@ -70,7 +70,7 @@ fn expire(
         None => groups.modern(group_id).map(|group| group.client_ids()).unwrap_or_default(),
     };
     members.retain(|(id, _)| only.is_none_or(|only| only == id));
-    let clients = Vec::from_iter(members.into_iter().map(|(_, client_id)| client_id));
+    let clients: Vec<_> = members.into_iter().map(|(_, client_id)| client_id).collect();
     if clients.is_empty() {
         return clients;
     }

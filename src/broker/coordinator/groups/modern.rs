@@ -291,7 +291,7 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Gives all members an empty target, which is outdated at once.
     fn assign_nothing(&mut self) {
-        for id in Vec::from_iter(self.members.keys().cloned()) {
+        for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.set_target(&id, BTreeSet::new());
         }
         self.raise_epoch();
@@ -320,7 +320,7 @@ impl<P: Protocol> ModernGroup<P> {
         }
         let describe = |member: &MemberOf<P>| {
             let assigned = member.progress.assigned.keys();
-            let mut items = Vec::from_iter(assigned.map(|item| P::name_of(cx, item)));
+            let mut items: Vec<_> = assigned.map(|item| P::name_of(cx, item)).collect();
             items.sort();
             MemberAssignment { client_id: P::client_id(&member.profile).to_owned(), items }
         };

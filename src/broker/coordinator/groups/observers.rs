@@ -93,7 +93,7 @@ pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
         let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
         let items =
             known.flat_map(|owned| owned.partitions.iter().map(|at| (owned.topic.clone(), *at)));
-        let mut items = Vec::from_iter(items.take(REPORTED_PARTITIONS_MAX));
+        let mut items: Vec<_> = items.take(REPORTED_PARTITIONS_MAX).collect();
         items.sort();
         MemberAssignment { client_id: member.client_id.clone(), items }
     };

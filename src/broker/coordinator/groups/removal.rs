@@ -125,7 +125,7 @@ impl Context<'_> {
     /// The partitions of one group among [`Context::pending_offsets`].
     pub(super) fn pending_places(&self, of: &str) -> BTreeSet<Place> {
         let open = self.offsets.transactional.of(of).filter(|(_, can_commit)| *can_commit);
-        let mut places = BTreeSet::from_iter(open.map(|(place, _)| place));
+        let mut places: BTreeSet<_> = open.map(|(place, _)| place).collect();
         for pending in self.pending.values() {
             if let Pending::Offsets { group_id, commit, .. } = pending
                 && group_id == of

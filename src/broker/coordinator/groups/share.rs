@@ -119,7 +119,7 @@ impl GroupMachine {
                 Ok(GroupResponse::ShareStateRecorded)
             }
             (ShareCommand::Deleted(topics), Some(group)) => {
-                let topics = BTreeSet::from_iter(topics);
+                let topics: BTreeSet<_> = topics.into_iter().collect();
                 group.forget(|id, topic| topic.is_deleting && topics.contains(&id));
                 Ok(GroupResponse::ShareStateRecorded)
             }
@@ -286,7 +286,8 @@ impl ShareGroup {
         }
         let mut targets = vec![Partitions::new(); members.len()];
         for (subscribers, partitions) in pools {
-            let previous = Vec::from_iter(subscribers.iter().map(|index| &members[*index].target));
+            let previous: Vec<_> =
+                subscribers.iter().map(|index| &members[*index].target).collect();
             let assignments = assignor::assign(&partitions, &previous);
             for (index, assigned) in subscribers.iter().zip(assignments) {
                 targets[*index].extend(assigned);

@@ -282,10 +282,10 @@ impl StreamsGroup {
         });
         let targets = assignor::assign(
             &layout.tasks(topology),
-            &Vec::from_iter(candidates),
+            &candidates.collect::<Vec<_>>(),
             settings.standby_replicas,
         );
-        let member_ids = Vec::from_iter(self.members().keys().cloned());
+        let member_ids: Vec<_> = self.members().keys().cloned().collect();
         for (id, target) in member_ids.iter().zip(targets) {
             self.set_target(id, target);
         }

@@ -47,7 +47,7 @@ fn acknowledge(
         last_offset,
         acknowledge_types: types.to_vec(),
     });
-    partition.acknowledge(&member.into(), &Vec::from_iter(batches))
+    partition.acknowledge(&member.into(), &batches.collect::<Vec<_>>())
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn state_survives_late_writes_snapshots_and_pruning_until_its_topic_is_deleted()
         assert_eq!(coordinator.reloaded_from(0), state);
     }
     // The second byte of a key is the record type: 0 for a snapshot, and 1 for an update.
-    let record_types = Vec::from_iter(coordinator.log.iter().map(|record| record.key[1]));
+    let record_types: Vec<_> = coordinator.log.iter().map(|record| record.key[1]).collect();
     assert_eq!(record_types, [0, 0, 1, 1, 0, 1]);
     assert!(coordinator.run(ShareStateCommand::Snapshot { log_records: 1 }).is_err());
     coordinator.run(ShareStateCommand::Snapshot { log_records: 6 }).unwrap();

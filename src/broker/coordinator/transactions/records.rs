@@ -101,7 +101,7 @@ fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRec
     let partitions = value.transaction_partitions.take().into_iter().flatten().flat_map(|of| {
         of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
     });
-    let partitions = Vec::from_iter(partitions);
+    let partitions: Vec<_> = partitions.collect();
     let standby = StandbyState::read(&value, &partitions);
     let standby = standby.ok_or_else(|| UnreadableRecord::Malformed {
         record_type: RECORD_TYPE,

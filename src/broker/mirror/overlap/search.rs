@@ -177,9 +177,8 @@ mod tests {
         for (kept, divergence) in
             (0..1 << 10).flat_map(|kept| (0..=10).map(move |at| (kept, 4 * at)))
         {
-            let shared = Vec::from_iter(
-                (0..10_i64).filter(|bit| kept & (1 << bit) != 0).map(|bit| 4 * bit + 3),
-            );
+            let shared: Vec<_> =
+                (0..10_i64).filter(|bit| kept & (1 << bit) != 0).map(|bit| 4 * bit + 3).collect();
             let mut search = Search::new(Offset(0)..Offset(40));
             while let Some(Probe { from, offsets }) = search.probe() {
                 let overlap = match shared.iter().find(|at| (from.0..offsets.end.0).contains(*at))

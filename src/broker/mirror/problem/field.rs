@@ -56,7 +56,7 @@ impl<T> List<T> {
     /// Keeps up to `limit` items, and counts the rest.
     pub fn first(limit: usize, all: impl IntoIterator<Item = T>) -> List<T> {
         let mut all = all.into_iter().fuse();
-        let items = Vec::from_iter(all.by_ref().take(limit));
+        let items: Vec<_> = all.by_ref().take(limit).collect();
         List { count: items.len() + all.count(), items }
     }
 
@@ -79,7 +79,8 @@ impl<T> List<T> {
 
 impl<T: Field> Field for List<T> {
     fn to_json(&self) -> Value {
-        json!({"items": Vec::from_iter(self.items.iter().map(T::to_json)), "count": self.count})
+        let items: Vec<_> = self.items.iter().map(T::to_json).collect();
+        json!({"items": items, "count": self.count})
     }
 
     fn from_json(json: &Value) -> Option<Self> {
@@ -105,7 +106,7 @@ impl<T: Field> Field for List<T> {
 
 impl<T: Show> Show for List<T> {
     fn show(&self, style: Style) -> String {
-        let items = Vec::from_iter(self.items.iter().map(|item| item.show(style)));
+        let items: Vec<_> = self.items.iter().map(|item| item.show(style)).collect();
         let shown = items.join(style.separator);
         match self.count.saturating_sub(items.len()) {
             0 => shown,

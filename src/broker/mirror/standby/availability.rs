@@ -192,7 +192,10 @@ mod tests {
 
     /// Returns the duration of the outage afterwards.
     fn probe(known: &mut Availability, fault: Option<Fault>, now: i64) -> Option<i64> {
-        known.on_probe(&BTreeMap::from_iter(fault.map(|fault| (ID, fault))), TimestampMs(now));
+        known.on_probe(
+            &fault.map(|fault| (ID, fault)).into_iter().collect::<BTreeMap<_, _>>(),
+            TimestampMs(now),
+        );
         known.outage(ID).map(|outage| outage.duration_ms)
     }
 

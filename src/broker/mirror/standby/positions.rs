@@ -58,7 +58,7 @@ impl Translation {
         groups: impl IntoIterator<Item = (&'a str, Point)>,
     ) -> Translation {
         let mut translation = Translation::equal_up_to(equal_end);
-        let mut points = Vec::from_iter(points);
+        let mut points: Vec<_> = points.into_iter().collect();
         points.sort_unstable();
         points.dedup_by_key(|point| point.old);
         for point in points {

@@ -75,7 +75,7 @@ impl Forwarding {
             rows.iter().all(|(_, row)| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
         let observed_ms = rows.iter().map(|(_, row)| observed_ms(row)).min();
         let written = rows.iter().filter(|(_, row)| has_direct_writers(row));
-        let topics = BTreeSet::from_iter(written.map(|(topic, _)| *topic));
+        let topics: BTreeSet<_> = written.map(|(topic, _)| *topic).collect();
         let record_counts = writers.iter().map(|writer| writer.records);
         let direct_records = record_counts.fold(0, i64::saturating_add);
         Forwarding {
@@ -145,14 +145,19 @@ mod tests {
     #[test]
     fn direct_writers_are_added_up_across_partitions_with_the_latest_first() {
         let rows = [row(&[(-1, 5_000), (7, 9_000)]), row(&[]), row(&[(7, 0)])];
-        let found = Forwarding::of(&Vec::from_iter(["a", "b", "c"].into_iter().zip(&rows)), true);
+        let found =
+            Forwarding::of(&["a", "b", "c"].into_iter().zip(&rows).collect::<Vec<_>>(), true);
         assert_eq!(found.direct_topics, ["a", "c"]);
         let expected = [
             "producer id 7 (4 records, the last 0 s ago)",
             "producers without an id (2 records, the last 5 s ago)",
         ];
         assert_eq!(
-            Vec::from_iter(found.direct_writers.iter().map(|writer| writer.item().to_string())),
+            found
+                .direct_writers
+                .iter()
+                .map(|writer| writer.item().to_string())
+                .collect::<Vec<_>>(),
             expected
         );
         assert_eq!(found.direct_records, 6);

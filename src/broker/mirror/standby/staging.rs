@@ -128,7 +128,7 @@ pub fn verified_replicas(
     }
     check_log(required, leaders)?;
     let verified = logs.iter().filter(|(_, log)| check_log(required, log).is_ok());
-    let verified = Vec::from_iter(verified.map(|(id, _)| *id));
+    let verified: Vec<_> = verified.map(|(id, _)| *id).collect();
     if verified.len() < replicas_min {
         return Err(SwapObstacle::TooFewReplicas);
     }

@@ -119,7 +119,11 @@ pub fn decide(facts: &Facts<'_>) -> Readiness {
             since_ms: copy.since_ms.or(outage.map(|outage| outage.since_ms)),
             behind_ms: copy.behind_ms,
             lag: copy.lag,
-            topics: BTreeSet::from_iter(facts.partitions.iter().map(|partition| partition.topic))
+            topics: facts
+                .partitions
+                .iter()
+                .map(|partition| partition.topic)
+                .collect::<BTreeSet<_>>()
                 .len(),
             forwarding: copy.forwarding,
             automatic_failover: facts.automatic_failover.clone(),
@@ -171,7 +175,7 @@ fn situation(
 /// Sorts the findings, worst first. A subject that has a fault is not also listed as OK.
 fn ranked(mut findings: Vec<Finding>) -> Vec<Finding> {
     let faults = findings.iter().filter(|finding| finding.severity != Severity::Ok);
-    let faulty = Vec::from_iter(faults.map(|finding| finding.subject));
+    let faulty: Vec<_> = faults.map(|finding| finding.subject).collect();
     findings
         .retain(|finding| finding.severity != Severity::Ok || !faulty.contains(&finding.subject));
     findings.sort_by_key(|finding| (finding.severity, finding.subject));

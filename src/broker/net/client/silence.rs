@@ -48,9 +48,13 @@ impl Client {
 
     /// Sends a probe on every open connection, and closes those on which nothing arrives.
     async fn close_silent_connections(&self) {
-        let mut open = Vec::from_iter(
-            self.inner.connections.lock().values().filter_map(|link| link.open_connection()),
-        );
+        let mut open: Vec<_> = self
+            .inner
+            .connections
+            .lock()
+            .values()
+            .filter_map(|link| link.open_connection())
+            .collect();
         open.extend(self.inner.bootstrap.iter().filter_map(Reconnecting::open_connection));
         // All are closed together, because closing one can make the caller drop this future.
         let verdicts = join_all(open.iter().map(ignores_probe)).await;

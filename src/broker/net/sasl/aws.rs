@@ -88,8 +88,8 @@ impl AwsSigner {
         match self.mechanism {
             AwsMechanism::MskIam => {
                 let query = signed_query(&host, &region, &credential)?.into_iter();
-                let mut message =
-                    Value::from_iter(query.map(|(name, value)| (name.to_lowercase(), value)));
+                let mut message: Value =
+                    query.map(|(name, value)| (name.to_lowercase(), value)).collect();
                 message["version"] = "2020_10_22".into();
                 message["host"] = host.into();
                 message["user-agent"] = USER_AGENT.into();
@@ -118,7 +118,7 @@ fn is_allowed(host: &str, access: &SecretAccess) -> bool {
 
 /// Other names below `amazonaws.com` can lead to the machines of any customer.
 fn is_msk_host(host: &str) -> bool {
-    let labels = Vec::from_iter(host.strip_suffix(".cn").unwrap_or(host).split('.'));
+    let labels: Vec<_> = host.strip_suffix(".cn").unwrap_or(host).split('.').collect();
     matches!(
         labels[..],
         [.., "kafka" | "kafka-serverless", region, "amazonaws", "com"] if is_aws_region(region)

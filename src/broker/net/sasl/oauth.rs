@@ -141,7 +141,7 @@ pub(super) fn bearer_message(token: &str, extensions: &[(String, String)]) -> St
 /// The message that presents a new unsigned token.
 pub(super) fn unsigned_message(token: &UnsignedToken) -> String {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let mut claims = Value::from_iter(token.claims.clone());
+    let mut claims: Value = token.claims.clone().into_iter().collect();
     claims["iat"] = now.into();
     claims["exp"] = (now + u64::from(token.lifetime_seconds)).into();
     let [header, claims] =

@@ -115,7 +115,7 @@ impl SaslServer {
 
 /// PLAIN (RFC 4616). Returns the user.
 fn check_password(users: &BTreeMap<String, Secret>, message: &str) -> Result<String, LoginError> {
-    let [acting_as, user, password] = Vec::from_iter(message.splitn(4, '\0'))[..] else {
+    let [acting_as, user, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
         return Err(LoginError::Malformed);
     };
     // Hashes have one length, so the comparison reveals nothing about the password's.
@@ -148,7 +148,7 @@ fn check_acting_as(acting_as: &str, user: &str) -> Result<(), LoginError> {
 
 /// Returns the authorization id of a GS2 header without channel binding (RFC 5801), and the rest.
 fn split_header(message: &str) -> Result<(String, &str), LoginError> {
-    let ["n" | "y", id, rest] = Vec::from_iter(message.splitn(3, ','))[..] else {
+    let ["n" | "y", id, rest] = message.splitn(3, ',').collect::<Vec<_>>()[..] else {
         return Err(LoginError::Malformed);
     };
     let name =

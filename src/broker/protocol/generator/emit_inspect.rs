@@ -12,16 +12,20 @@ pub fn inspect(messages: &[Message], apis: &[Api<'_>]) -> String {
     };
     for message in messages {
         for definition in structs(message) {
-            let names =
-                Vec::from_iter(definition.fields.iter().map(|field| snake(&field.name))).join(" ");
+            let names = definition
+                .fields
+                .iter()
+                .map(|field| snake(&field.name))
+                .collect::<Vec<_>>()
+                .join(" ");
             let values =
                 definition.fields.iter().map(|field| format!("&self.{}", field_name(field)));
-            let body = format!("fields({names:?}, &[{}])", Vec::from_iter(values).join(", "));
+            let body = format!("fields({names:?}, &[{}])", values.collect::<Vec<_>>().join(", "));
             emit(&format!("messages::{}::{}", snake(&message.name), definition.name), body);
         }
     }
     let arms = apis.iter().map(|api| format!("Self::{}(message) => message.inspect(),", api.name));
-    let body = format!("match self {{ {} }}", Vec::from_iter(arms).join("\n"));
+    let body = format!("match self {{ {} }}", arms.collect::<Vec<_>>().join("\n"));
     emit("api::Request", body.clone());
     emit("api::Response", body);
     out

@@ -172,20 +172,23 @@ fn select(
     null_fails: Option<&str>,
 ) -> String {
     let lists = request.item_lists(fields);
-    let mut terms = Vec::from_iter(lists.iter().map(|list| {
-        let items =
-            select(request, request.fields_of(list), list.versions.intersect(within), None);
-        let keep = format!("|it| {{ {} {items} }}", narrow(&request.values_of(list)));
-        let name = field_name(list);
-        let null_fails = null_fails.unwrap_or("true");
-        match list.nullable.is_empty() {
-            true => format!("retain(&mut it.{name}, {keep})"),
-            false => format!(
-                "(match &mut it.{name} {{ \
+    let mut terms: Vec<_> = lists
+        .iter()
+        .map(|list| {
+            let items =
+                select(request, request.fields_of(list), list.versions.intersect(within), None);
+            let keep = format!("|it| {{ {} {items} }}", narrow(&request.values_of(list)));
+            let name = field_name(list);
+            let null_fails = null_fails.unwrap_or("true");
+            match list.nullable.is_empty() {
+                true => format!("retain(&mut it.{name}, {keep})"),
+                false => format!(
+                    "(match &mut it.{name} {{ \
                  Some(list) => retain(list, {keep}), None => {null_fails} && keep(item) }})"
-            ),
-        }
-    }));
+                ),
+            }
+        })
+        .collect();
     // In versions without a list, the struct itself is the item.
     let spans = lists.iter().map(|list| list.versions);
     let span = spans.reduce(|one, other| Versions {

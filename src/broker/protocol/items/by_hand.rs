@@ -84,7 +84,7 @@ pub(super) fn refuse_alter_user_scram_credentials(
     request: &AlterUserScramCredentialsRequest,
     refusal: ItemRefusal<'_>,
 ) -> AlterUserScramCredentialsResponse {
-    let mut users = BTreeSet::from_iter(request.deletions.iter().map(|deletion| &deletion.name));
+    let mut users: BTreeSet<_> = request.deletions.iter().map(|deletion| &deletion.name).collect();
     users.extend(request.upsertions.iter().map(|upsertion| &upsertion.name));
     let mut response = AlterUserScramCredentialsResponse::default();
     each(users, &mut response.results, |user, result| {

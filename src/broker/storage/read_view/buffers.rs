@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn unused_buffers_are_bounded() {
         static POOL: BufferPool = BufferPool::new();
-        drop(Vec::from_iter((0..100).map(|_| fill(&POOL, 1, 1))));
+        drop((0..100).map(|_| fill(&POOL, 1, 1)).collect::<Vec<_>>());
         assert_eq!(POOL.free.lock().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
     }
 }

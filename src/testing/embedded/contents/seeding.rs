@@ -43,10 +43,13 @@ pub async fn seed(
         }
         ledger.save(ledger_path).await?;
         crash_point("seeding-planned");
-        let appends = Vec::from_iter(writes.into_iter().map(|(at, (records, _))| async move {
-            let appended = client.append(&at, producer, &records).await;
-            appended.map(drop).with_context(|| format!("cannot seed {at}"))
-        }));
+        let appends: Vec<_> = writes
+            .into_iter()
+            .map(|(at, (records, _))| async move {
+                let appended = client.append(&at, producer, &records).await;
+                appended.map(drop).with_context(|| format!("cannot seed {at}"))
+            })
+            .collect();
         stream::iter(appends).buffer_unordered(WRITES_MAX).try_collect::<()>().await?;
         crash_point("seeding-written");
         ledger.complete_pending();

@@ -54,9 +54,9 @@ impl Place {
             |parent: &&Path| parent.starts_with(root) && parent.has_root() == root.has_root();
         let parents = importer.file.ancestors().skip(2).take_while(is_inside);
         let directories = importer.file.parent().into_iter().chain(parents);
-        let paths = Vec::from_iter(directories.map(|directory| directory.join(name)));
+        let paths: Vec<_> = directories.map(|directory| directory.join(name)).collect();
         let Some(path) = paths.iter().find(|path| path.is_file()) else {
-            let tried = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+            let tried: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
             let importer = importer.file.display();
             let tried = tried.join(" or ");
             return Err(self.error(format!("{importer} imports '{name}': expected it at {tried}")));

@@ -65,9 +65,9 @@ impl SeedRecord {
     /// Recognises the record after a restart, wherever it is in the file and whatever its schema.
     pub(crate) fn fingerprint(&self) -> u64 {
         let headers = self.headers.iter().map(|header| (&*header.key, header.value.as_deref()));
-        let content = json!([self.key, self.value, Vec::from_iter(headers), self.partition]);
+        let content = json!([self.key, self.value, headers.collect::<Vec<_>>(), self.partition]);
         let extras = self.extras.iter().flat_map(|(name, text)| [*name, text.as_str()]);
-        let hash = digest(&SHA256, format!("{content}{}", String::from_iter(extras)).as_bytes());
+        let hash = digest(&SHA256, format!("{content}{}", extras.collect::<String>()).as_bytes());
         u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
     }
 

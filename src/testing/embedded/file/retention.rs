@@ -71,8 +71,7 @@ impl ClusterFile {
             }
         }
         if current != earlier {
-            let text =
-                String::from_iter(current.iter().map(|(key, new)| format!("{key}={new}\n")));
+            let text: String = current.iter().map(|(key, new)| format!("{key}={new}\n")).collect();
             Disk::os().write_atomically(&path, text.as_bytes()).with_context(failed)?;
         }
         warnings.dedup();

@@ -76,15 +76,16 @@ impl ClusterFile {
         let single = self.node_settings.iter().map(|(id, settings)| (Some(*id), settings));
         let mut warnings = Vec::new();
         for (node, settings) in [(None, &self.settings)].into_iter().chain(single) {
-            let mut faults =
-                Vec::from_iter(settings.keys().filter_map(|key| misplaced(spec, node, key)));
+            let mut faults: Vec<_> =
+                settings.keys().filter_map(|key| misplaced(spec, node, key)).collect();
             if faults.is_empty() {
                 match spec.check(node, strict) {
                     Ok(warning) => warnings.extend(warning.filter(|new| !warnings.contains(new))),
                     Err(error) => faults.extend(error.faults().iter().map(Fault::to_string)),
                 }
             }
-            let faults = Vec::from_iter(faults.into_iter().map(|fault| self.locate(node, fault)));
+            let faults: Vec<_> =
+                faults.into_iter().map(|fault| self.locate(node, fault)).collect();
             ensure!(faults.is_empty(), "{}", faults.join("\n"));
         }
         Ok(warnings)

@@ -100,7 +100,7 @@ fn records_without_a_schema_keep_their_text() {
     let values =
         file.topics[0].records.iter().map(|record| Some(&*record.value_part.as_ref()?.bytes));
     let expected = [Some(r#"{"z":1.10,"a":["007","1",true]}"#), Some("hello"), Some("😀"), None];
-    assert_eq!(Vec::from_iter(values), expected.map(|text| text.map(str::as_bytes)));
+    assert_eq!(values.collect::<Vec<_>>(), expected.map(|text| text.map(str::as_bytes)));
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn merged_entries_yield_to_own_ones_and_to_options() {
     file.add_topic("t:4:cleanup.policy=compact,delete,retention.ms=5".parse().unwrap());
     let [DeclaredTopic { topic, .. }] = &file.topics[..] else { panic!("{file:?}") };
     assert_eq!((topic.partitions, topic.replicas), (Some(4), Some(1)));
-    assert_eq!(Vec::from_iter(topic.settings.values()), ["compact,delete", "5"]);
+    assert_eq!(topic.settings.values().collect::<Vec<_>>(), ["compact,delete", "5"]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn subject_is_registered_after_its_references() {
     let list = "{type: avro, text: {type: array, items: Order}, references: {Order: order}}";
     let file = read(&format!("schemas: {{list: {list}, order: order.avsc}}")).unwrap();
     let names = file.subjects.iter().map(|subject| subject.name.as_str());
-    assert_eq!(Vec::from_iter(names), ["order", "list"]);
+    assert_eq!(names.collect::<Vec<_>>(), ["order", "list"]);
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn nesting_and_aliases_are_bounded() {
     assert!(read(&"- ".repeat(100_000)).is_err());
     for uses in [1, 9] {
         let level = |n| format!("x-{n}: &a{n} [{}]\n", format!("*a{} ,", n - 1).repeat(uses));
-        let levels = String::from_iter((1..100).map(level));
+        let levels: String = (1..100).map(level).collect();
         let error = read(&format!("x-0: &a0 {}\n{levels}", "x".repeat(999))).unwrap_err();
         assert!(error.to_string().contains("the aliases"), "{error}");
     }

@@ -143,13 +143,13 @@ impl Node {
             Content::Scalar { text, is_quoted: false } if is_literal(text) => text.clone(),
             Content::Scalar { text, .. } => Value::from(text.as_str()).to_string(),
             Content::List(items) => {
-                format!("[{}]", Vec::from_iter(items.iter().map(Node::json)).join(","))
+                format!("[{}]", items.iter().map(Node::json).collect::<Vec<_>>().join(","))
             }
             Content::Map(entries) => {
                 let member = |entry: &Entry| {
                     format!("{}:{}", Value::from(entry.key.as_str()), entry.value.json())
                 };
-                format!("{{{}}}", Vec::from_iter(entries.iter().map(member)).join(","))
+                format!("{{{}}}", entries.iter().map(member).collect::<Vec<_>>().join(","))
             }
         }
     }

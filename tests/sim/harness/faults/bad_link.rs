@@ -32,7 +32,7 @@ impl HeaderBit {
         let field = pick(random, &[0..8, 0..8, 8..12, 12..16, 16..17]);
         match random.next_u64() % 3 {
             0 => HeaderBit {
-                byte: pick(random, &Vec::from_iter(field)),
+                byte: pick(random, &field.collect::<Vec<_>>()),
                 mask: 1 << (random.next_u64() % 8),
             },
             _ => HeaderBit { byte: field.end - 1, mask: 1 << (random.next_u64() % 4) },

@@ -53,8 +53,8 @@ impl Mover {
     pub async fn move_everything(&self, target: &[NodeId]) {
         let until = Instant::now() + WAIT_TIMEOUT;
         loop {
-            let nodes = Vec::from_iter(self.running.lock().unwrap().values().cloned());
-            let images = Vec::from_iter(nodes.iter().map(|node| node.host.image()));
+            let nodes: Vec<_> = self.running.lock().unwrap().values().cloned().collect();
+            let images: Vec<_> = nodes.iter().map(|node| node.host.image()).collect();
             let mut all = images.iter().flat_map(|image| image.topics.partitions());
             let pending = all.find(|(_, partition)| {
                 partition.replicas != target || partition.reassignment.is_some()
@@ -74,7 +74,7 @@ impl Mover {
     }
 
     async fn request(&self, partitions: &[(String, i32)], target: Option<&[NodeId]>) -> bool {
-        let replicas = target.map(|target| Vec::from_iter(target.iter().map(|id| id.0)));
+        let replicas = target.map(|target| target.iter().map(|id| id.0).collect::<Vec<_>>());
         let topics = partitions.iter().map(|(name, index)| ReassignableTopic {
             name: name.clone(),
             partitions: vec![ReassignablePartition {

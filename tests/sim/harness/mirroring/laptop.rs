@@ -77,7 +77,7 @@ impl Laptop {
     /// Whether a command has printed this phrase, wherever the lines were broken.
     pub fn has_shown(&self, phrase: &str) -> bool {
         let text = self.standard_error.lock().unwrap();
-        Vec::from_iter(text.split_whitespace()).join(" ").contains(phrase)
+        text.split_whitespace().collect::<Vec<_>>().join(" ").contains(phrase)
     }
 
     /// Returns the text that the commands have printed, and forgets it.

@@ -212,7 +212,7 @@ impl Site {
         let request = DescribeMirrorDetailsRequest::default();
         let response: DescribeMirrorDetailsResponse = self.call_any(request).await?;
         let topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
-        let found = Vec::from_iter(topics.flat_map(|topic| topic.problems).map(Problem::decode));
+        let found: Vec<_> = topics.flat_map(|topic| topic.problems).map(Problem::decode).collect();
         if found.iter().any(is_expected) { Ok(()) } else { Err(format!("{found:?}")) }
     }
 

@@ -73,7 +73,7 @@ impl Workload {
 
     /// Checks that a log has each of this workload's acknowledged values once and in order.
     pub fn check(&self, partition: i32, log: &Records) {
-        let own = Vec::from_iter(log.values().copied().filter(|value| self.owns(*value)));
+        let own: Vec<_> = log.values().copied().filter(|value| self.owns(*value)).collect();
         assert_eq!(own, self.acknowledged(partition), "lost, doubled or reordered in {log:?}");
     }
 
@@ -106,7 +106,7 @@ impl Workload {
     pub async fn write_batch(&mut self, site: &Site) -> Result<(), ReadOnly> {
         let partition = self.pick(self.partitions.clone());
         let count = self.pick(1..4);
-        let values = Vec::from_iter((0..count).map(|_| self.new_value()));
+        let values: Vec<_> = (0..count).map(|_| self.new_value()).collect();
         // Neither cluster hands out this id during a story.
         let id = ProducerId((self.number * VALUES).cast_signed());
         let sequence = self.sequences.entry(partition).or_default();

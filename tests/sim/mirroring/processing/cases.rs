@@ -98,7 +98,7 @@ fn describe_and_check_name_the_partition_that_holds_the_offsets_back() {
         let response = processing.describe().await.unwrap();
         let described = &response.mirrors[0];
         let errors = described.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
-        let errors = Vec::from_iter(errors.map(Problem::decode));
+        let errors: Vec<_> = errors.map(Problem::decode).collect();
         assert!(errors.iter().any(names_the_delayed_partition), "{errors:?}");
         let request = CheckMirrorRequest { mirror_name: MIRROR.to_owned(), timeout_ms: 0 };
         let checked: CheckMirrorResponse =

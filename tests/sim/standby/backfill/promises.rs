@@ -55,7 +55,7 @@ impl Story<'_> {
         self.on_standby.check(logs.partition, &received);
         self.only_at_source.check(logs.partition, &received);
         let mirrored = received.values().copied().filter(|value| self.mirrored.owns(*value));
-        let mirrored = Vec::from_iter(mirrored);
+        let mirrored: Vec<_> = mirrored.collect();
         let mut expected = self.mirrored.acknowledged(logs.partition);
         if self.plan.failover == Failover::LostTail {
             // Below the source's log start, a lost record cannot be told from a deleted one.

@@ -33,7 +33,7 @@ const POSITION: i64 = 310;
 const RETENTION_WAIT: Duration = Duration::from_secs(330);
 
 async fn write(site: &Site, values: Range<u64>, per_batch: usize) {
-    for batch in Vec::from_iter(values).chunks(per_batch) {
+    for batch in values.collect::<Vec<_>>().chunks(per_batch) {
         site.write(&TopicPartition::new(TOPIC, 0), BatchBuilder::new(), batch).await.unwrap();
     }
 }
@@ -263,8 +263,8 @@ fn purge_during_last_run(prepare: impl AsyncFn(&mut Story<'_>)) {
             for site in [&story.pair.source, &story.pair.standby] {
                 let records = settled_records(site, 0).await;
                 let position = site.committed(0).await.unwrap();
-                let unread = Vec::from_iter(records.range(position..).map(|(_, value)| *value));
-                assert!(unread.ends_with(&Vec::from_iter(1_005..1_010)), "{unread:?}");
+                let unread: Vec<_> = records.range(position..).map(|(_, value)| *value).collect();
+                assert!(unread.ends_with(&(1_005..1_010).collect::<Vec<_>>()), "{unread:?}");
             }
         });
         assert!(was_purged.get() || fetch > 0, "the run reads records");

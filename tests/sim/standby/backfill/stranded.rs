@@ -199,7 +199,7 @@ fn transaction_that_both_clusters_committed_is_neither_backfilled_nor_exported()
         let mut command = draining_command(pair);
         Box::pin(command.repeat(0)).await;
         assert_eq!(values(&pair.source).await, [1, 2, 3, 4, 5, 6]);
-        assert_eq!(Vec::from_iter(command.exported.take()), [5]);
+        assert_eq!(command.exported.take().into_iter().collect::<Vec<_>>(), [5]);
         start(&pair.standby, &pair.source, Start::Keep).await;
     });
 }

@@ -66,7 +66,7 @@ impl NewTopic {
             let setting = image.configs.topic_settings(NEW_TOPIC).get(SETTING).cloned();
             assert_eq!(setting.as_deref(), Some(SETTING_VALUE), "{SETTING} on {name}");
             let records = site.visible_records(&TopicPartition::new(NEW_TOPIC, 0));
-            let values = Vec::from_iter(records.values().copied());
+            let values: Vec<_> = records.values().copied().collect();
             assert_eq!(values, self.acknowledged, "the records on {name}");
             let last_offset = records.keys().next_back().copied();
             assert_eq!(site.committed_by(GROUP, 0).await, last_offset, "the group on {name}");

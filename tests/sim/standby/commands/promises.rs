@@ -45,7 +45,7 @@ impl RoundTrip<'_> {
     /// Exactly these topics are mirrored, and the bootstrap port leads to Kafka.
     pub async fn check_following(&self, topics: &[&str]) {
         let rows = self.rows().await;
-        let mirrored = BTreeSet::from_iter(rows.iter().map(|row| row.topic.as_str()));
+        let mirrored: BTreeSet<_> = rows.iter().map(|row| row.topic.as_str()).collect();
         assert_eq!(mirrored, topics.iter().copied().collect());
         assert!(rows.iter().all(|row| row.mirror_status.stopped_patterns.is_empty()));
         self.check_rows(&rows, MirroringState::Mirroring, BootstrapTarget::Source);
@@ -94,14 +94,14 @@ impl RoundTrip<'_> {
     pub async fn check_kafka(&self) {
         let Pair { source: kafka, standby, .. } = self.pair;
         let workloads = [&self.mirrored, &self.only_on_kafka, &self.on_standby, &self.returned];
-        let exported =
-            BTreeSet::from_iter(self.laptops.iter().flat_map(|laptop| laptop.exported()));
+        let exported: BTreeSet<_> =
+            self.laptops.iter().flat_map(|laptop| laptop.exported()).collect();
         for partition in self.pair.partitions() {
             let log = settled_records(kafka, partition).await;
             let acknowledged = workloads.iter().flat_map(|work| work.acknowledged(partition));
             let (deleted, expected): (Vec<u64>, Vec<u64>) =
                 acknowledged.partition(|value| self.deleted.contains(value));
-            assert_eq!(Vec::from_iter(log.values().copied()), expected, "Kafka's records");
+            assert_eq!(log.values().copied().collect::<Vec<_>>(), expected, "Kafka's records");
             let copy = settled_records(standby, partition).await;
             let discarded =
                 deleted.into_iter().filter(|value| !copy.values().any(|kept| kept == value));

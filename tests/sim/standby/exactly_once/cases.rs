@@ -86,7 +86,7 @@ async fn expect(site: &Site, numbers: &[u64]) {
 async fn expect_stored(site: &Site, numbers: &[u64]) {
     let reader = reader(site);
     for target in partitions(&[COPIES]) {
-        let values = Vec::from_iter(reader.read_all(&target).await.into_values());
+        let values: Vec<_> = reader.read_all(&target).await.into_values().collect();
         assert_eq!(values, numbers, "the records of {target}");
     }
     let offset = site.committed(0).await.map(i64::unsigned_abs);

@@ -136,7 +136,7 @@ async fn create_topics(source: &Site) {
     }
     source.set(TOPIC_RESOURCE, STATUS, "cleanup.policy", "compact").await;
     for (input, first) in partitions(&[TOPIC]).iter().zip([0, INPUTS]) {
-        let values = Vec::from_iter(first..first + INPUTS);
+        let values: Vec<_> = (first..first + INPUTS).collect();
         source.write(input, BatchBuilder::new(), &values).await.unwrap();
     }
 }
@@ -236,7 +236,7 @@ impl Clusters {
                 self.pair.standby.call_any(DescribeMirrorDetailsRequest::default()).await?;
             let topics = response.mirrors.iter().flat_map(|mirror| &mirror.topics);
             let rows = topics.flat_map(|topic| &topic.partitions);
-            let states = Vec::from_iter(rows.map(|row| (&row.state, &row.reason)));
+            let states: Vec<_> = rows.map(|row| (&row.state, &row.reason)).collect();
             let count = states.iter().filter(|(found, _)| *found == state).count();
             (count == partitions(&TOPICS).len()).then_some(()).ok_or(format!("{states:?}"))
         })

@@ -47,7 +47,7 @@ pub async fn replace_status(story: &Story<'_>) {
 /// The keys whose latest value is from [`replace_status`].
 async fn replaced_keys(site: &Site) -> BTreeSet<u64> {
     let values = reader(site).read_all(&TopicPartition::new(STATUS, 0)).await.into_values();
-    let latest = BTreeMap::from_iter(values.map(|value| (value / 2, value)));
+    let latest: BTreeMap<_, _> = values.map(|value| (value / 2, value)).collect();
     latest.into_iter().filter(|(_, value)| value % 2 == 1).map(|(key, _)| key).collect()
 }
 

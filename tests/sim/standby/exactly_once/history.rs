@@ -118,7 +118,7 @@ impl Contents {
 
 /// The inputs that these outputs stem from, sorted.
 fn inputs_of<'a>(values: impl Iterator<Item = &'a u64>) -> Vec<u64> {
-    let mut inputs = Vec::from_iter(values.map(|value| Value::decode(*value).input));
+    let mut inputs: Vec<_> = values.map(|value| Value::decode(*value).input).collect();
     inputs.sort_unstable();
     inputs
 }

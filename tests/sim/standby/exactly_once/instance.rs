@@ -178,8 +178,8 @@ impl Instance {
     ) -> Result<(), ErrorCode> {
         let (number, outputs) = self.transform(&inputs);
         let with_position = |input: TopicPartition| (input.clone(), self.tasks[&input].position);
-        let offsets = Vec::from_iter(inputs.into_keys().map(with_position));
-        let values = Vec::from_iter(outputs.iter().map(|output| output.value));
+        let offsets: Vec<_> = inputs.into_keys().map(with_position).collect();
+        let values: Vec<_> = outputs.iter().map(|output| output.value).collect();
         self.connection.note(&format!("transaction {number} has {values:?} and {offsets:?}"));
         let aborts = self.shared().aborts_all || self.random.next_u64().is_multiple_of(12);
         match self.write(producer, &outputs, &offsets).await {

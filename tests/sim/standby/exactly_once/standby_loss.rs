@@ -39,7 +39,7 @@ fn many_seeds_of_standby_losses() {
     let counts = counts.into_inner().unwrap();
     eprintln!("the number of seeds with each event: {counts:?}");
     if seeds(2_000).count() >= SEEDS_FOR_ALL_EVENTS {
-        let missing = Vec::from_iter(Event::all().filter(|event| !counts.contains_key(event)));
+        let missing: Vec<_> = Event::all().filter(|event| !counts.contains_key(event)).collect();
         assert!(missing.is_empty(), "no seed had {missing:?}");
     }
 }

@@ -414,7 +414,7 @@ async fn break_any_node(site: &mut Site) -> Vec<Event> {
     let node = one_of(&site.cluster);
     let coordinators =
         INSTANCES.map(transaction_coordinator).into_iter().chain([group_coordinator()]);
-    let mut roles = Vec::from_iter(coordinators.map(|target| (target, Event::CoordinatorMoved)));
+    let mut roles: Vec<_> = coordinators.map(|target| (target, Event::CoordinatorMoved)).collect();
     roles.extend(
         partitions(&[COPIES, COUNTS]).into_iter().map(|partition| (partition, Event::LeaderMoved)),
     );

@@ -245,7 +245,7 @@ impl Applications {
 
     pub async fn next_batch(&mut self, id: &TopicPartition) -> Batch {
         let count = 1 + self.below(3);
-        let values = Vec::from_iter((1..=count).map(|index| self.last_value + index));
+        let values: Vec<_> = (1..=count).map(|index| self.last_value + index).collect();
         self.last_value += count;
         let now = self.clients.connection.now().await;
         let sequence = self.sequences.entry(id.clone()).or_default();
@@ -346,10 +346,10 @@ impl Applications {
         let input = self.any_input();
         let output = TopicPartition::new(OUTPUT, 0);
         let (values, next) = self.poll(&input, GROUP).await;
-        let results = Vec::from_iter(values.iter().map(|value| OUTPUT_BASE + value));
+        let results: Vec<_> = values.iter().map(|value| OUTPUT_BASE + value).collect();
         let records = results.iter().map(|value| Output::without_key(output.clone(), *value));
         let producer = self.producer().await;
-        producer.send(&Vec::from_iter(records)).await.unwrap();
+        producer.send(&records.collect::<Vec<_>>()).await.unwrap();
         producer.send_offsets(None, &[(input.clone(), next)]).await.unwrap();
         producer.end(TransactionEnd::Commit).await.unwrap();
         self.promise(&output, &results);
@@ -396,7 +396,7 @@ impl Applications {
             }
             let values = log.range(first_offset..=last_offset).map(|(_, value)| *value);
             // Only the start offset moves between clusters, and it can lag behind.
-            self.ledger.note_read(id, SHARE, &Vec::from_iter(values), false);
+            self.ledger.note_read(id, SHARE, &values.collect::<Vec<_>>(), false);
             let acknowledge_types = vec![ACCEPT];
             accepted.push(AcknowledgementBatch { first_offset, last_offset, acknowledge_types });
         }

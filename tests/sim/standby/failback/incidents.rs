@@ -289,8 +289,8 @@ impl Story {
 
     /// The applications rest meanwhile, because a power cut may take what is not on disk yet.
     async fn cut_power(&mut self, cut: PowerCut, options: &str) -> bool {
-        let nodes =
-            Vec::from_iter(self.pair.standby.brokers().iter().map(|broker| broker.host.node_id()));
+        let nodes: Vec<_> =
+            self.pair.standby.brokers().iter().map(|broker| broker.host.node_id()).collect();
         let mut halts = self.halt_at_rename(cut, &nodes);
         let run = self.begin_failback(options);
         let halted = select! {

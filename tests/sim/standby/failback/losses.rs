@@ -118,9 +118,9 @@ impl Story {
         let admin = self.tool.standby();
         let rows = admin.describe(Some(MIRROR)).await.unwrap();
         let deleted = rows.into_iter().filter(|row| row.is_deleted_copy());
-        let names = BTreeSet::from_iter(deleted.map(|row| row.topic));
+        let names: BTreeSet<_> = deleted.map(|row| row.topic).collect();
         if !names.is_empty() {
-            let topics = TopicSelector::names(Vec::from_iter(names));
+            let topics = TopicSelector::names(names.into_iter().collect::<Vec<_>>());
             let request = TopicRequest::new(MIRROR, &topics);
             Box::pin(stop::run(&admin, &request, WaitOptions::silent(WAIT_TIMEOUT)))
                 .await

@@ -224,8 +224,8 @@ fn ordinary_failback_fits_20_lines_and_keeps_its_details_in_a_report() {
         // One more line has the question.
         assert!(lines < 20, "{lines} lines:\n{text}");
         let paragraphs = text.lines().filter(|line| !line.is_empty());
-        let sentences = Vec::from_iter(paragraphs.flat_map(|line| line.split(". ")));
-        let distinct = BTreeSet::from_iter(&sentences);
+        let sentences: Vec<_> = paragraphs.flat_map(|line| line.split(". ")).collect();
+        let distinct: BTreeSet<_> = sentences.iter().collect();
         assert_eq!(distinct.len(), sentences.len(), "{text}");
     });
 }

@@ -57,7 +57,8 @@ impl Story {
             let log = clients.records(&id).await;
             let end = clients.end(&id).await;
             let ledger = &mut self.applications.ledger;
-            let mut faults = Vec::from_iter(ledger.check_records(&id, &log, given_up).err());
+            let mut faults: Vec<_> =
+                ledger.check_records(&id, &log, given_up).err().into_iter().collect();
             faults.extend(ledger.check_offsets(&log).err());
             let mut positions = Vec::new();
             for group in ledger.groups(&id) {

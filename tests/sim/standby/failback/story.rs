@@ -380,7 +380,7 @@ impl Story {
             logs.push(other.records(0).await);
         }
         let deleted = logs.iter().flat_map(|log| log.range(..start));
-        let values = Vec::from_iter(deleted.map(|(_, value)| *value));
+        let values: Vec<_> = deleted.map(|(_, value)| *value).collect();
         self.note(&format!("{values:?} are deleted, up to offset {start}"));
         site.delete_records(0, start).await;
         values

@@ -233,7 +233,7 @@ async fn work_on_both(story: &mut Story, choice: &str) {
     let mut before = story.kafka.records(&input()).await;
     let ahead = before.split_off(&story.kafka.position(&input(), SPLIT).await);
     let repeated = ahead.values().filter(|value| read.contains(value)).count();
-    let skipped = Vec::from_iter(before.values().filter(|value| !read.contains(value)));
+    let skipped: Vec<_> = before.values().filter(|value| !read.contains(value)).collect();
     assert_eq!(*predicted, json!({"repeated": repeated, "skipped": skipped.len()}), "{refused}");
     let only_on_kafka = &story.applications.ledger.only_on_kafka;
     assert!(skipped.iter().all(|value| only_on_kafka.contains(value)), "{skipped:?}");

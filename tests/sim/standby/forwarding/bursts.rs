@@ -113,7 +113,7 @@ fn request_forwards_only_one_batch_to_a_partition() {
         let response = standby.client.call(1, request, TIMEOUT).await.unwrap();
         let topics = ProduceResponse::try_from(response).unwrap().responses;
         let codes = topics.iter().map(|topic| topic.partition_responses[0].error_code);
-        assert_eq!(Vec::from_iter(codes), [0, ErrorCode::InvalidRequest.code()]);
+        assert_eq!(codes.collect::<Vec<_>>(), [0, ErrorCode::InvalidRequest.code()]);
         assert_eq!(values(source).await, [7]);
     });
 }

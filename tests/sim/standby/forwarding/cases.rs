@@ -144,7 +144,7 @@ fn batches_are_pipelined_only_once_the_source_knows_their_producer() {
             let write = send(standby, batch(producer, 0, sequence, value));
             timeout(Duration::from_millis(200), write).await.unwrap_err();
         }
-        assert_eq!(Vec::from_iter(source.records(0).await.into_values()), [70, 71, 72, 80]);
+        assert_eq!(source.records(0).await.into_values().collect::<Vec<_>>(), [70, 71, 72, 80]);
     });
 }
 
@@ -239,6 +239,6 @@ fn direct_writers_are_named_and_counted_without_the_history() {
             .direct_producers
             .iter()
             .map(|producer| (producer.producer_id, producer.records));
-        assert_eq!(Vec::from_iter(named), [(-1, 1), (8, 2)]);
+        assert_eq!(named.collect::<Vec<_>>(), [(-1, 1), (8, 2)]);
     });
 }

@@ -82,7 +82,7 @@ fn source_that_is_restored_under_a_reader_is_detected() {
         }
         standby.cluster.to_source.heal();
         standby.wait_for("FAILED", |row| row.state == "FAILED").await;
-        assert_eq!(values(standby).await, Vec::from_iter(0..u64::from(WARM_UP) + 5));
+        assert_eq!(values(standby).await, (0..u64::from(WARM_UP) + 5).collect::<Vec<_>>());
     });
 }
 
@@ -132,7 +132,10 @@ fn disturb_a_reader(seed: u64) {
         assert!(stored.into_values().eq(0..120));
         if !fails_over {
             let headers = async |site: &Site| {
-                Vec::from_iter(batches(&site.leader(0).await.1).iter().map(|batch| batch.header))
+                batches(&site.leader(0).await.1)
+                    .iter()
+                    .map(|batch| batch.header)
+                    .collect::<Vec<_>>()
             };
             assert_eq!(headers(standby).await, headers(source).await);
         }

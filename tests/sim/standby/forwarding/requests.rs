@@ -242,7 +242,7 @@ fn every_forwarded_api_changes_both_clusters_alike() {
 fn every_refused_api_changes_neither_cluster_until_a_failover() {
     run(async |pair| {
         let before = settled(pair).await;
-        let mut requests = Vec::from_iter(apis_with(Effect::Refused).map(change_of_copy));
+        let mut requests: Vec<_> = apis_with(Effect::Refused).map(change_of_copy).collect();
         // The copy has this value, but the source might not.
         requests.push(samples::setting("retention.ms", "-1"));
         for request in &requests {

@@ -116,7 +116,7 @@ fn writes_wait_in_order_until_kafka_returns_or_the_standby_fails_over() {
             };
             let writes = join_all(batches.map(|batch| writer.send(batch)));
             let (offsets, ()) = join!(writes, Box::pin(end_outage));
-            let offsets = Vec::from_iter(offsets.into_iter().map(Result::unwrap));
+            let offsets: Vec<_> = offsets.into_iter().map(Result::unwrap).collect();
             assert!(offsets.chunks(5).all(<[i64]>::is_sorted), "{offsets:?}");
             assert_eq!(standby.records(0).await, offsets.into_iter().zip(0..).collect());
             assert_eq!(values(source).await.len(), if fails_over { 0 } else { 10 });

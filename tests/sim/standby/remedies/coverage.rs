@@ -59,9 +59,10 @@ fn codes_with_remedies(samples: &[Value]) -> BTreeSet<String> {
 fn every_code_with_a_command_has_a_test_that_runs_it() {
     let sentences = sentences();
     let samples = samples();
-    let sampled = BTreeSet::from_iter(samples.iter().filter_map(|sample| sample["code"].as_str()));
-    let unsampled =
-        Vec::from_iter(sentences.keys().filter(|code| !sampled.contains(code.as_str())));
+    let sampled: BTreeSet<_> =
+        samples.iter().filter_map(|sample| sample["code"].as_str()).collect();
+    let unsampled: Vec<_> =
+        sentences.keys().filter(|code| !sampled.contains(code.as_str())).collect();
     assert!(
         unsampled.is_empty(),
         "add these to the released_codes.txt of their crate: {unsampled:?}"

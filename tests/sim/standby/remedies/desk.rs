@@ -134,7 +134,7 @@ pub fn commands_in(text: &str) -> Vec<String> {
 }
 
 fn unwrapped(text: &str) -> String {
-    Vec::from_iter(text.split_whitespace()).join(" ")
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Writes one record.
@@ -308,7 +308,7 @@ impl Desk {
         let commands = commands_in(before.paragraph(&before.finding(code).unwrap()));
         assert!(!commands.is_empty(), "no command: {}", before.text);
         // Each command of `standby` is a whole cure, while those of the other tools are steps.
-        let choices = Vec::from_iter(commands.chunk_by(|_, next| !next.starts_with("standby ")));
+        let choices: Vec<_> = commands.chunk_by(|_, next| !next.starts_with("standby ")).collect();
         for command in choices[choice] {
             self.paste(command).await;
         }

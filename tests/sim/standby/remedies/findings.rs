@@ -112,7 +112,7 @@ pub async fn lose_coordinator(desk: &mut Desk) {
 }
 
 pub async fn delete_on_kafka(desk: &Desk, topics: &[&str]) {
-    let names = Vec::from_iter(topics.iter().map(|topic| (*topic).to_owned()));
+    let names: Vec<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
     for result in desk.tool.source().delete_topics(&names).await.unwrap() {
         result.unwrap();
     }

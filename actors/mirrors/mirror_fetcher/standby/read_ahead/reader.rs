@@ -55,7 +55,8 @@ impl Reader {
         // This connection could lead to a restored source, so the logs are compared first.
         let mut unconfirmed = Some(last_copied);
         let mut end = last_copied.next_offset();
-        let mut fetches = FuturesOrdered::from_iter([fetch(last_copied.base_offset), fetch(end)]);
+        let mut fetches: FuturesOrdered<_> =
+            [fetch(last_copied.base_offset), fetch(end)].into_iter().collect();
         let mut expected = VecDeque::new();
         loop {
             tokio::select! {

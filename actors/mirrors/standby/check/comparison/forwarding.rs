@@ -68,12 +68,12 @@ impl Comparer<'_> {
         }
         let is_checked = |group: &str| included.matches(group) && !self.ignored.matches(group);
         let groups = at_source.offsets.keys().filter(|group| !at_source.shares.contains(*group));
-        let groups =
-            Vec::from_iter(groups.filter(|group| is_checked(group)).take(GROUP_PROBES_MAX));
+        let groups: Vec<_> =
+            groups.filter(|group| is_checked(group)).take(GROUP_PROBES_MAX).collect();
         if at_source.offsets.is_empty() && is_checked(PROBE) {
             return Ok(vec!["*".to_owned()]);
         }
-        let probes = Vec::from_iter(groups.iter().map(|group| self.is_group_denied(group)));
+        let probes: Vec<_> = groups.iter().map(|group| self.is_group_denied(group)).collect();
         let results = try_join_all(probes).await?;
         let denied = groups.into_iter().zip(results).filter(|(_, is_denied)| *is_denied);
         Ok(denied.map(|(group, _)| group.clone()).collect())

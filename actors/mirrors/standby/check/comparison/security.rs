@@ -131,7 +131,7 @@ impl Comparer<'_> {
         for result in response.results.iter().filter(|result| self.is_checked(&result.user)) {
             temporary::rule_out("the source's users", result.error_code)?;
             let ids = result.credential_infos.iter().map(|credential| credential.mechanism);
-            for mechanism in BTreeSet::from_iter(ids.filter_map(ScramMechanism::from_id)) {
+            for mechanism in ids.filter_map(ScramMechanism::from_id).collect::<BTreeSet<_>>() {
                 if !can_log_in(&self.context.host, self.image, &result.user, mechanism) {
                     let mechanism = mechanism.name().to_owned();
                     missing.push(Item::ScramUser { name: result.user.clone(), mechanism });
@@ -193,8 +193,8 @@ impl Comparer<'_> {
     pub(super) async fn revocations(&self) -> Result<Vec<Item>, Error> {
         let all = AclRules::parse(&["*".to_owned()])?;
         let selected = acls::select(acls::describe(self.context).await?, &all)?.selected;
-        let at_source =
-            BTreeSet::from_iter(selected.iter().filter_map(|binding| Acl::try_from(binding).ok()));
+        let at_source: BTreeSet<_> =
+            selected.iter().filter_map(|binding| Acl::try_from(binding).ok()).collect();
         let copies = self.image.acls.copied_by(self.context.mirror());
         let permissions = copies.filter(|acl| acl.permission == Permission::Allow);
         Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())

@@ -85,7 +85,7 @@ impl SourceGroup<'_> {
                 },
             )
         };
-        let in_doubt = Vec::from_iter(positions.keys().filter(is_in_doubt).copied());
+        let in_doubt: Vec<_> = positions.keys().filter(is_in_doubt).copied().collect();
         in_doubt.is_empty()
             || Box::pin(locate::standby::are_copies(&self.context, &in_doubt)).await
     }

@@ -53,7 +53,7 @@ impl SourceGroup<'_> {
         let Compared { at_source: mut found, overriding } =
             self.compare(local, requires_stable).await?;
         let is_rewound = |id: &&TopicIdPartition| found[*id].offset < local[*id].position.offset;
-        let rewound = Vec::from_iter(found.keys().filter(is_rewound).copied());
+        let rewound: Vec<_> = found.keys().filter(is_rewound).copied().collect();
         // A lower offset is a reset, unless the source has been restored from a backup.
         if !rewound.is_empty() && Box::pin(loss::rule_out(&self.context)).await.is_err() {
             let has_lost_data = self.context.host.image().has_lost_data(self.context.mirror());
@@ -157,8 +157,8 @@ impl SourceGroup<'_> {
     /// Returns the partitions whose logs here have reached neither their position nor the source's
     /// end. A consumer would find such a position out of range, and reset it.
     async fn await_logs(&self, positions: &Positions) -> BTreeSet<TopicIdPartition> {
-        let mut targets =
-            BTreeMap::from_iter(positions.iter().map(|(id, position)| (*id, position.offset)));
+        let mut targets: BTreeMap<_, _> =
+            positions.iter().map(|(id, position)| (*id, position.offset)).collect();
         targets.retain(|_, offset| *offset > 0);
         remove_reached(&self.context.host, &mut targets).await;
         if !targets.is_empty() {
@@ -235,10 +235,10 @@ pub(super) async fn source_ends(
     image: &MetadataImage,
     ids: &BTreeSet<TopicIdPartition>,
 ) -> BTreeMap<TopicIdPartition, i64> {
-    let topics = BTreeSet::from_iter(ids.iter().map(|id| id.topic_id));
+    let topics: BTreeSet<_> = ids.iter().map(|id| id.topic_id).collect();
     let topics: Vec<&TopicImage> =
         topics.into_iter().filter_map(|id| Some(&**image.topics.by_id(id)?)).collect();
-    let names = Vec::from_iter(topics.iter().map(|topic| topic.name.clone()));
+    let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     let scan = source::scan(&context.client, Some(&names), TIMEOUT).await.ok().filter(|scan| {
         check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref()).is_ok()
     });

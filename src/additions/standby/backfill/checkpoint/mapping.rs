@@ -108,7 +108,10 @@ pub fn ranges_before_newer_records(
     let &Checkpoint { start, next, records, equal_records, .. } = checkpoint;
     if first == start.same_at_source() || records == equal_records {
         let from = first.same_on_standby();
-        return Vec::from_iter((from < next).then(|| MappedRange::collapsed(from, next, first)));
+        return (from < next)
+            .then(|| MappedRange::collapsed(from, next, first))
+            .into_iter()
+            .collect();
     }
     let lower = |range: MappedRange| MappedRange {
         source_first: range.source_first.min(first),

@@ -60,7 +60,7 @@ impl<'a> Store<'a> {
     pub async fn load(&self, partitions: &mut [Partition]) -> Result<()> {
         // An update with version 0 is never stored, so it only reads.
         let read = |partition: &Partition| (partition.id.clone(), BackfillUpdate::default());
-        let reads = Vec::from_iter(partitions.iter().map(read));
+        let reads: Vec<_> = partitions.iter().map(read).collect();
         let stored = checkpoints::update_backfill(self.admin, &self.mirror, &reads).await?;
         partitions.iter_mut().try_for_each(|partition| adopt(stored.get(&partition.id), partition))
     }
@@ -90,7 +90,7 @@ impl<'a> Store<'a> {
 
     /// Stores the checkpoints and phases. Fails if this run has been fenced.
     pub async fn save(&self, partitions: &mut [Partition]) -> Result<()> {
-        let updates = Vec::from_iter(partitions.iter().map(next_update));
+        let updates: Vec<_> = partitions.iter().map(next_update).collect();
         let stored = self.update(&updates).await?;
         for (partition, (id, sent)) in partitions.iter_mut().zip(&updates) {
             confirm(sent, stored.get(id).ok_or(Error::Fenced)?, partition)?;
@@ -139,7 +139,7 @@ impl<'a> Store<'a> {
 /// connections, so a filler of that run may be queued behind many batches.
 async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
     let writing = partitions.iter().filter(|partition| partition.checkpoint.may_be_writing());
-    let writing = Vec::from_iter(writing.filter(|partition| partition.existed_at_source()));
+    let writing: Vec<_> = writing.filter(|partition| partition.existed_at_source()).collect();
     if writing.is_empty() {
         return Ok(());
     }

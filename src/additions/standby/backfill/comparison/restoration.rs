@@ -93,8 +93,8 @@ pub async fn obstacle_of_newer_records(
 
 /// The refusals for the obstacles that the comparison has found.
 pub fn blockers(partitions: &[Partition], is_forced: bool) -> Vec<Blocker> {
-    let obstacles =
-        BTreeSet::from_iter(partitions.iter().filter_map(|partition| partition.obstacle));
+    let obstacles: BTreeSet<_> =
+        partitions.iter().filter_map(|partition| partition.obstacle).collect();
     let blockers = obstacles.into_iter().filter_map(|obstacle| {
         let affected = partitions.iter().filter(|partition| partition.obstacle == Some(obstacle));
         let topics = topic_names(affected.map(|partition| &partition.id));

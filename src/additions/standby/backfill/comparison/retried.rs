@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn fullest_checkpoint_stays_within_the_controllers_limit() {
         const START: i64 = 1_000_000_000_000;
-        let both = Vec::from_iter((0..200).map(|id| batch(START + 2 * id, id, 0, "a")));
+        let both: Vec<_> = (0..200).map(|id| batch(START + 2 * id, id, 0, "a")).collect();
         let mut checkpoint = Checkpoint::new(standby(START), source(START));
         assert_eq!(compare(RetrySearch::default(), &mut checkpoint, &both, &both), 72);
         checkpoint.announce((0..=128).map(|gap| standby(START + 2 * gap)));

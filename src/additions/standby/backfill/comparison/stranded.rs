@@ -188,7 +188,7 @@ mod tests {
                 );
             }
             assert_eq!(
-                Vec::from_iter(candidates.offsets.into_iter().map(StandbyOffset::get)),
+                candidates.offsets.into_iter().map(StandbyOffset::get).collect::<Vec<_>>(),
                 expected
             );
         }

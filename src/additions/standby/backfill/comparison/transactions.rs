@@ -67,7 +67,7 @@ pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Res
     let existing = partitions.iter().filter(|partition| {
         partition.existed_at_source() || partition.topic.source.has_leader(partition.index())
     });
-    let ids = Vec::from_iter(existing.map(|partition| partition.id.clone()));
+    let ids: Vec<_> = existing.map(|partition| partition.id.clone()).collect();
     let latest = |isolation| context.source_offsets(&ids, OffsetSpec::Latest(isolation));
     let mut offsets = latest(Isolation::Uncommitted).await?;
     let mut stable = latest(Isolation::Committed).await?;
@@ -153,7 +153,7 @@ async fn find_hanging(
         Box::pin(source_ends(context, partitions)),
         Box::pin(open_commits(context))
     )?;
-    let ids = Vec::from_iter(ends.unstable().cloned());
+    let ids: Vec<_> = ends.unstable().cloned().collect();
     open.extend(context.source.open_transactions(&ids).await.map_err(Error::at_source)?);
     let hanging = Box::pin(context.source.hanging_transactions(&open)).await;
     let HangingTransactions { found, is_incomplete } = hanging.map_err(Error::at_source)?;
@@ -168,10 +168,10 @@ async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
         let topics = context.source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
         let count = topics.first().and_then(|topic| i32::try_from(topic.partitions.len()).ok());
         let Some(count) = count.filter(|count| *count > 0) else { return Ok(Vec::new()) };
-        let indexes =
-            BTreeSet::from_iter(groups.iter().map(|group| coordinator_of(&group.id, count)));
+        let indexes: BTreeSet<_> =
+            groups.iter().map(|group| coordinator_of(&group.id, count)).collect();
         let ids = indexes.into_iter().map(|index| TopicPartition::new(OFFSETS_TOPIC, index.0));
-        context.source.open_transactions(&Vec::from_iter(ids)).await
+        context.source.open_transactions(&ids.collect::<Vec<_>>()).await
     };
     match search.await {
         Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(Vec::new()),

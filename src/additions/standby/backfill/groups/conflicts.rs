@@ -55,7 +55,7 @@ async fn read_commits(
     }
     let log_of =
         |(group, _): &Reader| TopicPartition::new(OFFSETS_TOPIC, coordinator_of(group, count).0);
-    let logs = Vec::from_iter(BTreeSet::from_iter(readers.iter().map(log_of)));
+    let logs: Vec<_> = readers.iter().map(log_of).collect::<BTreeSet<_>>().into_iter().collect();
     let starts = Box::pin(source.offsets(&logs, OffsetSpec::Timestamp(time_ms))).await?;
     if starts.len() < logs.len() {
         return Ok(None);
@@ -241,7 +241,7 @@ mod tests {
             search.read(batch).unwrap();
         }
         assert!(!search.is_complete());
-        assert_eq!(Vec::from_iter(search.found), readers[2..]);
+        assert_eq!(search.found.into_iter().collect::<Vec<_>>(), readers[2..]);
     }
 
     #[test]

@@ -89,8 +89,9 @@ impl GroupsBeyondEnd {
         let GroupsBeyondEnd { lowered, refused } = self;
         let is_moved =
             |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
-        let lowered = Vec::from_iter(lowered.keys().filter(|id| !refused.contains(*id)).cloned());
-        let left = Vec::from_iter(refused.iter().filter(|id| !is_moved(id)).cloned());
+        let lowered: Vec<_> =
+            lowered.keys().filter(|id| !refused.contains(*id)).cloned().collect();
+        let left: Vec<_> = refused.iter().filter(|id| !is_moved(id)).cloned().collect();
         let lowered =
             (!lowered.is_empty()).then_some(FailbackNote::GroupsMovedToEnd { groups: lowered });
         let left = (!left.is_empty()).then_some(FailbackNote::GroupsBeyondEnd { groups: left });
@@ -115,7 +116,8 @@ async fn plan_lowering<'g>(
     let starts = context.source_starts(&ids).await?;
     let ends = context.source_ends(&ids).await?;
     let partitions = partitions.iter().filter(|partition| has_offsets_to_lower(partition));
-    let partitions = BTreeMap::from_iter(partitions.map(|partition| (&partition.id, partition)));
+    let partitions: BTreeMap<_, _> =
+        partitions.map(|partition| (&partition.id, partition)).collect();
     let plans = groups.iter().zip(offsets).map(|(group, mut from)| {
         let commits = group.commits.keys().filter_map(|id| {
             let partition = partitions.get(id)?;
@@ -126,7 +128,7 @@ async fn plan_lowering<'g>(
                 lowered(checkpoint, *mirrored_end, partition.fillers(), log, offset)?.get();
             Some((id.clone(), Commit { offset, leader_epoch: -1 }))
         });
-        let to = Commits::from_iter(commits);
+        let to: Commits = commits.collect();
         from.retain(|id, _| to.contains_key(id));
         Lowering { group, from, to }
     });

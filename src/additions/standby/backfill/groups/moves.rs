@@ -42,7 +42,7 @@ pub async fn preview_moves(
     let groups = groups
         .iter_mut()
         .filter(|group| matches!(group.obstacle, None | Some(Obstacle::MembersOnStandby)));
-    let groups = Vec::from_iter(groups);
+    let groups: Vec<_> = groups.collect();
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::Estimate).await?;
     let previews = groups.into_iter().map(async |group| {
@@ -64,7 +64,7 @@ pub async fn move_groups(
     let moving = groups.iter().filter(|group| group.obstacle.is_none());
     Box::pin(wait_for_pending_offsets(context, partitions, moving)).await?;
     let step = context.events.begin(ProgressStep::MovingGroups);
-    let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| group.obstacle.is_none()));
+    let mut groups: Vec<_> = groups.iter_mut().filter(|group| group.obstacle.is_none()).collect();
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
     let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
@@ -90,7 +90,7 @@ pub async fn move_groups(
     let at_source = concurrently(reads).await?;
     let compared = groups.iter().zip(&at_source);
     let active = compared.filter(|(group, theirs)| has_new_commit(group, theirs, &translations));
-    let active = Vec::from_iter(active.map(|(group, _)| group.id.clone()));
+    let active: Vec<_> = active.map(|(group, _)| group.id.clone()).collect();
     if !active.is_empty() {
         return Err(Error::Refused(vec![Blocker::GroupsCommittedAtSource { groups: active }]));
     }

@@ -36,14 +36,14 @@ pub async fn wait_for_pending_offsets(
             !group.is_share_group() && group.commits.keys().any(|id| group.moves_in(id))
         })
         .map(|group| (context.group_at_source(group), query(group, partitions)));
-    let queries = Vec::from_iter(queries);
+    let queries: Vec<_> = queries.collect();
     loop {
         // Each round asks about all groups, because one may begin while another is awaited.
         let polls = queries.iter().map(async |(client, query)| {
             let is_pending = context.source.retry(|| has_pending_offsets(client, query)).await;
             Ok(is_pending.map_err(Error::MoveGroup)?.then(|| query.group_id.clone()))
         });
-        let groups = Vec::from_iter(concurrently(polls).await?.into_iter().flatten());
+        let groups: Vec<_> = concurrently(polls).await?.into_iter().flatten().collect();
         if groups.is_empty() {
             return Ok(());
         }
@@ -57,7 +57,7 @@ pub async fn wait_for_pending_offsets(
 /// first commit is pending.
 fn query(group: &Group, partitions: &[Partition]) -> OffsetFetchRequestGroup {
     let inputs = partitions.iter().filter(|partition| group.moves_in(&partition.id));
-    let inputs = Vec::from_iter(inputs);
+    let inputs: Vec<_> = inputs.collect();
     let topics =
         inputs.chunk_by(|a, b| a.id.topic == b.id.topic).map(|inputs| OffsetFetchRequestTopics {
             name: inputs[0].topic.name().to_owned(),

@@ -136,7 +136,7 @@ async fn readers<'a>(
     moved: &'a [Group],
     stored: &'a GroupOffsets,
 ) -> Result<Vec<GroupAtSwap<'a>>> {
-    let after_move = BTreeMap::from_iter(moved.iter().map(|group| (&group.id, group)));
+    let after_move: BTreeMap<_, _> = moved.iter().map(|group| (&group.id, group)).collect();
     let readers = groups.iter().map(async |group| {
         let Some(stored) = stored.get(&group.id) else { return Ok(None) };
         let after_move = after_move.get(&group.id).copied();

@@ -92,18 +92,19 @@ pub async fn compare_offsets(
     groups: &mut [Group],
 ) -> Result<Vec<OffsetConflict>> {
     Box::pin(warn_of_other_lost_offsets(context, partitions, groups)).await?;
-    let mut groups = Vec::from_iter(groups.iter_mut().filter(|group| !group.is_local()));
+    let mut groups: Vec<_> = groups.iter_mut().filter(|group| !group.is_local()).collect();
     let reads = groups.iter().map(|group| read_offsets(context, group));
     let comparisons = Box::pin(concurrently(reads)).await?;
     Box::pin(note_offsets_before_first_backfill(context, partitions, &comparisons)).await?;
 
-    let before = Vec::from_iter(groups.iter().map(|group| Group::clone(group)));
+    let before: Vec<_> = groups.iter().map(|group| Group::clone(group)).collect();
     let compare = |(group, comparison): (_, &BothOffsets)| {
-        Vec::from_iter(
-            partitions.iter().filter_map(|partition| comparison.compare(group, partition)),
-        )
+        partitions
+            .iter()
+            .filter_map(|partition| comparison.compare(group, partition))
+            .collect::<Vec<_>>()
     };
-    let mut all = Vec::from_iter(before.iter().zip(&comparisons).map(compare));
+    let mut all: Vec<_> = before.iter().zip(&comparisons).map(compare).collect();
     Box::pin(find_work_on_both(context, all.iter_mut().flatten())).await?;
     let preferred = context.options.preferred_offsets;
     for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
@@ -144,7 +145,7 @@ async fn find_work_on_both<'c, 'p: 'c>(
     let moved = all.filter(|compared| {
         compared.finding == Finding::MovedOnBoth && failover_ms(compared).is_some()
     });
-    let moved = Vec::from_iter(moved);
+    let moved: Vec<_> = moved.collect();
     let Some(time_ms) = moved.iter().filter_map(|compared| failover_ms(compared)).min() else {
         return Ok(());
     };
@@ -187,7 +188,7 @@ async fn warn_of_other_lost_offsets(
         });
         Ok(skips.then_some(id))
     });
-    let groups = Vec::from_iter(concurrently(checks).await?.into_iter().flatten());
+    let groups: Vec<_> = concurrently(checks).await?.into_iter().flatten().collect();
     if !groups.is_empty() {
         context.warn(FailbackNote::GroupsBeyondEnd { groups });
     }
@@ -202,7 +203,7 @@ async fn read_offsets(context: &Context<'_>, group: &Group) -> Result<BothOffset
         let mut lags =
             context.group_at_source(group).share_lags().await.map_err(Error::at_source)?;
         lags.retain(|id, _| group.commits.contains_key(id));
-        let ids = Vec::from_iter(lags.keys().cloned());
+        let ids: Vec<_> = lags.keys().cloned().collect();
         let ends = context.source_ends(&ids).await?;
         read_at_source.extend(lags.iter().map(|(id, lag)| (id.clone(), ends[id] - *lag)));
     }

@@ -135,7 +135,7 @@ async fn end_of_kept(
     if candidates.is_empty() {
         return Ok(None);
     }
-    let keys = BTreeSet::from_iter(candidates.iter().map(|record| record.key));
+    let keys: BTreeSet<_> = candidates.iter().map(|record| record.key).collect();
     let start = partition.source.start().await?.max(checkpoint.first_shifted());
     let mut reader = partition.source.reader(start..intact.source_end, Isolation::Uncommitted);
     let mut at_source = BTreeMap::new();
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn steps_back_cover_each_offset_once() {
         let steps = steps_back(source(5)..source(100));
-        assert_eq!(Vec::from_iter(steps.map(untyped)), [99..100, 83..99, 5..83]);
+        assert_eq!(steps.map(untyped).collect::<Vec<_>>(), [99..100, 83..99, 5..83]);
         assert_eq!(steps_back(source(5)..source(5)).count(), 0);
     }
 
@@ -217,7 +217,7 @@ mod tests {
     fn records_are_skipped_only_while_their_keys_end_with_the_sources_content() {
         let records = [(1, 10), (2, 20), (1, 11), (1, 10), (3, 30)];
         let record = |(offset, (key, content))| KeyedRecord { offset, key, content };
-        let records = Vec::from_iter((0..).map(standby).zip(records).map(record));
+        let records: Vec<_> = (0..).map(standby).zip(records).map(record).collect();
         let end =
             |last: &[(u64, u64)]| end_of_equal_state(&records, &last.iter().copied().collect());
         assert_eq!(end(&[]), None);

@@ -54,11 +54,12 @@ pub async fn find(
     partitions: &[Partition],
     producers: &BTreeMap<i64, ProducerEpoch>,
 ) -> Result<Findings> {
-    let selected = BTreeSet::from_iter(partitions.iter().map(|partition| partition.topic.name()));
+    let selected: BTreeSet<_> =
+        partitions.iter().map(|partition| partition.topic.name()).collect();
     let describe = || context.admin.describe(Some(&context.options.mirror));
     let mut rows = context.standby.retry(describe).await?;
     rows.retain(|row| !selected.contains(row.topic.as_str()));
-    let unselected = BTreeSet::from_iter(rows.iter().map(|row| row.topic.clone()));
+    let unselected: BTreeSet<_> = rows.iter().map(|row| row.topic.clone()).collect();
     rows.retain(PartitionRow::has_left_source);
     let mut topics = Box::pin(completed_commits(context.admin, &rows)).await?;
     topics.retain(|&producer, _| !has_outcome(partitions, producer, Outcome::Committed));
@@ -110,7 +111,7 @@ async fn working_producers(
     let written = partitions.iter().filter(|partition| partition.checkpoint.has_exported());
     let scans = written
         .map(|partition| despite_deletions(async move || active_producers(partition).await));
-    let mut working = BTreeSet::from_iter(concurrently(scans).await?.into_iter().flatten());
+    let mut working: BTreeSet<_> = concurrently(scans).await?.into_iter().flatten().collect();
     let mut in_doubt = Vec::new();
     for (&producer, advances) in &history.advances {
         let is_aborted = has_outcome(partitions, producer, Outcome::Aborted);
@@ -181,10 +182,13 @@ async fn forwarded_readers(
             context.standby_groups.get(&group.id, &group.group_type).origins().await?;
         origins.retain(|id, origin| origin.is_forwarded && group.commits.contains_key(id));
         let commits = context.commits_at_source(group).await?;
-        Ok(Vec::from_iter(origins.into_keys().map(|id| {
-            let offset = commits.get(&id).map(|commit| commit.offset);
-            ((group.id.clone(), id), offset)
-        })))
+        Ok(origins
+            .into_keys()
+            .map(|id| {
+                let offset = commits.get(&id).map(|commit| commit.offset);
+                ((group.id.clone(), id), offset)
+            })
+            .collect::<Vec<_>>())
     });
     Ok(concurrently(reads).await?.into_iter().flatten().collect())
 }

@@ -61,14 +61,14 @@ impl History {
     ) -> Result<History> {
         let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
         let groups = context.standby.groups().await?.into_iter().map(|listing| listing.id);
-        let groups = BTreeSet::from_iter(groups.filter(|group| patterns.matches(group)));
+        let groups: BTreeSet<_> = groups.filter(|group| patterns.matches(group)).collect();
         let mut history = History::default();
         if groups.is_empty() {
             return Ok(history);
         }
         let topic = Box::pin(Topic::open(context.standby.client(), OFFSETS_TOPIC)).await?;
         let count = i32::try_from(topic.listed_partitions().len())?.max(1);
-        for index in BTreeSet::from_iter(groups.iter().map(|id| coordinator_of(id, count).0)) {
+        for index in groups.iter().map(|id| coordinator_of(id, count).0).collect::<BTreeSet<_>>() {
             let offsets =
                 topic.start(index).await?..topic.end(index, Isolation::Uncommitted).await?;
             let mut log = PartitionReader::new(&topic, index, offsets, Isolation::Uncommitted);

@@ -147,7 +147,7 @@ fn place_group(command: &str) -> String {
         placed.skips_exported.then(|| "skips exported records".to_owned()),
         placed.repeats_stranded.then(|| "repeats stranded records".to_owned()),
     ];
-    let remarks = String::from_iter(remarks.iter().flatten().map(|remark| format!(", {remark}")));
+    let remarks: String = remarks.iter().flatten().map(|remark| format!(", {remark}")).collect();
     format!("resumes at {}{remarks}\n", placed.offset)
 }
 

@@ -116,7 +116,7 @@ async fn check_mirror_may_read<O: Operator>(
     let mut previews =
         run.admin.preview_start(&TopicRequest::new(&run.options.mirror, topics)).await?;
     previews.retain(|preview| preview.outcome.code == ErrorCode::TopicAuthorizationFailed.code());
-    let topics = Vec::from_iter(previews.into_iter().map(|preview| preview.outcome.topic));
+    let topics: Vec<_> = previews.into_iter().map(|preview| preview.outcome.topic).collect();
     refuse_if_any((!topics.is_empty()).then_some(Blocker::MirrorCannotRead { topics }))
 }
 
@@ -126,7 +126,7 @@ pub(super) async fn groups_with_members(
     preview: &Report,
 ) -> client::Result<Vec<String>> {
     let moving = preview.groups.iter().filter(|group| !group.is_left_out());
-    let moving = BTreeSet::from_iter(moving.map(|group| &group.id));
+    let moving: BTreeSet<_> = moving.map(|group| &group.id).collect();
     let mut listings = source.groups().await?;
     listings.retain(|listing| listing.has_members() && moving.contains(&listing.id));
     Ok(listings.into_iter().map(|listing| listing.id).collect())

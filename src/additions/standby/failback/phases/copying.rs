@@ -76,9 +76,8 @@ impl Copying {
         let mut first_warning: Option<Instant> = None;
         let mut is_idle = false;
         loop {
-            let fillers_before = Vec::from_iter(
-                backfill.partitions.iter().map(|partition| partition.totals.fillers),
-            );
+            let fillers_before: Vec<_> =
+                backfill.partitions.iter().map(|partition| partition.totals.fillers).collect();
             let began = Instant::now();
             let has_backfilled = Box::pin(backfill.copy_records()).await?;
             if !Box::pin(self.prepare_swap(backfill)).await? {
@@ -144,8 +143,8 @@ impl Copying {
 /// tenth of the busiest one's do not hold up a pass, so they can keep their offsets.
 fn slowed_by_fillers(partitions: &[Partition], fillers_before: &[i64]) -> Vec<String> {
     let pairs = partitions.iter().zip(fillers_before);
-    let counts =
-        Vec::from_iter(pairs.map(|(partition, before)| partition.totals.fillers - before));
+    let counts: Vec<_> =
+        pairs.map(|(partition, before)| partition.totals.fillers - before).collect();
     let threshold = counts.iter().map(|count| count / 10).fold(FILLERS_MIN, i64::max);
     let slowed = partitions.iter().zip(counts).filter(|(_, count)| *count >= threshold);
     topic_names(slowed.map(|(partition, _)| &partition.id))

@@ -35,7 +35,7 @@ impl Following {
         let mirror = &options.mirror;
         let topics = &scope.selected_topics;
         let ids = scope.rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition));
-        let ids = Vec::from_iter(ids);
+        let ids: Vec<_> = ids.collect();
         // An application may have found the standby since the plan was made.
         Box::pin(store_phase(admin, mirror, &ids, BackfillPhase::ReadOnly)).await?;
         Box::pin(wait_until_read_only(admin, mirror, topics)).await?;
@@ -63,7 +63,8 @@ async fn store_phase(
     phase: BackfillPhase,
 ) -> Result<(), backfill::Error> {
     // An update with version 0 is never stored, so it only reads.
-    let mut updates = Vec::from_iter(ids.iter().map(|id| (id.clone(), BackfillUpdate::default())));
+    let mut updates: Vec<_> =
+        ids.iter().map(|id| (id.clone(), BackfillUpdate::default())).collect();
     let before = checkpoints::update_backfill(admin, mirror, &updates).await?;
     if before.values().any(|stored| !stored.checkpoint.is_empty()) {
         return Err(backfill::Error::Fenced);

@@ -120,7 +120,7 @@ pub fn failure_text(failure: &FailbackFailure, details: Vec<String>) -> String {
     }
     let separator = if details.is_empty() { " " } else { "\n" };
     let advice = failure.root_cause().advice(Clusters::STANDBY);
-    Vec::from_iter([text].into_iter().chain(details).chain(advice)).join(separator)
+    [text].into_iter().chain(details).chain(advice).collect::<Vec<_>>().join(separator)
 }
 
 /// The option that leaves these topics behind too.

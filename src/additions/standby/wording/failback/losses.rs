@@ -86,7 +86,7 @@ pub fn topic_lines(plan: &Plan) -> Vec<String> {
     // One request only stands in for the control record of the failover.
     let filled =
         preview.partitions.iter().filter(|partition| partition.totals.filler_requests > 1);
-    let mut filled = Vec::from_iter(filled.map(|partition| partition.id.topic.to_string()));
+    let mut filled: Vec<_> = filled.map(|partition| partition.id.topic.to_string()).collect();
     filled.dedup();
     if !filled.is_empty() {
         lines.push(format!(
@@ -127,7 +127,7 @@ pub fn access_lines(access: &Access, options: &Options) -> Vec<String> {
     let quotas = access.quotas.values().map(std::collections::BTreeMap::len).sum();
     let counts = [(access.acls_to_create(options).len(), "ACL"), (quotas, "quota")];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
-    let counts = Vec::from_iter(counts.map(|(count, noun)| plural(count, noun))).join(" and ");
+    let counts = counts.map(|(count, noun)| plural(count, noun)).collect::<Vec<_>>().join(" and ");
     let mut lines = Vec::new();
     if !counts.is_empty() {
         lines.push(format!("- Kafka gets back {counts} that the standby has copied from it."));

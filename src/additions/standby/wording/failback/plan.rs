@@ -87,7 +87,7 @@ pub fn discard_line(plan: &Plan) -> Option<String> {
 pub fn idle_consumers(preview: &Report) -> Option<String> {
     let idle =
         preview.groups.iter().filter(|group| group.obstacle == Some(Obstacle::MembersOnStandby));
-    let idle = Vec::from_iter(idle.map(|group| group.id.clone()));
+    let idle: Vec<_> = idle.map(|group| group.id.clone()).collect();
     (!idle.is_empty()).then(|| {
         format!(
             "Warning: these groups have consumers on the standby: {}. If they also run on Kafka, \
@@ -105,7 +105,7 @@ fn warnings(plan: &Plan) -> Vec<String> {
         lines.push(warning.to_owned());
         let written =
             plan.preview.partitions.iter().filter(|partition| partition.totals.is_source_in_use);
-        let mut topics = Vec::from_iter(written.map(|partition| partition.id.topic.as_str()));
+        let mut topics: Vec<_> = written.map(|partition| partition.id.topic.as_str()).collect();
         topics.dedup();
         if !topics.is_empty() {
             lines.push(format!("They have written to {}. {LEAVE_BEHIND}", some_of(&topics)));
@@ -124,9 +124,9 @@ fn warnings(plan: &Plan) -> Vec<String> {
 
 /// What the plan says about the transactions that the failover has interrupted.
 fn transaction_lines(plan: &Report) -> Vec<String> {
-    let mut lines = Vec::from_iter(plan.stranded_notes().iter().map(|note| format!("- {note}")));
+    let mut lines: Vec<_> = plan.stranded_notes().iter().map(|note| format!("- {note}")).collect();
     let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
-    let repeating = Vec::from_iter(repeating.map(|group| &group.id));
+    let repeating: Vec<_> = repeating.map(|group| &group.id).collect();
     if !repeating.is_empty() {
         lines.push(format!(
             "- These groups would read some of those records a second time: {}. To prevent that, \
@@ -148,7 +148,7 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
 fn conflict_line(preview: &Report, preferred: Option<Cluster>) -> Option<String> {
     let cluster = preferred.unwrap_or(Cluster::Standby);
     let costs = OffsetConflict::costs(&preview.offset_conflicts, cluster);
-    let costs = Vec::from_iter(costs.iter().map(|cost| cost.text(Clusters::STANDBY)));
+    let costs: Vec<_> = costs.iter().map(|cost| cost.text(Clusters::STANDBY)).collect();
     let owner = if cluster == Cluster::Source { "Kafka's" } else { "the standby's" };
     (!costs.is_empty()).then(|| {
         format!(

@@ -131,7 +131,7 @@ impl Group {
                 .extend(it.repartition_source_topics.into_iter().map(|topic| topic.name));
             inputs.insert(it.subtopology_id, it.source_topics);
         }
-        let names = Vec::from_iter(inputs.values().flatten().cloned());
+        let names: Vec<_> = inputs.values().flatten().cloned().collect();
         let topics = self.admin.topics(&names).await?;
         let partitions = |assignment: streams_group_describe_response::Assignment| {
             let mut all = Vec::new();

@@ -93,10 +93,9 @@ impl Admin {
         }
         let mut unknown = none_if_unsupported(self.retry(|| self.unknown_among(open)).await)?;
         // A coordinator also does not know a transaction that it has ended meanwhile.
-        let ids = BTreeSet::from_iter(
-            unknown.found.iter().map(|transaction| transaction.partition.clone()),
-        );
-        let still_open = self.open_transactions(&Vec::from_iter(ids)).await?;
+        let ids: BTreeSet<_> =
+            unknown.found.iter().map(|transaction| transaction.partition.clone()).collect();
+        let still_open = self.open_transactions(&ids.into_iter().collect::<Vec<_>>()).await?;
         unknown.found.retain(|transaction| still_open.contains(transaction));
         Ok(unknown)
     }
@@ -162,8 +161,8 @@ impl Admin {
 
     async fn unknown_among(&self, open: &[OpenTransaction]) -> Result<HangingTransactions> {
         let brokers = self.brokers().await?;
-        let producers =
-            BTreeSet::from_iter(open.iter().map(|transaction| transaction.producer_id));
+        let producers: BTreeSet<_> =
+            open.iter().map(|transaction| transaction.producer_id).collect();
         let producer_id_filters = producers.iter().copied().collect();
         let request = ListTransactionsRequest { producer_id_filters, ..Default::default() };
         let mut states = describe_listed(self, &brokers, &request).await?;
@@ -231,7 +230,7 @@ fn probe_ids() -> Vec<String> {
 /// For every transactional id, one of the returned ids matches exactly the same ACLs.
 fn ids_covering(acls: &BTreeSet<Acl>) -> Vec<String> {
     let named = acls.iter().flat_map(|acl| [acl.name.clone(), format!("{}{PROBE}", acl.name)]);
-    Vec::from_iter(BTreeSet::from_iter(named.chain([PROBE.to_owned()])))
+    named.chain([PROBE.to_owned()]).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn none_if_unsupported<T: Default>(found: Result<T>) -> Result<T> {
@@ -257,8 +256,8 @@ mod tests {
     #[test]
     fn probes_reach_every_coordinator() {
         for count in [1, 50, 961] {
-            let reached =
-                BTreeSet::from_iter(probe_ids().iter().map(|id| coordinator_of(id, count).0));
+            let reached: BTreeSet<_> =
+                probe_ids().iter().map(|id| coordinator_of(id, count).0).collect();
             assert!(reached.into_iter().eq(0..count));
         }
     }

@@ -82,7 +82,7 @@ fn uniform(sizes: &[i32], members: &[Subscriber], subscribers: &[Vec<usize>]) ->
     for topic in topics {
         let slots = (0..sizes[topic]).map(|partition| (topic, partition));
         let load_of = |member: &usize| (shares.loads[*member], *member);
-        let mut by_load = BTreeSet::from_iter(subscribers[topic].iter().map(load_of));
+        let mut by_load: BTreeSet<_> = subscribers[topic].iter().map(load_of).collect();
         for slot in slots.filter(|slot| !kept.contains(slot)) {
             let Some((load, lightest)) = by_load.pop_first() else { break };
             shares.give(lightest, slot);

@@ -110,7 +110,7 @@ impl Groups {
     ) {
         if let Some(group) = self.modern_mut(group_id) {
             let kind = group.kind();
-            let keys = Vec::from_iter(group.take_changed());
+            let keys: Vec<_> = group.take_changed().into_iter().collect();
             self.outdate(group_id, kind, keys);
         }
         let journal = self.journals.entry(group_id.to_owned()).or_default();

@@ -100,7 +100,7 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
     }
 
     fn expel_all(&mut self, cx: &mut Context<'_>) -> bool {
-        let ids = Vec::from_iter(self.members.keys().cloned());
+        let ids: Vec<_> = self.members.keys().cloned().collect();
         for id in &ids {
             self.remove_member(cx, id);
         }

@@ -50,11 +50,11 @@ mod tests {
     #[test]
     fn growing_and_shrinking_group_has_no_idle_member_and_no_unread_partition() {
         for size in 1..12 {
-            let partitions = Vec::from_iter((0..size).map(|index| (uuid::Uuid::nil(), index)));
+            let partitions: Vec<_> = (0..size).map(|index| (uuid::Uuid::nil(), index)).collect();
             let mut targets = Vec::new();
             for members in (1..15).chain((1..15).rev()) {
                 targets.resize(members, Partitions::new());
-                targets = assign(&partitions, &Vec::from_iter(&targets));
+                targets = assign(&partitions, &targets.iter().collect::<Vec<_>>());
                 let members_per_partition = members.div_ceil(partitions.len());
                 for partition in &partitions {
                     assert_eq!(
@@ -65,7 +65,11 @@ mod tests {
                 let quota = members_per_partition * partitions.len() / members;
                 assert!(targets.iter().all(|target| (quota..=quota + 1).contains(&target.len())));
                 targets.reverse();
-                assert_eq!(assign(&partitions, &Vec::from_iter(&targets)), targets, "not sticky");
+                assert_eq!(
+                    assign(&partitions, &targets.iter().collect::<Vec<_>>()),
+                    targets,
+                    "not sticky"
+                );
             }
         }
     }

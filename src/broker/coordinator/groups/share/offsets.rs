@@ -69,7 +69,7 @@ impl ShareGroup {
                 topic_name: topic.name.clone(),
                 partitions: topic.initialized.union(&topic.initializing).copied().collect(),
             });
-        GroupResponse::SharePartitions(Vec::from_iter(request_topics))
+        GroupResponse::SharePartitions(request_topics.collect::<Vec<_>>())
     }
 
     fn check_empty(&self) -> Result<(), GroupRefusal> {

@@ -206,7 +206,7 @@ impl GroupMachine {
     /// Tracks the groups whose members may never send a request, because their topics are quiet.
     fn track_running_groups(&mut self) -> Effects<Self> {
         let running = self.groups.ids().filter(|id| self.is_running_forwarded(id));
-        Vec::from_iter(running.cloned()).iter().flat_map(|id| self.track(id)).collect()
+        running.cloned().collect::<Vec<_>>().iter().flat_map(|id| self.track(id)).collect()
     }
 
     fn is_running_forwarded(&self, group_id: &str) -> bool {
@@ -216,7 +216,12 @@ impl GroupMachine {
     /// The tracked groups that an append holds up.
     fn groups_awaiting(&self, pending: &Pending) -> Vec<String> {
         if let Pending::Offsets { group_id, .. } = pending {
-            Vec::from_iter(self.standby.groups.contains_key(group_id).then(|| group_id.clone()))
+            self.standby
+                .groups
+                .contains_key(group_id)
+                .then(|| group_id.clone())
+                .into_iter()
+                .collect()
         } else if let Pending::Removal { removal, .. } = pending {
             self.standby.groups.keys().filter(|id| removal.has_offsets_of(id)).cloned().collect()
         } else {

@@ -31,8 +31,8 @@ pub fn names_sealed_topic(machine: &GroupMachine, command: &GroupCommand) -> boo
 /// The topics of a group's offsets that are being appended, or wait for a transaction's end.
 fn pending_topics(machine: &GroupMachine, group: &str) -> Vec<Uuid> {
     let open = machine.offsets.transactional.of(group);
-    let mut topics =
-        Vec::from_iter(open.filter_map(|(place, _)| Some(machine.metadata.topic(&place.0)?.0)));
+    let mut topics: Vec<_> =
+        open.filter_map(|(place, _)| Some(machine.metadata.topic(&place.0)?.0)).collect();
     for pending in machine.pending.values() {
         if let Pending::Offsets { group_id, commit, .. } = pending
             && group_id == group

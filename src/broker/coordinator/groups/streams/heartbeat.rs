@@ -331,7 +331,7 @@ impl StreamsGroup {
         }
         let mut missing = required_tags.to_vec();
         if !missing.is_empty() {
-            let given = BTreeSet::from_iter(profile.client_tags.iter().map(|tag| &tag.key));
+            let given: BTreeSet<_> = profile.client_tags.iter().map(|tag| &tag.key).collect();
             missing.retain(|tag| !given.contains(tag));
         }
         if !missing.is_empty() {

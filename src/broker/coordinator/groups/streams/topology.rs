@@ -191,7 +191,7 @@ fn to_stored(sent: sent::Subtopology) -> Subtopology {
 fn fault_of(subtopology: &Subtopology) -> Option<SubtopologyFault> {
     if inputs(subtopology).next().is_none() {
         Some(SubtopologyFault::NoInput)
-    } else if BTreeSet::from_iter(inputs(subtopology)).len() < inputs(subtopology).count() {
+    } else if inputs(subtopology).collect::<BTreeSet<_>>().len() < inputs(subtopology).count() {
         Some(SubtopologyFault::RepeatedInput)
     } else if subtopology.state_changelog_topics.iter().any(|topic| topic.partitions != 0) {
         Some(SubtopologyFault::FixedChangelogSize)
@@ -409,7 +409,8 @@ fn creatable(topic: &TopicInfo, num_partitions: i32) -> CreatableTopic {
 
 /// Lists the first few names for a status, and counts the others.
 fn summary(names: &BTreeSet<&String>) -> String {
-    let named = Vec::from_iter(names.iter().take(NAMED_MAX).map(|name| name.as_str())).join(", ");
+    let named =
+        names.iter().take(NAMED_MAX).map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
     match names.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),

@@ -69,7 +69,7 @@ fn partitions_are_assigned_only_once_their_state_is_initialized() {
 fn auto_offset_reset_applies_to_a_new_topic_but_not_to_added_partitions() {
     let starts = |call: &Option<Call>| {
         let partitions = &call.as_ref().unwrap().topics[0].partitions;
-        Vec::from_iter(partitions.iter().map(|data| (data.partition, data.start_offset)))
+        partitions.iter().map(|data| (data.partition, data.start_offset)).collect::<Vec<_>>()
     };
     let mut shard = Shard::new(&[("t", 1)]);
     assert_eq!(starts(&join(&mut shard).call), [(0, START_BY_SETTING)]);

@@ -168,7 +168,7 @@ fn internal_topic_partition_counts_follow_source_topics_and_copartitioning() {
         };
         let missing =
             missing.iter().map(|topic| format!(" {}:{}", topic.name, topic.num_partitions));
-        format!("{:?}{}", status(&response), String::from_iter(missing))
+        format!("{:?}{}", status(&response), missing.collect::<String>())
     };
     assert_eq!(after("u", 2), "[1]");
     assert_eq!(after("v", 3), "[2]");
@@ -270,7 +270,7 @@ proptest! {
                 Some(index) => members.remove(index).leave(&mut shard, LEAVE_EPOCH),
                 None => members.push(Member::new(&id)),
             }
-            let before = Vec::from_iter(members.iter().map(|member| member.active.clone()));
+            let before: Vec<_> = members.iter().map(|member| member.active.clone()).collect();
             shard.reload();
             settle(&mut shard, &mut members);
             let quota = tasks / members.len();

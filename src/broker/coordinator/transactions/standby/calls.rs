@@ -219,13 +219,13 @@ impl TransactionMachine {
             transaction.standby.forwarding.is_some()
                 && !transaction.partitions.is_disjoint(stopping)
         });
-        for id in Vec::from_iter(affected.map(|(id, _)| id.clone())) {
+        for id in affected.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             self.abort(now, &id);
         }
         let writing = self.transitions.values().filter_map(|transition| transition.next.as_ref());
         let all = self.transactions.values().chain(writing);
-        let unfinished =
-            Vec::from_iter(all.filter(|transaction| transaction.standby.forwarding.is_some()));
+        let unfinished: Vec<_> =
+            all.filter(|transaction| transaction.standby.forwarding.is_some()).collect();
         let is_aborting =
             unfinished.iter().any(|transaction| self.is_overtaken_by_mirror(transaction));
         let blocked = match is_aborting {

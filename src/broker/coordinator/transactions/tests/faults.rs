@@ -116,7 +116,10 @@ fn exhausted_epoch_yields_a_new_id_at_init() {
         }
         assert_eq!(world.call(init(None, None)), NeedsProducerId);
         assert_eq!(world.call(init(None, Some(8))), Done(Producer::new(8, 0)));
-        assert_eq!(world.outcomes(), Vec::from_iter(is_open.then_some((Abort, i16::MAX))));
+        assert_eq!(
+            world.outcomes(),
+            is_open.then_some((Abort, i16::MAX)).into_iter().collect::<Vec<_>>()
+        );
     }
     let mut world = World::exhausted(Classic);
     for fresh_id in [8, 9] {

@@ -100,7 +100,7 @@ impl<'a> Observation<'a> {
         let is_majority_down = |partitions: &[&Partition<'_>]| {
             2 * partitions.iter().filter(|partition| is_down(partition)).count() > partitions.len()
         };
-        let all = Vec::from_iter(self.existing());
+        let all: Vec<_> = self.existing().collect();
         let mut counted = all.clone();
         counted.retain(|partition| {
             tolerances.get(partition.topic).is_none_or(|topic| topic.stays_writable)
@@ -115,7 +115,7 @@ impl<'a> Observation<'a> {
     /// Names the topics that a trigger leaves out, so that operators do not rely on it in vain.
     #[must_use]
     pub fn limitation(&self, tolerances: &Tolerances) -> Option<Problem> {
-        let mut fragile = BTreeSet::from_iter(self.existing().map(|partition| partition.topic));
+        let mut fragile: BTreeSet<_> = self.existing().map(|partition| partition.topic).collect();
         fragile.retain(|topic| {
             tolerances
                 .get(*topic)
@@ -142,16 +142,19 @@ impl<'a> Observation<'a> {
     /// Why direct writers could have gone unnoticed. Once a mirror `is_armed`, it waits neither
     /// for new topics nor for new leaders, because a busy cluster always has some.
     pub(super) fn doubt(&self, is_armed: bool) -> Option<Problem> {
-        let watched = Vec::from_iter(self.existing().filter(|partition| {
-            !(partition.has_never_begun() || is_armed && partition.is_in_first_copy())
-        }));
+        let watched: Vec<_> = self
+            .existing()
+            .filter(|partition| {
+                !(partition.has_never_begun() || is_armed && partition.is_in_first_copy())
+            })
+            .collect();
         if watched.is_empty() || watched.iter().any(|partition| partition.is_in_first_copy()) {
             return Some(Problem::FirstCopyIncomplete);
         }
         let behind = watched
             .iter()
             .filter(|partition| !partition.is_current() && !partition.lacks_source_leader());
-        let behind = BTreeSet::from_iter(behind.map(|partition| partition.topic.to_owned()));
+        let behind: BTreeSet<_> = behind.map(|partition| partition.topic.to_owned()).collect();
         if let Some(topics) = List::abbreviated(behind).non_empty() {
             return Some(Problem::WritersHiddenByLag { topics });
         }

@@ -25,7 +25,7 @@ const LAST_ATTEMPT_MS: i64 = 500;
 
 impl<R: ClientRequest> Forwarding<R> {
     pub(super) fn advance_all(&mut self, context: &mut Context<'_>) {
-        for sender in Vec::from_iter(self.queues.keys().copied()) {
+        for sender in self.queues.keys().copied().collect::<Vec<_>>() {
             self.advance(sender, context);
         }
     }

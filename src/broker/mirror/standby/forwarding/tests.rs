@@ -53,7 +53,7 @@ impl Log {
     fn sequences(&self, batch: &BatchHeader) -> LoggedSequences {
         let newest_first = self.batches.iter().rev().filter(|logged| logged.has_producer_id());
         let of_producer = newest_first.filter(|logged| logged.producer_id == batch.producer_id);
-        let remembered = Vec::from_iter(of_producer.take(REMEMBERED_BATCHES));
+        let remembered: Vec<_> = of_producer.take(REMEMBERED_BATCHES).collect();
         let duplicate = remembered.iter().find(|old| old.base_sequence == batch.base_sequence);
         let last = remembered.first();
         LoggedSequences {
@@ -301,7 +301,7 @@ fn local_write_does_not_overtake_a_write_that_failed_when_forwarding_ended() {
     script.command("write sequence=0");
     let Script { forwarding, mut order, now, .. } = script;
     let failed = forwarding.end(&mut order, now);
-    assert_eq!(Vec::from_iter(failed.iter().map(|request| request.number)), [1]);
+    assert_eq!(failed.iter().map(|request| request.number).collect::<Vec<_>>(), [1]);
     let admitted = ["sequence=1", "sequence=0", "sequence=1"]
         .map(|write| order.admit_local(&batch_of(write, Offset::ZERO).header, now));
     assert_eq!(admitted, [false, true, true]);

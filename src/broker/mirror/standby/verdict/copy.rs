@@ -44,9 +44,9 @@ impl CopyState {
     /// A state without times or lag.
     fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
-            let rows = Vec::from_iter(
-                mirrored(&facts.partitions).map(|partition| (partition.topic, partition.row)),
-            );
+            let rows: Vec<_> = mirrored(&facts.partitions)
+                .map(|partition| (partition.topic, partition.row))
+                .collect();
             Forwarding::of(&rows, phase == Phase::Copying)
         });
         let reason = cause.map(|cause| problem_of(cause, facts));
@@ -78,9 +78,13 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
         return failed_over(facts);
     }
     let is_source_down = source_problem(facts).is_some();
-    let faults = Vec::from_iter(facts.partitions.iter().filter_map(|&partition| {
-        Some(Fault { cause: partition.cause(is_source_down)?, partition })
-    }));
+    let faults: Vec<_> = facts
+        .partitions
+        .iter()
+        .filter_map(|&partition| {
+            Some(Fault { cause: partition.cause(is_source_down)?, partition })
+        })
+        .collect();
     match faults.iter().map(|fault| fault.cause).min() {
         Some(cause) => interrupted(facts, cause, &faults),
         None => copying(facts),
@@ -105,7 +109,7 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopySta
     let mut reason = problem_of(cause, facts);
     if cause != Cause::SourceDown {
         let affected = faults.iter().filter(|fault| fault.cause == cause);
-        let topics = BTreeSet::from_iter(affected.map(|fault| fault.partition.topic));
+        let topics: BTreeSet<_> = affected.map(|fault| fault.partition.topic).collect();
         let topics = List::abbreviated(topics.into_iter().map(str::to_owned));
         reason = Problem::CopyInterrupted { cause: reason.into(), topics };
     }
@@ -124,7 +128,7 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopySta
 /// One finding for each reason why partitions are not being copied, with their topics.
 fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
     let written = facts.partitions.iter().filter(|partition| curable::is_written(partition));
-    let written = BTreeSet::from_iter(written.map(|partition| partition.topic));
+    let written: BTreeSet<_> = written.map(|partition| partition.topic).collect();
     let mut affected: BTreeMap<(Cause, String), (Problem, BTreeSet<&str>)> = BTreeMap::new();
     for Fault { cause, partition } in faults {
         let is_separate = matches!(cause, Cause::SourceDown | Cause::Offline | Cause::DiskFull);
@@ -286,7 +290,7 @@ mod tests {
         let facts = Facts {
             now_ms,
             partitions: partitions.to_vec(),
-            mirror_problems: Vec::from_iter(source_problem),
+            mirror_problems: source_problem.into_iter().collect(),
             timeline,
             comparison: Some(comparison),
             ..Facts::default()

@@ -164,7 +164,7 @@ impl Differences {
 
 /// Returns the faults that were found, or `all_clear` if there are none.
 fn or_ok(faults: impl IntoIterator<Item = Option<Finding>>, all_clear: Problem) -> Vec<Finding> {
-    let faults = Vec::from_iter(faults.into_iter().flatten());
+    let faults: Vec<_> = faults.into_iter().flatten().collect();
     if faults.is_empty() { vec![all_clear.into()] } else { faults }
 }
 
@@ -337,7 +337,7 @@ mod tests {
         ] {
             let findings = differences.findings();
             let found = findings.iter().map(|finding| (finding.problem.code(), finding.severity));
-            assert_eq!(Vec::from_iter(found), [(code, severity)]);
+            assert_eq!(found.collect::<Vec<_>>(), [(code, severity)]);
         }
     }
 }

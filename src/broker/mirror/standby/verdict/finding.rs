@@ -52,8 +52,8 @@ impl From<Problem> for Finding {
 impl Finding {
     /// A problem with the items that it affects. Returns `None` if nothing is affected.
     pub fn about(problem: Problem, items: impl IntoIterator<Item = Item>) -> Option<Finding> {
-        let mut all =
-            Vec::from_iter(items.into_iter().map(|text| text.truncated(FIELD_BYTES_MAX)));
+        let mut all: Vec<_> =
+            items.into_iter().map(|text| text.truncated(FIELD_BYTES_MAX)).collect();
         all.sort_unstable();
         all.dedup();
         let List { items, count } = List::first(ITEMS_KEPT_MAX, all).non_empty()?;
@@ -147,7 +147,7 @@ impl Finding {
     #[must_use]
     pub fn text(&self, clusters: Clusters) -> String {
         let shown = List::abbreviated(&self.items).items;
-        let names = Vec::from_iter(shown.iter().map(|item| item.text(clusters))).join(", ");
+        let names = shown.iter().map(|item| item.text(clusters)).collect::<Vec<_>>().join(", ");
         let affected = match (shown.len(), self.count.saturating_sub(shown.len())) {
             (0, 0) => String::new(),
             (0, hidden) => format!(": {hidden} (names not shown)"),
@@ -163,7 +163,7 @@ impl Finding {
     fn from_json(json: &Value) -> Option<Finding> {
         // Other keys of a newer version might have names that the caller must not see.
         let keys = ["code", "fields", "text", "advice"];
-        let problem = Value::from_iter(keys.map(|key| (key, json[key].clone())));
+        let problem: Value = keys.map(|key| (key, json[key].clone())).into_iter().collect();
         let problem = Problem::from_json(&problem)?;
         let List { items, count } = List::from_json(json)?;
         let subject = Subject::from_json(&json["subject"]);

@@ -38,11 +38,11 @@ pub(super) fn assess(facts: &Facts<'_>) -> Option<SourceOutage> {
                 && !facts.losses.contains_key(partition.topic)
         })
     };
-    let unavailable =
-        Vec::from_iter(active().filter(|partition| partition.row.outage.cause.is_some()));
+    let unavailable: Vec<_> =
+        active().filter(|partition| partition.row.outage.cause.is_some()).collect();
     let since_ms = unavailable.iter().map(|partition| partition.row.outage.since_ms).min()?;
-    let causes =
-        BTreeSet::from_iter(unavailable.iter().flat_map(|partition| &partition.row.outage.cause));
+    let causes: BTreeSet<_> =
+        unavailable.iter().flat_map(|partition| &partition.row.outage.cause).collect();
     let problem = Problem::PartitionsUnavailable {
         count: unavailable.len(),
         total: active().count(),
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn each_cause_appears_once_with_the_brokers_of_all_its_partitions() {
         let causes = [NoLeader.problem(&[3]), BelowMinIsr.problem(&[]), NoLeader.problem(&[3, 1])];
-        let merged = Vec::from_iter(merge(causes.into_iter()));
+        let merged: Vec<_> = merge(causes.into_iter()).collect();
         assert_eq!(merged, [NoLeader.problem(&[1, 3]), BelowMinIsr.problem(&[])]);
     }
 }

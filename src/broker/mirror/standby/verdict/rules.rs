@@ -198,7 +198,7 @@ fn missing_coordinators(facts: &Facts<'_>) -> Option<Finding> {
     let needs_election = all.iter().any(|missing| !missing.has_leader);
     let worst = || all.iter().filter(|missing| !needs_election || !missing.has_leader);
     let brokers = worst().flat_map(|missing| &missing.brokers).map(|id| id.0);
-    let brokers = List::complete(BTreeSet::from_iter(brokers));
+    let brokers = List::complete(brokers.collect::<BTreeSet<_>>());
     let problem = match needs_election {
         true => Problem::TransactionCoordinatorsOffline { brokers },
         false => Problem::TransactionCoordinatorsBelowMinIsr { brokers },
@@ -257,7 +257,7 @@ fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
             affected.entry(problem).or_default().push(topic);
         }
     }
-    let affected = Vec::from_iter(affected);
+    let affected: Vec<_> = affected.into_iter().collect();
     let mut findings = Vec::new();
     let mut omitted = Vec::new();
     for same_code in affected.chunk_by(|(a, _), (b, _)| a.code() == b.code()) {

@@ -208,7 +208,7 @@ impl Mirror {
     }
 
     fn compared(&mut self, problem: Problem) -> &mut Mirror {
-        let findings = Vec::from_iter(Finding::about(problem, [alice()]));
+        let findings: Vec<_> = Finding::about(problem, [alice()]).into_iter().collect();
         self.with(|facts| facts.comparison = Some(comparison(NOW, findings)))
     }
 
@@ -290,7 +290,7 @@ fn facts_lead_to_the_verdict_and_problems_of_the_table() {
     for (index, (change, verdict, codes)) in CASES.iter().enumerate() {
         let found = change(&mut Mirror::healthy()).decide();
         let faults = found.findings.iter().filter(|finding| finding.severity != Severity::Ok);
-        let faults = Vec::from_iter(faults.map(|finding| finding.problem.code()));
+        let faults: Vec<_> = faults.map(|finding| finding.problem.code()).collect();
         assert_eq!((found.verdict, &faults[..]), (*verdict, *codes), "case {index}");
         let has_rows =
             found.findings.iter().all(|finding| rating::row(&finding.problem).is_some());
@@ -308,7 +308,7 @@ fn each_fault_of_the_copy_is_one_blocker_with_its_remedy() {
     let findings = mirror.partition(Stopped, "STOPPED").decide().findings;
     let remedies = [Remedy::AllowReadingAndRecover, Remedy::ResumeTopics, Remedy::StartTopics];
     assert_eq!(
-        Vec::from_iter(findings.iter().map(|finding| (finding.severity, finding.remedy))),
+        findings.iter().map(|finding| (finding.severity, finding.remedy)).collect::<Vec<_>>(),
         remedies.map(|remedy| (Severity::Blocker, Some(remedy)))
     );
 }
@@ -327,7 +327,7 @@ fn subject_that_cannot_be_compared_keeps_its_earlier_faults() {
     let earlier = comparison(0, earlier.map(Finding::from).to_vec());
     let found = not_compared(Subject::Acls, Problem::ClusterDenied, Some(earlier));
     assert_eq!(
-        Vec::from_iter(found.iter().map(|finding| (finding.problem.code(), finding.remedy))),
+        found.iter().map(|finding| (finding.problem.code(), finding.remedy)).collect::<Vec<_>>(),
         [("no-authorizer", None), ("not-compared", Some(Remedy::AllowCluster))]
     );
 }
@@ -386,7 +386,7 @@ fn many_problems_of_one_code_do_not_hide_another() {
     }
     let ahead = Problem::GroupsAhead { groups: groups(0) };
     let found = mirror.topic_has(ahead.clone()).decide();
-    let last = Vec::from_iter(found.warnings().skip(5).map(|finding| finding.problem.clone()));
+    let last: Vec<_> = found.warnings().skip(5).map(|finding| finding.problem.clone()).collect();
     let causes = [ahead, Problem::MoreTopicProblems { count: 2 }];
     assert_eq!(last, causes.map(|cause| Problem::TopicsAffected { cause: cause.into() }));
 }

@@ -27,7 +27,7 @@ impl TokenValidator {
 
     /// The token's user, and how long the token remains valid.
     pub(super) async fn validate(&self, token: &str) -> Result<(String, Duration), LoginError> {
-        let [header, claims, signature] = Vec::from_iter(token.splitn(4, '.'))[..] else {
+        let [header, claims, signature] = token.splitn(4, '.').collect::<Vec<_>>()[..] else {
             return Err(invalid("it is not a JWT"));
         };
         let signed = &token[..header.len() + 1 + claims.len()];

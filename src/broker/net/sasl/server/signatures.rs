@@ -39,7 +39,7 @@ impl PublicKey {
         // Some issuers write a sign byte, and others leave out leading zeros.
         let number = |name: &str, width: usize| {
             let bytes = decode(jwk[name].as_str()?)?;
-            let digits = Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0));
+            let digits: Vec<_> = bytes.into_iter().skip_while(|byte| *byte == 0).collect();
             Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
         };
         let point = |width| Some([vec![4], number("x", width)?, number("y", width)?].concat());

@@ -38,7 +38,7 @@ impl MemoryFile {
         parts: &mut [IoSlice<'_>],
     ) -> io::Result<()> {
         let position = in_memory(position)?;
-        let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
+        let bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
         let hook = self.state()?.before_write.take();
         if let Some(hook) = hook {
             hook();

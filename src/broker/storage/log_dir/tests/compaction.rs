@@ -766,12 +766,12 @@ fn producer_snapshots_are_removed_with_the_segments_that_compaction_merges() {
         advance(&lease, i64::from(at) + 1);
         compact(&bench, 0);
     }
-    let mut snapshots = Vec::from_iter(names(&bench));
+    let mut snapshots: Vec<_> = names(&bench).into_iter().collect();
     snapshots.retain(|name| name.ends_with(".snapshot"));
     snapshots.sort();
     let segments = lease.view.segments();
     let rolled = segments.iter().filter(|segment| segment.base > Offset::ZERO);
     let expected = rolled.map(|segment| format!("{:020}.snapshot", segment.base.0));
-    assert_eq!(snapshots, Vec::from_iter(expected));
+    assert_eq!(snapshots, expected.collect::<Vec<_>>());
     assert!(segments.len() <= 4, "{} segments are left", segments.len());
 }

@@ -359,7 +359,7 @@ fn truncated_file_is_replaced_only_by_one_that_has_all_its_records() {
     let set_aside = |batches: &[Bytes]| {
         bench.append(&lease, replica(batches.concat().into())).unwrap();
         truncate_committed(&bench, &lease, 18).unwrap();
-        Vec::from_iter(truncated(&bench).into_iter().map(|(_, bytes)| bytes))
+        truncated(&bench).into_iter().map(|(_, bytes)| bytes).collect::<Vec<_>>()
     };
     let batches = [18, 21].map(|base| batch_at(base, 3, 1));
     assert_eq!(set_aside(&batches[..1]), [batches[0].to_vec()]);

@@ -174,7 +174,7 @@ fn writers_share_one_timer_for_each_flush_ms() {
         for log in &logs {
             bench.produce(log, produced(1)).unwrap();
         }
-        assert_eq!(Vec::from_iter(timers.try_iter()), [Duration::from_millis(10)]);
+        assert_eq!(timers.try_iter().collect::<Vec<_>>(), [Duration::from_millis(10)]);
         bench.dir.sync_due(Duration::from_millis(10));
         bench.dir.run_pending();
     }

@@ -118,16 +118,19 @@ fn commit_is_checked_locally_and_acknowledged_once_the_source_has_it() {
 #[test]
 fn commits_of_many_groups_reach_the_source_before_any_is_answered() {
     run(async |clusters, _| {
-        let groups = Vec::from_iter((0..50).map(|number| format!("group-{number}")));
+        let groups: Vec<_> = (0..50).map(|number| format!("group-{number}")).collect();
         // The first commit of each group looks up its coordinator, on a shared connection.
         for group in &groups {
             reader(&clusters.pair.standby).in_group(group).reset(&input(), 1).await;
         }
         let hold = clusters.hold(Window::PlainCommitResponse);
-        let commits = Vec::from_iter(groups.iter().map(|group| {
-            let client = reader(&clusters.pair.standby).in_group(group);
-            tokio::spawn(async move { client.try_commit(None, &input(), 3).await })
-        }));
+        let commits: Vec<_> = groups
+            .iter()
+            .map(|group| {
+                let client = reader(&clusters.pair.standby).in_group(group);
+                tokio::spawn(async move { client.try_commit(None, &input(), 3).await })
+            })
+            .collect();
         sleep(SETTLING).await;
         let source = reader(&clusters.pair.source);
         for group in &groups {

@@ -87,7 +87,7 @@ impl Consumer {
         };
         let (records, _) = self.connection.fetch(input, position).await;
         let offsets = records.into_keys().filter(|offset| *offset < end).take(POLL_RECORDS_MAX);
-        let offsets = Vec::from_iter(offsets);
+        let offsets: Vec<_> = offsets.collect();
         let Some(next) = offsets.last().map(|last| last + 1) else { return Ok(()) };
         self.ledger().of(input).note_read(next);
         self.connection.note(&format!("commits {next} in {input}"));
@@ -136,7 +136,7 @@ impl Consumer {
             key: Some(self.random.next_u64()),
             ..Output::new(STATUS, input.partition.0, self.ledger().output_for(*offset))
         });
-        let outputs = Vec::from_iter(outputs);
+        let outputs: Vec<_> = outputs.collect();
         producer.send(&outputs).await?;
         let sent = producer.send_offsets(self.member.as_ref(), &[(input.clone(), next)]).await;
         let commits = match sent {

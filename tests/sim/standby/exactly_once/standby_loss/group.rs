@@ -77,9 +77,13 @@ impl Ledger {
         let mut end = 0;
         for (&start, resets) in [0].iter().chain(&self.resets).zip(0..) {
             let own = outputs.iter().filter(|output| **output / INPUTS == resets);
-            let inputs = Vec::from_iter(own.map(|output| (output % INPUTS).cast_signed()));
+            let inputs: Vec<_> = own.map(|output| (output % INPUTS).cast_signed()).collect();
             end = start + i64::try_from(inputs.len()).unwrap();
-            assert_eq!(inputs, Vec::from_iter(start..end), "the copies after {resets} resets");
+            assert_eq!(
+                inputs,
+                (start..end).collect::<Vec<_>>(),
+                "the copies after {resets} resets"
+            );
         }
         assert_eq!(end, self.input_end, "the last inputs have no copies");
     }
@@ -176,7 +180,7 @@ impl Group {
             let progress = self.ledger().of(input).clone();
             progress.check_resumption(self.name, offset, progress.acknowledged);
             if self.is_transactional {
-                let outputs = Vec::from_iter(reader.read_all(&output).await.into_values());
+                let outputs: Vec<_> = reader.read_all(&output).await.into_values().collect();
                 self.ledger().check_outputs(&outputs);
             }
         }

@@ -26,7 +26,7 @@ async fn assert_written(pair: &Pair, earlier: &[u64], value: u64) {
     let partition = TopicPartition::new(STORE, 0);
     pair.standby.write(&partition, BatchBuilder::new(), &[value]).await.unwrap();
     for site in [&pair.source, &pair.standby] {
-        let values = Vec::from_iter(site.visible_records(&partition).into_values());
+        let values: Vec<_> = site.visible_records(&partition).into_values().collect();
         assert_eq!(values, [earlier, &[value]].concat());
     }
 }
@@ -48,7 +48,7 @@ fn topic_that_is_deleted_on_both_clusters_can_be_created_again_at_once() {
             }
             let names = [TOPIC, STORE, "local"].map(str::to_owned);
             let results = Box::pin(admin(&pair.standby).delete_topics(&names)).await.unwrap();
-            assert_eq!(Vec::from_iter(results.iter().map(Result::is_ok)), [false, true, true]);
+            assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, true]);
             assert_eq!(ids(pair, STORE), [None, None]);
         }
     });

@@ -53,7 +53,7 @@ impl Source {
             Rebinding::plan::<O::Error>(run.admin, &source, run.options, lost.were_mirrored);
         Ok(Source {
             rebinding: Box::pin(rebinding).await?,
-            lost_topics: Vec::from_iter(lost.names),
+            lost_topics: lost.names.into_iter().collect(),
             has_lost_mirrored_topics: lost.were_mirrored,
             admin: source,
         })

@@ -47,7 +47,7 @@ impl Group {
         let response: OffsetFetchResponse = self.call(request).await?;
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
-        let ids = Vec::from_iter(group.topics.iter().map(|topic| TopicId(topic.topic_id)));
+        let ids: Vec<_> = group.topics.iter().map(|topic| TopicId(topic.topic_id)).collect();
         let names = self.topic_names(&ids).await?;
         let mut stored = StoredOffsets::new();
         for topic in &group.topics {

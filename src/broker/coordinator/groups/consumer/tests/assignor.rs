@@ -46,8 +46,10 @@ fn range_gives_a_member_the_same_partitions_of_each_topic() {
 fn any_subscriber() -> impl Strategy<Value = Subscriber> {
     let topics = proptest::collection::btree_set(0..4_usize, 0..=4);
     let previous = proptest::collection::vec((0..4_usize, -1..12_i32), 0..12);
-    (topics, previous)
-        .prop_map(|(topics, previous)| Subscriber { topics: Vec::from_iter(topics), previous })
+    (topics, previous).prop_map(|(topics, previous)| Subscriber {
+        topics: topics.into_iter().collect(),
+        previous,
+    })
 }
 
 proptest! {
@@ -58,7 +60,8 @@ proptest! {
         sizes in proptest::collection::vec(1..10_i32, 4),
         members in proptest::collection::vec(any_subscriber(), 0..7),
     ) {
-        let topics: BTreeSet<usize> = members.iter().flat_map(|member| member.topics.clone()).collect();
+        let topics: BTreeSet<usize> =
+            members.iter().flat_map(|member| member.topics.clone()).collect();
         let slots = |topic: usize| (0..sizes[topic]).map(move |index| (topic, index));
         let expected: Vec<Slot> = topics.into_iter().flat_map(slots).collect();
         for assignor in [Assignor::Uniform, Assignor::Range] {

@@ -315,7 +315,8 @@ proptest! {
         let topics = TOPICS[..subscribed].iter().filter_map(|name| world.cluster.topic(name));
         let expected: Partitions =
             topics.flat_map(|(id, size)| (0..size).map(move |index| (id, index))).collect();
-        let owned: Partitions = world.clients.iter().flat_map(|client| client.owned.clone()).collect();
+        let owned: Partitions =
+            world.clients.iter().flat_map(|client| client.owned.clone()).collect();
         prop_assert_eq!(owned, expected);
 
         let stored = |world: &World| {

@@ -139,7 +139,7 @@ impl GroupMachine {
                     let place = (self.metadata.topic_name(id.topic_id.0)?, id.partition.0);
                     Some((place, report.refused.get(&id).copied().unwrap_or(ErrorCode::None)))
                 });
-                let codes = BTreeMap::from_iter(codes);
+                let codes: BTreeMap<_, _> = codes.collect();
                 self.on_delete_offsets(now, to, request, &codes)
             }
             (Ok(_), _) => self.on_group_deleted_at_source(now, to, &call.group_id),
