@@ -467,9 +467,10 @@ impl ReplicasState {
         let log =
             LogId { incarnation: shared.view().map(|_| shared.incarnation), ..shared.log_id() };
         let Ok(log_dir) = self.host.log_dir() else { return };
-        match keep_log {
-            true => strays::set_aside(&log_dir, log, self.host.clock.wall_time()),
-            false => delete_log(&log_dir, log),
+        if keep_log {
+            strays::set_aside(&log_dir, log, self.host.clock.wall_time());
+        } else {
+            delete_log(&log_dir, log);
         }
     }
 

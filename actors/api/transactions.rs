@@ -125,9 +125,10 @@ pub async fn end(context: &RequestContext, request: EndTxnRequest) -> EndTxnResp
     let end = |fresh_id| ProducerRequest::End {
         producer: Producer::new(request.producer_id, request.producer_epoch),
         end: if request.committed { TransactionEnd::Commit } else { TransactionEnd::Abort },
-        protocol: match context.version >= EPOCH_PER_TRANSACTION_FROM {
-            true => TransactionProtocol::EpochPerTransaction,
-            false => TransactionProtocol::Classic,
+        protocol: if context.version >= EPOCH_PER_TRANSACTION_FROM {
+            TransactionProtocol::EpochPerTransaction
+        } else {
+            TransactionProtocol::Classic
         },
         fresh_id,
     };

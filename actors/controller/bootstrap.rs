@@ -104,9 +104,10 @@ fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
     let voter = state.node_id;
     let own_founders = ids(host.founders());
     if state.founders != own_founders {
-        let source = match host.config.voters.is_empty() {
-            true => "--initial-controllers",
-            false => "'controller.quorum.voters'",
+        let source = if host.config.voters.is_empty() {
+            "--initial-controllers"
+        } else {
+            "'controller.quorum.voters'"
         };
         return Some(format!(
             "{source} lists the nodes {:?} on controller {voter}, and {own_founders:?} on this \
@@ -137,9 +138,10 @@ async fn initialise(host: &Host, consensus: &Consensus, states: &[&QuorumHelloRe
         let Some(state) = states.iter().find(|state| state.node_id == *node_id) else { return };
         let node_id = NodeId(*node_id);
         let directory_id = DirectoryId(state.directory_id);
-        let member = match node_id == host.node_id() {
-            true => own_member(host, Some(address)).await,
-            false => QuorumMember { node_id, directory_id, address: address.clone() },
+        let member = if node_id == host.node_id() {
+            own_member(host, Some(address)).await
+        } else {
+            QuorumMember { node_id, directory_id, address: address.clone() }
         };
         members.insert(raft_id(state.raft_id), member);
     }

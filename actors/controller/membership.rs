@@ -71,9 +71,10 @@ impl Membership {
                 // checks that shortly after the leader's last call has ceased to count.
                 let left = self.consensus.leader_contact_left().filter(|_| is_done);
                 let pause = left.map_or(interval / 2, |left| left + interval / 4);
-                match is_done && self.consensus.leadership().borrow().ready {
-                    true => self.changed.notified().await,
-                    false => self.wait_for_change(pause).await,
+                if is_done && self.consensus.leadership().borrow().ready {
+                    self.changed.notified().await;
+                } else {
+                    self.wait_for_change(pause).await;
                 }
                 continue;
             }

@@ -207,9 +207,10 @@ pub fn missing(host: &Host, states: &VoterStates) -> Option<String> {
     let described = states.iter().filter_map(|(voter, state)| {
         let why = state.as_ref().err()?.trim_end_matches('.');
         let address = host.peers.controller_address(*voter)?.to_string();
-        Some(match why.contains(&address) {
-            true => format!("controller {voter} ({why})"),
-            false => format!("controller {voter} at {address} ({why})"),
+        Some(if why.contains(&address) {
+            format!("controller {voter} ({why})")
+        } else {
+            format!("controller {voter} at {address} ({why})")
         })
     });
     described.reduce(|all, next| format!("{all}, {next}"))
@@ -248,9 +249,10 @@ pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, St
     match state_in(link.call(Request::from(QuorumHelloRequest {}), TIMEOUT).await)? {
         state if state.node_id == voter.0 => Ok(state),
         state => {
-            let advice = match host.is_static_voter(voter) {
-                true => "check 'controller.quorum.voters'",
-                false => "start this one at its new address, or remove it from the voters",
+            let advice = if host.is_static_voter(voter) {
+                "check 'controller.quorum.voters'"
+            } else {
+                "start this one at its new address, or remove it from the voters"
             };
             Err(format!("node {} responds there: {advice}", state.node_id))
         }

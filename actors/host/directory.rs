@@ -423,9 +423,12 @@ fn io_error(path: &Path, source: std::io::Error) -> Error {
 
 /// A value as a properties file has it: a cluster id may be any text.
 fn escaped(value: &str) -> String {
-    let escape = |c: char| match c == '\\' || c.is_whitespace() || c.is_control() {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.to_string(),
+    let escape = |c: char| {
+        if c == '\\' || c.is_whitespace() || c.is_control() {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
     };
     value.chars().map(escape).collect()
 }

@@ -333,9 +333,12 @@ impl Peers {
                 if plane == Plane::Control { &self.to_controllers } else { &self.to_brokers };
             security.secure(&mut options.connector, &mut options.connection);
             let addresses = Arc::clone(&self.addresses);
-            let book: AddressBook = Arc::new(move || match is_hosted {
-                true => neighbours.address(to, plane).map(|address| address.to_string()),
-                false => addresses.lock().get(to, plane),
+            let book: AddressBook = Arc::new(move || {
+                if is_hosted {
+                    neighbours.address(to, plane).map(|address| address.to_string())
+                } else {
+                    addresses.lock().get(to, plane)
+                }
             });
             Arc::new(TcpLink::new(to, &book, &options))
         };

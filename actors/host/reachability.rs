@@ -32,9 +32,10 @@ fn timeout(host: &Host) -> Duration {
 pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     let node = NodeId(request.call_back);
     // Links are never dropped, so none is created for an id that the caller has made up.
-    let (plane, is_known) = match request.as_controller {
-        true => (Plane::Control, host.peers.controllers().contains(&node)),
-        false => (Plane::Data, host.image().cluster.broker(node).is_some()),
+    let (plane, is_known) = if request.as_controller {
+        (Plane::Control, host.peers.controllers().contains(&node))
+    } else {
+        (Plane::Data, host.image().cluster.broker(node).is_some())
     };
     let failure = if is_known {
         let link = host.peers.link(node, plane);

@@ -16,9 +16,10 @@ pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency)
             (Event { group: Some(group_id), ..event }, Frequency::Ordinary)
         }
         events::Event::RebalanceResult { group_id, generation, members } => {
-            let result = match members.is_empty() {
-                true => NO_MEMBERS.to_owned(),
-                false => members.iter().map(assignment).collect::<Vec<_>>().join("; "),
+            let result = if members.is_empty() {
+                NO_MEMBERS.to_owned()
+            } else {
+                members.iter().map(assignment).collect::<Vec<_>>().join("; ")
             };
             let text = format!("group {group_id}, generation {generation}: {result}");
             let event = new(EventKind::RebalanceEnd, text);

@@ -64,8 +64,9 @@ fn of_partition(
 fn list(nodes: &[NodeId]) -> String {
     let mut nodes = nodes.to_vec();
     nodes.sort();
-    match nodes.is_empty() {
-        true => "none".to_owned(),
-        false => nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+    if nodes.is_empty() {
+        "none".to_owned()
+    } else {
+        nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 }

@@ -185,9 +185,10 @@ pub fn differences(
         let key = key.clone();
         let original = original.clone();
         let local = local.clone();
-        match is_copy && key.starts_with("retention.") {
-            true => Item::SuspendedRetention { key, local, original },
-            false => Item::DifferentSetting { key, local, original },
+        if is_copy && key.starts_with("retention.") {
+            Item::SuspendedRetention { key, local, original }
+        } else {
+            Item::DifferentSetting { key, local, original }
         }
     });
     items.collect()

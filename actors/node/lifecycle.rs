@@ -239,9 +239,10 @@ impl LifecycleState {
                 }
                 self.registration = Registration::Registered { epoch, fenced };
                 // A fenced broker serves no requests, so retry soon.
-                self.step_after(match fenced {
-                    true => interval.min(FENCED_RETRY),
-                    false => self.host.clock.until_next(interval),
+                self.step_after(if fenced {
+                    interval.min(FENCED_RETRY)
+                } else {
+                    self.host.clock.until_next(interval)
                 });
             }
             Ok((ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered, _)) => {
@@ -379,9 +380,10 @@ async fn heartbeat(
         incomplete_leaders: host.replica_reports.take_incomplete_leaders(),
         ..BrokerHeartbeatRequest::default()
     };
-    let timeout = match request.incomplete_leaders.is_empty() {
-        true => host.config.timing.broker_session,
-        false => LEADER_REPORT_TIMEOUT,
+    let timeout = if request.incomplete_leaders.is_empty() {
+        host.config.timing.broker_session
+    } else {
+        LEADER_REPORT_TIMEOUT
     };
     typed(controller_client::call(host, request.into(), timeout).await?)
 }

@@ -194,9 +194,10 @@ impl PartitionState {
             if let Err(error) = space {
                 respond_once(&reply, Err(error));
             }
-            return match rises {
-                true => self.raise_log_start(&log_dir, append.log_start, reply),
-                false => respond_once(&reply, Ok(position)),
+            return if rises {
+                self.raise_log_start(&log_dir, append.log_start, reply)
+            } else {
+                respond_once(&reply, Ok(position))
             };
         }
         let command = storage::Append {

@@ -103,9 +103,10 @@ impl DevCluster {
         let ids: Vec<NodeId> = self.brokers.keys().copied().collect();
         tokio::select! {
             biased;
-            ready = cluster::wait_until_ready(&brokers, timeout) => match ready {
-                true => Ok(()),
-                false => Err(Error::NotReady(timeout)),
+            ready = cluster::wait_until_ready(&brokers, timeout) => if ready {
+                Ok(())
+            } else {
+                Err(Error::NotReady(timeout))
             },
             why = self.cluster.any_ended(&ids) => Err(cluster::Error::Failed(why).into()),
         }

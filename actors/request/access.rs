@@ -266,9 +266,10 @@ impl Access<'_> {
                 let found = image.acls.operations(self.caller(), resource_type, name);
                 let allowed = found.unwrap_or(*without_acl);
                 // The source may have a denial for this topic that is not here yet.
-                match resource_type == ResourceType::Topic && image.acls.is_awaited_by(name) {
-                    true => while_awaiting_acls(image, name, allowed),
-                    false => allowed,
+                if resource_type == ResourceType::Topic && image.acls.is_awaited_by(name) {
+                    while_awaiting_acls(image, name, allowed)
+                } else {
+                    allowed
                 }
             }
         }
@@ -285,9 +286,10 @@ impl Access<'_> {
 fn while_awaiting_acls(image: &MetadataImage, topic: &str, allowed: Operations) -> Operations {
     let allowed = allowed.without(Operation::Read).without(Operation::Write);
     let id = image.topics.id_of(topic);
-    match id.is_some_and(|id| image.forwards_writes(id) && !image.is_gone_at_source(id)) {
-        true => allowed.without(Operation::Delete).without(Operation::Alter),
-        false => allowed,
+    if id.is_some_and(|id| image.forwards_writes(id) && !image.is_gone_at_source(id)) {
+        allowed.without(Operation::Delete).without(Operation::Alter)
+    } else {
+        allowed
     }
 }
 

@@ -255,9 +255,10 @@ fn check_advertised(
     controllers: &[String],
     faults: &mut Vec<Fault>,
 ) {
-    let addresses: Vec<(&String, &HostPort)> = match advertised.is_empty() {
-        true => bound.iter().map(|at| (&at.name, &at.bind)).collect(),
-        false => advertised.iter().collect(),
+    let addresses: Vec<(&String, &HostPort)> = if advertised.is_empty() {
+        bound.iter().map(|at| (&at.name, &at.bind)).collect()
+    } else {
+        advertised.iter().collect()
     };
     for (name, address) in addresses.into_iter().filter(|(name, _)| !controllers.contains(name)) {
         if !bound.iter().any(|at| at.name == *name) {

@@ -216,11 +216,10 @@ pub fn missing_node_logins(settings: &Properties) -> Vec<MissingLogin> {
     let mut missing = Vec::new();
     for (name, _) in listeners.protocols.iter().filter(|(_, protocol)| protocol.has_sasl()) {
         let values = layers.of_listener(name, None).fixed_values();
-        let used = match listeners.bound.iter().any(|bound| bound.name == *name) {
-            true => values.entries(MECHANISMS).to_vec(),
-            false => {
-                values.text("sasl.mechanism.controller.protocol").into_iter().collect::<Vec<_>>()
-            }
+        let used = if listeners.bound.iter().any(|bound| bound.name == *name) {
+            values.entries(MECHANISMS).to_vec()
+        } else {
+            values.text("sasl.mechanism.controller.protocol").into_iter().collect::<Vec<_>>()
         };
         missing.extend(
             used.iter()

@@ -255,12 +255,12 @@ impl SourceSecurity {
             name.starts_with("ssl.truststore.") && is_plain && !has_tls
         })?;
         let tls = has_tls.then(|| given.tls()).transpose()?;
-        let sasl = match given.selects_aws() {
-            true if !has_tls => {
-                return Err(Fault::conflict("A login with IAM needs security.protocol=SASL_SSL"));
-            }
-            true => Some(SaslConfig::Aws(given.aws(mechanism)?)),
-            false => has_sasl.then(|| given.sasl(mechanism)).transpose()?,
+        let sasl = if !given.selects_aws() {
+            has_sasl.then(|| given.sasl(mechanism)).transpose()?
+        } else if !has_tls {
+            return Err(Fault::conflict("A login with IAM needs security.protocol=SASL_SSL"));
+        } else {
+            Some(SaslConfig::Aws(given.aws(mechanism)?))
         };
         Ok(SourceSecurity { tls, sasl })
     }

@@ -37,9 +37,10 @@ pub fn format_properties(properties: &Properties) -> String {
     let escape = |text: &str, special: &str| -> String {
         let escaped = text.char_indices().map(|(at, c)| {
             let is_at_edge = at == 0 || at + c.len_utf8() == text.len();
-            match c.is_control() || special.contains(c) || (c.is_whitespace() && is_at_edge) {
-                true => format!("\\u{:04x}", u32::from(c)),
-                false => c.to_string(),
+            if c.is_control() || special.contains(c) || (c.is_whitespace() && is_at_edge) {
+                format!("\\u{:04x}", u32::from(c))
+            } else {
+                c.to_string()
             }
         });
         escaped.collect()

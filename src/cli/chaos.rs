@@ -129,9 +129,10 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
                 let message = format!("no actor matches '{pattern}'");
                 return Err(ErrorKind::NoMatch.because(message).into());
             }
-            match watch {
-                true => watch_tree(&processes, pattern, output).await?,
-                false => output.print(&actors, &render::tree(&actors, terminal_width())),
+            if watch {
+                watch_tree(&processes, pattern, output).await?
+            } else {
+                output.print(&actors, &render::tree(&actors, terminal_width()))
             }
         }
         Subcommand::Events(arguments) => events::print(&processes, &arguments, output).await?,
@@ -202,9 +203,10 @@ struct Output {
 
 impl Output {
     fn print(self, value: &impl Serialize, text: &str) {
-        match self.json {
-            true => say(&(serde_json::to_string(value).expect("all keys are strings") + "\n")),
-            false => say(&printable(text)),
+        if self.json {
+            say(&(serde_json::to_string(value).expect("all keys are strings") + "\n"));
+        } else {
+            say(&printable(text));
         }
     }
 

@@ -183,9 +183,10 @@ fn settings(
 ) -> Result<(Properties, Vec<String>)> {
     let mounted = root.join(MOUNTED_FILE);
     let cannot_read = || format!("cannot read {}", mounted.display());
-    let mut settings = match mounted.try_exists().with_context(cannot_read)? {
-        true => tools::properties::read_unresolved(&mounted)?,
-        false => Properties::new(),
+    let mut settings = if mounted.try_exists().with_context(cannot_read)? {
+        tools::properties::read_unresolved(&mounted)?
+    } else {
+        Properties::new()
     };
     let mut ignored = Vec::new();
     for (name, value) in variables {

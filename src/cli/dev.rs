@@ -212,9 +212,10 @@ fn parse_advertised(text: &str) -> Result<Advertised, &'static str> {
 fn parse_host(text: &str) -> Result<String, &'static str> {
     let host = text.trim_start_matches('[').trim_end_matches(']');
     let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    match is_name || host.parse::<Ipv6Addr>().is_ok() {
-        true => Ok(host.to_owned()),
-        false => Err("write a name or an IP address, without a port"),
+    if is_name || host.parse::<Ipv6Addr>().is_ok() {
+        Ok(host.to_owned())
+    } else {
+        Err("write a name or an IP address, without a port")
     }
 }
 

@@ -242,10 +242,12 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     let mut configs = Vec::<(&Path, BrokerConfig)>::new();
     let mut faults = Vec::new();
     for file in arguments.sources() {
-        let read = match arguments.files.is_empty() {
-            true => container::read(&overrides),
-            false if arguments.container => container::read_file(file, &overrides),
-            false => node_settings::read(file, &overrides),
+        let read = if arguments.files.is_empty() {
+            container::read(&overrides)
+        } else if arguments.container {
+            container::read_file(file, &overrides)
+        } else {
+            node_settings::read(file, &overrides)
         };
         let config = match read {
             Ok(config) => config,

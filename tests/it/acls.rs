@@ -101,9 +101,10 @@ async fn grant(fixture: &Fixture, user: &str, permissions: &[Grant]) {
 
 /// A user's connection to the controller's listener, or to one that clients and brokers share.
 fn caller(node: &Arc<Broker>, user: &str, to_controller: bool) -> RequestContext {
-    let (purpose, name) = match to_controller {
-        true => (ListenerPurpose::Controller, "CONTROLLER"),
-        false => (ListenerPurpose::InterBroker, "PLAINTEXT"),
+    let (purpose, name) = if to_controller {
+        (ListenerPurpose::Controller, "CONTROLLER")
+    } else {
+        (ListenerPurpose::InterBroker, "PLAINTEXT")
     };
     let address = [127, 0, 0, 1].into();
     let mut context = RequestContext::of_client(Arc::clone(node), purpose, name.into(), address);

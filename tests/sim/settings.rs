@@ -326,9 +326,10 @@ async fn compare_all(simulation: &Simulation) {
         bench.create(&inherited, extra, None).await;
         let inherited = bench.effects(&inherited, extra);
         let later = bench.effects(&inherited_later, extra);
-        let (inherited, later) = match extra.idle {
-            true => tokio::join!(inherited, later),
-            false => (inherited.await, later.await),
+        let (inherited, later) = if extra.idle {
+            tokio::join!(inherited, later)
+        } else {
+            (inherited.await, later.await)
         };
         assert_ne!(inherited, default, "{broker_name}={value} shows no effect");
         assert_eq!(later, inherited, "{broker_name} set later");

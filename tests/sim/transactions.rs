@@ -52,9 +52,10 @@ async fn story(simulation: &mut Simulation, pause_max: u64, reassigns: bool) {
         })
         .collect();
     let options = Options { faults: 8, power_cuts: false };
-    match reassigns {
-        true => nemesis::run_with_reassignments(simulation, options).await,
-        false => nemesis::run(simulation, options).await,
+    if reassigns {
+        nemesis::run_with_reassignments(simulation, options).await;
+    } else {
+        nemesis::run(simulation, options).await;
     }
     stops.store(true, Ordering::Relaxed);
     let mut histories = Vec::new();

@@ -63,9 +63,12 @@ fn no_decision_depends_on_a_sentence() {
     let files = tree().into_iter().filter(|file| is_in_operator_layer(&file.path));
     let texts = files.filter_map(|file| file.text);
     let constants: Vec<_> = texts.flat_map(|text| prose_constants(&text)).collect();
-    assert_tidy(&each(&[".rs", ".js"], |path, text| match is_in_operator_layer(path) {
-        true => check_decisions(path, text, &constants),
-        false => Vec::new(),
+    assert_tidy(&each(&[".rs", ".js"], |path, text| {
+        if is_in_operator_layer(path) {
+            check_decisions(path, text, &constants)
+        } else {
+            Vec::new()
+        }
     }));
 }
 

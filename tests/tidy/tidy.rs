@@ -583,9 +583,8 @@ fn repository_has_no_stray_files() {
 #[test]
 fn every_source_file_has_a_header_comment() {
     let mut faults = each(&[".rs"], check_head);
-    let tables = |path: &str, text: &str| match path.contains("/schemas/") {
-        true => check_schema_head(path, text),
-        false => Vec::new(),
+    let tables = |path: &str, text: &str| {
+        if path.contains("/schemas/") { check_schema_head(path, text) } else { Vec::new() }
     };
     faults.extend(each(&[".txt", ".schema", ".tbl"], tables));
     assert_tidy(&faults);
@@ -631,9 +630,12 @@ fn actors_follow_the_naming_convention() {
 #[test]
 fn actors_use_only_lower_layers() {
     let lib = std::fs::read_to_string(root().join("actors/lib.rs")).unwrap();
-    assert_tidy(&each(&[".rs"], |path, text| match path.starts_with("actors/") {
-        true if !is_test_path(path) => check_layers(&lib, path, text),
-        _ => Vec::new(),
+    assert_tidy(&each(&[".rs"], |path, text| {
+        if path.starts_with("actors/") && !is_test_path(path) {
+            check_layers(&lib, path, text)
+        } else {
+            Vec::new()
+        }
     }));
 }
 
@@ -764,9 +766,8 @@ fn every_setting_is_read() {
         sources.filter_map(|file| file.text.as_deref().map(without_tests)).collect();
     let read = accessed_fields(&readers);
     let defines = |path: &str| SETTINGS.iter().any(|prefix| path.starts_with(prefix));
-    assert_tidy(&each(&[".rs"], |path, text| match defines(path) {
-        true => check_settings_are_read(path, text, &read),
-        false => Vec::new(),
+    assert_tidy(&each(&[".rs"], |path, text| {
+        if defines(path) { check_settings_are_read(path, text, &read) } else { Vec::new() }
     }));
 }
 

@@ -174,9 +174,10 @@ fn check_stop(access: &Access<'_>, request: &StopMirroringRequest) -> Result<(),
 /// Checks the deletion of a mirror whose topics may still wait for their ACLs.
 pub(crate) fn delete(access: &Access<'_>, request: DeleteMirrorRequest) -> Divided {
     let awaits_acls = access.image().acls.pending_topics(&request.mirror_name).next().is_some();
-    let checked = match awaits_acls {
-        true => check_admin(access, "Topics would become readable without the source's ACLs."),
-        false => Ok(()),
+    let checked = if awaits_acls {
+        check_admin(access, "Topics would become readable without the source's ACLs.")
+    } else {
+        Ok(())
     };
     all_or_nothing(request.into(), checked)
 }
@@ -437,9 +438,10 @@ fn check_redirect(
     let image = access.image();
     let is_allowed =
         |name: &str| access.allows(Operation::AlterConfigs, ResourceType::Topic, name);
-    match image.mirror_topics(mirror).all(|topic| is_allowed(&topic.name)) {
-        true => Ok(()),
-        false => check_admin(access, "A redirect needs that, or ALTER_CONFIGS on all its topics."),
+    if image.mirror_topics(mirror).all(|topic| is_allowed(&topic.name)) {
+        Ok(())
+    } else {
+        check_admin(access, "A redirect needs that, or ALTER_CONFIGS on all its topics.")
     }
 }
 

@@ -22,9 +22,12 @@ pub fn describe_topic_partitions(
 ) -> DescribeTopicPartitionsResponse {
     let image = context.broker.host.image();
     let access = context.access();
-    let is_visible = |name: &str| match request.topics.is_empty() {
-        true => access.allows(Operation::Describe, ResourceType::Topic, name),
-        false => access.check(Operation::Describe, ResourceType::Topic, name).is_ok(),
+    let is_visible = |name: &str| {
+        if request.topics.is_empty() {
+            access.allows(Operation::Describe, ResourceType::Topic, name)
+        } else {
+            access.check(Operation::Describe, ResourceType::Topic, name).is_ok()
+        }
     };
     let page_max = context.broker.host.config.network.described_partitions_max;
     let mut response = describe(&image, &context.listener_name, request, page_max, is_visible);

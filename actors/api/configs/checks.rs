@@ -47,10 +47,11 @@ fn group_fault(
         .configs
         .iter()
         .filter_map(|config| Some((config.name.clone(), config.value.clone()?)));
-    let after: ExplicitSettings = match replaces {
-        true => given.collect(),
+    let after: ExplicitSettings = if replaces {
+        given.collect()
+    } else {
         // The controller reports changes that are invalid by themselves.
-        false => host.image().settings_after(change).unwrap_or_default(),
+        host.image().settings_after(change).unwrap_or_default()
     };
     let groups = &host.config.groups;
     let checked = groups.consumer.check_group(&after);

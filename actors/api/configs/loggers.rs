@@ -46,9 +46,10 @@ pub(crate) fn alter(
     let me = context.broker.host.node_id().to_string();
     let is_repeated = resources.iter().filter(|resource| resource.resource_name == me).count() > 1;
     let results = resources.into_iter().map(|resource| {
-        let error = match is_repeated {
-            true => Some(invalid("Each resource must appear at most once.".to_owned())),
-            false => change(context, &resource, request.validate_only).err(),
+        let error = if is_repeated {
+            Some(invalid("Each resource must appear at most once.".to_owned()))
+        } else {
+            change(context, &resource, request.validate_only).err()
         };
         AlterConfigsResourceResponse {
             error_code: error.as_ref().map_or(0, |error| error.code().code()),

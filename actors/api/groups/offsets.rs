@@ -49,9 +49,10 @@ pub async fn commit(
     let by_id = context.version >= TOPIC_IDS_VERSION;
     let command = |request| {
         disconnect_if_displaced(context, &request);
-        ready(Ok(match is_from_mirror(context) {
-            true => GroupCommand::CopyOffsets(request),
-            false => GroupCommand::CommitOffsets { request, api_version },
+        ready(Ok(if is_from_mirror(context) {
+            GroupCommand::CopyOffsets(request)
+        } else {
+            GroupCommand::CommitOffsets { request, api_version }
         }))
     };
     let topics = commit_existing(context, by_id, request, command).await;
@@ -156,9 +157,10 @@ fn check_topic(
 
 /// Handles an OffsetFetch request.
 pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let command = match request.require_stable {
-        true => GroupCommand::FetchStableOffsets,
-        false => GroupCommand::FetchOffsets,
+    let command = if request.require_stable {
+        GroupCommand::FetchStableOffsets
+    } else {
+        GroupCommand::FetchOffsets
     };
     let includes_origins = request.include_origins;
     let groups = merging::groups(groups_of(request, context.version));
@@ -215,11 +217,11 @@ async fn fetch_group(
         Ok(GroupResponse::FetchOffsets(mut result, mirrored)) => {
             Box::pin(hide_metadata_beyond_logs(context, &image, &mut result)).await;
             // A consumer names its partitions, and must wait for their leaders. Tools need not.
-            match raise_to_log_starts(context, &mut result, &mirrored).await {
-                false if group.topics.is_some() => {
-                    refused(&group, ErrorCode::CoordinatorLoadInProgress, context.version)
-                }
-                _ => result,
+            let is_complete = raise_to_log_starts(context, &mut result, &mirrored).await;
+            if !is_complete && group.topics.is_some() {
+                refused(&group, ErrorCode::CoordinatorLoadInProgress, context.version)
+            } else {
+                result
             }
         }
         Ok(_) => refused(&group, ErrorCode::UnknownServerError, context.version),

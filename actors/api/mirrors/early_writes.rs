@@ -50,10 +50,11 @@ impl EarlyWrites {
         if let Some(retry) = retriable(context, id.topic_id) {
             return Some(retry);
         }
-        match self.source_responds(context, id).await {
+        if self.source_responds(context, id).await {
             // The stop may have begun meanwhile.
-            true => retriable(context, id.topic_id),
-            false => Some((ErrorCode::NotEnoughReplicas, "its source does not respond")),
+            retriable(context, id.topic_id)
+        } else {
+            Some((ErrorCode::NotEnoughReplicas, "its source does not respond"))
         }
     }
 

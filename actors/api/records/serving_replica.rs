@@ -67,9 +67,10 @@ pub fn read_error_code(host: &Host, id: TopicIdPartition, error: &storage::Error
             others.any(|other| partition.is_healthy(*other) && image.cluster.is_active(*other))
         })
     };
-    match error.is_damage() && has_successor() {
-        true => ErrorCode::NotLeaderOrFollower,
-        false => error.error_code(),
+    if error.is_damage() && has_successor() {
+        ErrorCode::NotLeaderOrFollower
+    } else {
+        error.error_code()
     }
 }
 

@@ -126,9 +126,10 @@ fn remedy_argument(
             .filter(|_| access.allows_on_cluster(Operation::Describe)),
         argument @ (Argument::ExcludedTopics | Argument::ExcludedGroups) => {
             let config = image.mirror_config(mirror).ok()?;
-            let excluded = match argument == Argument::ExcludedTopics {
-                true => config.topics_exclude.join(","),
-                false => config.groups_exclude.join(","),
+            let excluded = if argument == Argument::ExcludedTopics {
+                config.topics_exclude.join(",")
+            } else {
+                config.groups_exclude.join(",")
             };
             let kind = ResourceType::ClusterMirror;
             access.allows(Operation::DescribeConfigs, kind, mirror).then_some(excluded)

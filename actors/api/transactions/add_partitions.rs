@@ -108,12 +108,11 @@ fn joining(
         !standby::transactions::is_forwarded(&context.broker.host, &image, transactional_id);
     let not_attempted = ErrorCode::OperationNotAttempted;
     let refusals = results(topics, |name| {
-        let may_write = match context.version >= BROKERS_FROM {
-            true => name == raft::CONSUMER_OFFSETS || !raft::is_internal(name),
-            false => {
-                !raft::is_internal(name)
-                    && access.check(Operation::Write, ResourceType::Topic, name).is_ok()
-            }
+        let may_write = if context.version >= BROKERS_FROM {
+            name == raft::CONSUMER_OFFSETS || !raft::is_internal(name)
+        } else {
+            !raft::is_internal(name)
+                && access.check(Operation::Write, ResourceType::Topic, name).is_ok()
         };
         let (image, id) = (&image, image.topics.id_of(name));
         move |index| {
@@ -173,9 +172,10 @@ async fn add_or_verify(
         return call_coordinator(context, id, command).await;
     }
     // Brokers add partitions only for producers of version 2; the others do it themselves.
-    let protocol = match context.version >= BROKERS_FROM {
-        true => TransactionProtocol::EpochPerTransaction,
-        false => TransactionProtocol::Classic,
+    let protocol = if context.version >= BROKERS_FROM {
+        TransactionProtocol::EpochPerTransaction
+    } else {
+        TransactionProtocol::Classic
     };
     let request = ProducerRequest::AddPartitions { producer, partitions, protocol };
     call_coordinator(context, id, TransactionCommand::Change { transactional_id, request }).await

@@ -74,9 +74,10 @@ mod tests {
     async fn survives(session_id: i32, accepted_epochs: &'static [i32]) -> bool {
         let respond = move |request: &Request| {
             let Request::Fetch(request) = request else { return None };
-            let code = match accepted_epochs.contains(&request.session_epoch) {
-                true => ErrorCode::None,
-                false => ErrorCode::InvalidFetchSessionEpoch,
+            let code = if accepted_epochs.contains(&request.session_epoch) {
+                ErrorCode::None
+            } else {
+                ErrorCode::InvalidFetchSessionEpoch
             };
             let error_code = code.code();
             Some(FetchResponse { error_code, session_id, ..Default::default() }.into())

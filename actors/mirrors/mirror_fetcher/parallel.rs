@@ -119,9 +119,10 @@ impl Parallel {
     /// source has neither waited for records nor sent all that it has.
     pub(super) fn is_saturated_by(&mut self, transfer: Transfer, is_busy: bool) -> bool {
         let may_open = self.pool.is_none() && self.retry_at.is_none_or(|at| at <= Instant::now());
-        self.saturated_for = match may_open && is_busy && transfer.fills_window() {
-            true => self.saturated_for + transfer.took,
-            false => Duration::ZERO,
+        self.saturated_for = if may_open && is_busy && transfer.fills_window() {
+            self.saturated_for + transfer.took
+        } else {
+            Duration::ZERO
         };
         self.saturated_for >= SATURATED_AFTER
     }

@@ -203,9 +203,10 @@ async fn known_offsets(
         };
         let response =
             leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
-        let groups = match is_share {
-            true => expect(response).map(|response| share_groups::as_commits(response, &|_| true)),
-            false => expect(response).map(|response: OffsetFetchResponse| response.groups),
+        let groups = if is_share {
+            expect(response).map(|response| share_groups::as_commits(response, &|_| true))
+        } else {
+            expect(response).map(|response: OffsetFetchResponse| response.groups)
         };
         let groups = match groups {
             Ok(groups) => groups,
@@ -259,9 +260,10 @@ async fn send(
         return Err(Problem::NoLocalCoordinator { group: group.to_owned() }.into());
     };
     let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
-    let request = match shares.contains(group) {
-        true => share_groups::as_change(&context.host.image(), request).into(),
-        false => request.into(),
+    let request = if shares.contains(group) {
+        share_groups::as_change(&context.host.image(), request).into()
+    } else {
+        request.into()
     };
     let response = leader_client::call(&context.host, node, request, CALL_TIMEOUT, leads).await;
     let codes: Vec<i16> = if shares.contains(group) {

@@ -226,9 +226,10 @@ impl SourceLog {
         }
         let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
         let request = source::sample_request(partition, from);
-        let response = match is_large {
-            true => client.call_bulk(*leader, request, *timeout).await?,
-            false => client.call(*leader, request, *timeout).await?,
+        let response = if is_large {
+            client.call_bulk(*leader, request, *timeout).await?
+        } else {
+            client.call(*leader, request, *timeout).await?
         };
         Ok(source::read_sample(partition, response)?.map(|sample| (sample, permit)))
     }

@@ -20,9 +20,10 @@ pub fn is_temporary(code: i16) -> bool {
 /// The error for a code other than zero, in the response to a request for `subject`.
 pub fn source_error(subject: impl Display, code: i16) -> SourceError {
     let reason = format!("{subject}: {}", ErrorCode::from_code(code).message());
-    match is_temporary(code) {
-        true => SourceError::Temporary { reason },
-        false => SourceError::Other { reason },
+    if is_temporary(code) {
+        SourceError::Temporary { reason }
+    } else {
+        SourceError::Other { reason }
     }
 }
 

@@ -65,9 +65,10 @@ impl SourceChecker<'_> {
                 Members::SourceFailing
             });
         }
-        match sees_all.map_err(|_| Problem::GroupsTimedOut)?? {
-            true => Ok(Members::Absent),
-            false => Ok(Members::Hidden),
+        if sees_all.map_err(|_| Problem::GroupsTimedOut)?? {
+            Ok(Members::Absent)
+        } else {
+            Ok(Members::Hidden)
         }
     }
 

@@ -181,9 +181,10 @@ impl Runner {
     /// For how long a trigger is known to have lasted until now. This process may have been frozen
     /// since the brokers reported.
     fn confirmed_ms(&self, trigger: Option<Trigger>) -> i64 {
-        match trigger == Some(Trigger::Silence) {
-            true => self.shared.standby.silent_ms(&self.host.clock),
-            false => self.shared.standby.failover.lock().blocked_ms(self.host.clock.now()),
+        if trigger == Some(Trigger::Silence) {
+            self.shared.standby.silent_ms(&self.host.clock)
+        } else {
+            self.shared.standby.failover.lock().blocked_ms(self.host.clock.now())
         }
     }
 

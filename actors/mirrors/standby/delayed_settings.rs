@@ -69,15 +69,17 @@ impl DelayedSettings {
         let settings = waiting.map(|(key, (value, seen_at))| {
             let key = key.clone();
             let value = value.clone();
-            match is_dropped {
-                true => Item::Setting { key, value },
-                false => Item::DelayedSetting { key, value, until: due_time(*seen_at) },
+            if is_dropped {
+                Item::Setting { key, value }
+            } else {
+                Item::DelayedSetting { key, value, until: due_time(*seen_at) }
             }
         });
         let settings = List::complete(settings).non_empty()?;
-        Some(match is_dropped {
-            true => Problem::DelayedSettingsDropped { settings },
-            false => Problem::SettingsDelayed { settings },
+        Some(if is_dropped {
+            Problem::DelayedSettingsDropped { settings }
+        } else {
+            Problem::SettingsDelayed { settings }
         })
     }
 

@@ -158,9 +158,10 @@ fn count_local(
     let aborted = Aborted::of(view, from);
     let mut records = count(view, &(from..view.log_end()), until, |header| {
         if header.is_transactional() && seen.insert(header.producer_id) && !aborted.has(header) {
-            let may_continue = match header.is_control() {
-                true => is_commit(view, header)?,
-                false => header.base_sequence != Sequence(0),
+            let may_continue = if header.is_control() {
+                is_commit(view, header)?
+            } else {
+                header.base_sequence != Sequence(0)
             };
             continued.extend(may_continue.then_some(header.producer_id));
         }

@@ -123,10 +123,12 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
 /// Roles by actor name, as the node itself sees them: one that is cut off may be out of date.
 fn roles(broker: &Broker) -> BTreeMap<String, &'static str> {
     let host = &broker.host;
-    let in_quorum = match host.config.roles.controller {
-        true if host.quorum_leader() == Some(host.node_id()) => "leader",
-        true => "follower",
-        false => "observer",
+    let in_quorum = if !host.config.roles.controller {
+        "observer"
+    } else if host.quorum_leader() == Some(host.node_id()) {
+        "leader"
+    } else {
+        "follower"
     };
     let is_fenced = host.image().cluster.broker(host.node_id()).is_none_or(|own| own.fenced);
     let mut roles = BTreeMap::from([

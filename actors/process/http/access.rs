@@ -81,9 +81,10 @@ pub(super) fn check_console(config: &BrokerConfig, headers: &HeaderMap) -> Resul
 
 /// Like [`check_console`], but also admits the read-only token.
 pub(super) fn check_viewer(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
-    match is_read_only(config, headers) {
-        true => check_origin(headers),
-        false => check_console(config, headers),
+    if is_read_only(config, headers) {
+        check_origin(headers)
+    } else {
+        check_console(config, headers)
     }
 }
 

@@ -65,9 +65,10 @@ async fn receive(
         let first = tokio::select! {
             biased;
             frame = frames.next() => frame?.ok_or(Ended::Closed)?,
-            () = ticks.tick() => match silence.on_tick(frames.received()) < SILENCE_MAX {
-                true => continue,
-                false => return Err(Ended::Silent),
+            () = ticks.tick() => if silence.on_tick(frames.received()) < SILENCE_MAX {
+                continue;
+            } else {
+                return Err(Ended::Silent);
             },
         };
         let mut messages = vec![ToFollower::decode(first.bytes)?];

@@ -129,10 +129,10 @@ impl MetadataImage {
         let mut mirrored = BTreeSet::new();
         for topic in self.protected_topics(mirror) {
             let desired = topic.mirror.as_ref().map(|membership| membership.desired);
-            match desired == Some(MirrorDesired::Stopped) && !self.acls.is_awaited_by(&topic.name)
-            {
-                true => stopped.insert(topic.name.as_str()),
-                false => mirrored.insert(topic.name.as_str()),
+            if desired == Some(MirrorDesired::Stopped) && !self.acls.is_awaited_by(&topic.name) {
+                stopped.insert(topic.name.as_str());
+            } else {
+                mirrored.insert(topic.name.as_str());
             };
         }
         (stopped, mirrored)

@@ -75,10 +75,11 @@ impl MetadataImage {
             records.extend(standby::decisions::records_for_stop(self, topic));
             records.extend(topic.records_confirming_survivors());
         }
-        records.extend(match moves_transactions {
+        records.extend(if moves_transactions {
             // A topic that is discovered later would send all transactions back to the source.
-            true => self.stop_patterns(&mirror, &[".*".to_owned()]),
-            false => self.stop_patterns(&mirror, &request.patterns),
+            self.stop_patterns(&mirror, &[".*".to_owned()])
+        } else {
+            self.stop_patterns(&mirror, &request.patterns)
         });
         if request.redirect_clients {
             let codes = outcomes

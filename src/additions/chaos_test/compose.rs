@@ -165,9 +165,10 @@ impl Project {
                 for port in &endpoint.ports {
                     has_ports &= gateway.expose(*port, ports).await.is_ok();
                 }
-                match has_ports {
-                    true => self.model.give_name(endpoint, &gateway.host(), plan),
-                    false => self.model.give_address(endpoint, &address, name, plan)?,
+                if has_ports {
+                    self.model.give_name(endpoint, &gateway.host(), plan);
+                } else {
+                    self.model.give_address(endpoint, &address, name, plan)?;
                 }
             }
             anyhow::Ok(address)

@@ -290,11 +290,10 @@ impl Options {
             return Ok(vec![self.plan(&self.given, None)?]);
         }
         let path = Path::new(self.given.get("file").map_or(DEFAULT_FILE, |paths| &paths[0]));
-        let declared = match path.exists() || self.given.get("file").is_some() {
-            true => {
-                ClusterFile::read(path)?.tests.iter().map(Declared::read).collect::<Result<_>>()?
-            }
-            false => Vec::new(),
+        let declared = if path.exists() || self.given.get("file").is_some() {
+            ClusterFile::read(path)?.tests.iter().map(Declared::read).collect::<Result<_>>()?
+        } else {
+            Vec::new()
         };
         ensure!(
             !declared.is_empty(),
@@ -429,9 +428,10 @@ impl TestOptions {
         let mut planned = Vec::new();
         for row in scenarios::ALL {
             let is_among = |names: &[String]| names.iter().any(|name| name == row.name);
-            let (is_chosen, choice) = match row.kind == Kind::Failover {
-                true => (self.failover, "--failover".to_owned()),
-                false => (is_default || is_among(&self.only), format!("--only {}", row.name)),
+            let (is_chosen, choice) = if row.kind == Kind::Failover {
+                (self.failover, "--failover".to_owned())
+            } else {
+                (is_default || is_among(&self.only), format!("--only {}", row.name))
             };
             let targets = match row.targets(plan) {
                 _ if !is_chosen || is_among(&self.skip) => continue,

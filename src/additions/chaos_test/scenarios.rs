@@ -133,12 +133,12 @@ impl Scenario {
             let missing = self.needs.iter().find_map(|need| need.missing_option(plan, *target));
             missing.inspect(|missing| option = missing).is_none()
         });
-        let services = match matches!(self.kind, Kind::Kill | Kind::Interruption)
-            && plan.services.len() > 1
-        {
-            true => (0..plan.services.len()).map(Some).collect::<Vec<_>>(),
-            false => vec![None],
-        };
+        let services =
+            if matches!(self.kind, Kind::Kill | Kind::Interruption) && plan.services.len() > 1 {
+                (0..plan.services.len()).map(Some).collect::<Vec<_>>()
+            } else {
+                vec![None]
+            };
         let with_services = |dependency| {
             services.iter().map(move |service| Target { dependency, service: *service })
         };
@@ -301,9 +301,10 @@ fn commit_apis(stage: &Stage<'_>) -> Result<(&'static str, &'static str), Miss> 
     if let Some(reason) = stage.history(|history| Need::Commits.lack(stage.subject, history)) {
         return Err(Miss::NoMoment(reason));
     }
-    Ok(match stage.history(|history| history.habits.commits_in_transactions) {
-        true => ("EndTxn", "TxnOffsetCommit"),
-        false => ("OffsetCommit", "OffsetCommit"),
+    Ok(if stage.history(|history| history.habits.commits_in_transactions) {
+        ("EndTxn", "TxnOffsetCommit")
+    } else {
+        ("OffsetCommit", "OffsetCommit")
     })
 }
 

@@ -106,15 +106,14 @@ pub async fn change(
     let switchovers = &console.shared.switchovers;
     // This needs neither a turn nor a broker, so that nothing can delay it.
     if matches!(change.action, StandbyAction::CancelSwitchover) {
-        return Ok(Json(match switchovers.cancel(&change.name) {
-            true => StandbyOutcome::success(
-                "The switchover is cancelled, unless it has just finished.",
-            ),
-            false => StandbyOutcome::failure(
+        return Ok(Json(if switchovers.cancel(&change.name) {
+            StandbyOutcome::success("The switchover is cancelled, unless it has just finished.")
+        } else {
+            StandbyOutcome::failure(
                 "This console is not running a switchover of that mirror. Cancel the switchover \
                  in the console or terminal where it was started.",
                 Vec::new(),
-            ),
+            )
         }));
     }
     let _turn = take_turn(&console.shared.changes).await?;

@@ -220,9 +220,10 @@ fn request(
     let mut settings = Properties::new();
     for (key, value) in file.into_iter().filter(|(key, _)| !config::is_ignored_client_key(key)) {
         // The brokers open these files, and have another working directory.
-        let value = match key.ends_with("store.location") && !value.is_empty() {
-            true => std::path::absolute(value.trim())?.display().to_string(),
-            false => value,
+        let value = if key.ends_with("store.location") && !value.is_empty() {
+            std::path::absolute(value.trim())?.display().to_string()
+        } else {
+            value
         };
         settings.insert(config::mirror_key_name(&key).to_owned(), value);
     }
@@ -414,9 +415,10 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
         };
         format!("- {key}: {} -> {}", shown(old), shown(new))
     };
-    let heading = match certain.is_empty() {
-        true => "The standby exists, and no setting differs from what you asked for.",
-        false => "The standby exists. These settings differ:",
+    let heading = if certain.is_empty() {
+        "The standby exists, and no setting differs from what you asked for."
+    } else {
+        "The standby exists. These settings differ:"
     };
     let mut lines = vec![heading.to_owned()];
     lines.extend(certain.into_iter().map(line));
@@ -450,9 +452,10 @@ fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResul
 }
 
 fn question(plan: &Plan, connection: &Connection) -> String {
-    match plan.is_new {
-        true => format!("Copy them to the standby at {}?", connection.servers),
-        false => format!("Apply these settings to the standby at {}?", connection.servers),
+    if plan.is_new {
+        format!("Copy them to the standby at {}?", connection.servers)
+    } else {
+        format!("Apply these settings to the standby at {}?", connection.servers)
     }
 }
 

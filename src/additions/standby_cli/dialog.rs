@@ -216,10 +216,14 @@ impl Dialog {
 }
 
 fn fit_text(text: &str) -> String {
-    let line = |line: &str| match line.starts_with("  ") {
-        true => fit(line, None),
-        false if line.is_empty() => "\n".to_owned(),
-        false => fit(line, terminal_width()),
+    let line = |line: &str| {
+        if line.starts_with("  ") {
+            fit(line, None)
+        } else if line.is_empty() {
+            "\n".to_owned()
+        } else {
+            fit(line, terminal_width())
+        }
     };
     text.trim_end_matches('\n').split('\n').map(line).collect()
 }

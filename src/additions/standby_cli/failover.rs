@@ -113,9 +113,10 @@ pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> Dialog
 
 fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> String {
     let is_failing_back = standby.rows.iter().any(|row| row.is_failing_back());
-    let (advice, command) = match is_failing_back {
-        true => ("A failback has begun. To finish it, run:", "failback"),
-        false => ("For a planned move, which loses nothing, run:", "switchover"),
+    let (advice, command) = if is_failing_back {
+        ("A failback has begun. To finish it, run:", "failback")
+    } else {
+        ("For a planned move, which loses nothing, run:", "switchover")
     };
     let refusal = dialog.record_errors([StandbyNotice::KafkaStillWorks]);
     format!(
@@ -145,12 +146,11 @@ pub(super) async fn continue_stop(
         let report = stop::standby::review(&connection.admin, &connection.mirror).await?;
         return Ok(Stopped { report: Some(report), ..Stopped::default() });
     }
-    let question = match is_stopped {
-        true => {
-            "Clients that connect to the standby's bootstrap port are still sent to Kafka. Send \
+    let question = if is_stopped {
+        "Clients that connect to the standby's bootstrap port are still sent to Kafka. Send \
              them to the standby instead?"
-        }
-        false => "Wait for the failover to finish?",
+    } else {
+        "Wait for the failover to finish?"
     };
     dialog.confirm(question).await?;
     Box::pin(stop_all(dialog, connection, standby)).await

@@ -53,9 +53,12 @@ impl Screen {
 
     /// A dialog wraps sentences between words, and leaves indented commands to the terminal.
     fn height(self, texts: &[String]) -> usize {
-        let rows = |line: &str| match line.starts_with("  ") {
-            true => line.chars().count().div_ceil(self.columns),
-            false => fit(line, Some(self.columns)).lines().count().max(1),
+        let rows = |line: &str| {
+            if line.starts_with("  ") {
+                line.chars().count().div_ceil(self.columns)
+            } else {
+                fit(line, Some(self.columns)).lines().count().max(1)
+            }
         };
         texts.iter().flat_map(|text| text.split('\n')).map(rows).sum()
     }

@@ -260,9 +260,12 @@ impl Status<'_> {
         let needs_action = finding.severity == Severity::Blocker
             || remedy::drop_command(finding).is_some()
             || finding.is_about_direct_clients();
-        let detailed = |finding: &Finding| match needs_action {
-            true => self.entry(finding, number),
-            false => labelled(finding.severity, number, &finding.text(Clusters::STANDBY)),
+        let detailed = |finding: &Finding| {
+            if needs_action {
+                self.entry(finding, number)
+            } else {
+                labelled(finding.severity, number, &finding.text(Clusters::STANDBY))
+            }
         };
         [labelled(finding.severity, number, &briefest), detailed(&example), detailed(finding)]
     }

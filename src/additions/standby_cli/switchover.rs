@@ -123,9 +123,10 @@ async fn refuse_unless_ready(
         return Ok(());
     }
     status.show(dialog, false)?;
-    let refusal = match status.verdict().is_source_failure() {
-        true => StandbyNotice::SwitchoverNeedsKafka,
-        false => StandbyNotice::StandbyNotReady { failback: status.verdict().is_stopped() },
+    let refusal = if status.verdict().is_source_failure() {
+        StandbyNotice::SwitchoverNeedsKafka
+    } else {
+        StandbyNotice::StandbyNotReady { failback: status.verdict().is_stopped() }
     };
     Err(Halt::Refused(format!("\n{}", dialog.record_errors([refusal]))))
 }

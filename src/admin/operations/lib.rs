@@ -63,9 +63,7 @@ async fn select_active(
     mirror: &str,
     topics: &TopicSelector,
 ) -> Result<Selection> {
-    let rows = match topics.patterns.is_empty() {
-        true => Vec::new(),
-        false => admin.describe(Some(mirror)).await?,
-    };
+    let rows =
+        if topics.patterns.is_empty() { Vec::new() } else { admin.describe(Some(mirror)).await? };
     selection::select(topics, Scope::NotStopped, &rows)
 }

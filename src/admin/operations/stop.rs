@@ -136,9 +136,10 @@ async fn stop(
         outcome.failures.push(OperationError::SourceUnavailable);
     }
     if !grown.is_empty() {
-        match is_undrained {
-            true => outcome.failures.push(OperationError::SourceAhead(grown)),
-            false => outcome.notes.push(Note::SourceAhead(grown)),
+        if is_undrained {
+            outcome.failures.push(OperationError::SourceAhead(grown));
+        } else {
+            outcome.notes.push(Note::SourceAhead(grown));
         }
     }
     gaps::add_groups(admin, &mut description.rows).await;

@@ -134,9 +134,10 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
         say(&list(&consumer_groups(&admin).await?, arguments)?);
         return Ok(ExitCode::SUCCESS);
     }
-    let groups: BTreeSet<String> = match arguments.all_groups {
-        true => consumer_groups(&admin).await?.into_iter().map(|group| group.id).collect(),
-        false => arguments.group.iter().cloned().collect(),
+    let groups: BTreeSet<String> = if arguments.all_groups {
+        consumer_groups(&admin).await?.into_iter().map(|group| group.id).collect()
+    } else {
+        arguments.group.iter().cloned().collect()
     };
     let failures = if let Some(reset) = reset {
         reset.apply(&admin, &groups).await

@@ -62,9 +62,10 @@ fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
         OperationError::DrainRefused => Notice::DrainRefused,
         OperationError::DrainAbandoned { is_interrupted, waiting_for } => {
             let activities = List::complete(waiting_for.iter().map(drain::activity));
-            match is_interrupted {
-                true => Notice::DrainInterrupted { activities },
-                false => Notice::DrainTimedOut { activities },
+            if *is_interrupted {
+                Notice::DrainInterrupted { activities }
+            } else {
+                Notice::DrainTimedOut { activities }
             }
         }
         OperationError::BelowMinIsr(partitions) => min_isr::refusal(partitions),

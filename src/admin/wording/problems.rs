@@ -132,9 +132,10 @@ fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
     let deletions = || rows.iter().filter_map(|row| row.destination.delayed_deletion);
     let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
     let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
-    let when = match first == last {
-        true => format!("until {last}"),
-        false => format!("until between {first} and {last}"),
+    let when = if first == last {
+        format!("until {last}")
+    } else {
+        format!("until between {first} and {last}")
     };
     let records: i64 = deletions().map(|deletion| deletion.records).sum();
     Some(format!(

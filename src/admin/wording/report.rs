@@ -133,9 +133,10 @@ fn expiry_warnings(report: &Report) -> impl Iterator<Item = Notice> {
         let expired: Count = rows_of(losses).map(|row| report.removals.expired(row)).sum();
         let (records @ 1.., minimum) = expired.bound() else { return None };
         let topic = topic.to_owned();
-        Some(match losses[0].is_stopped() {
-            true => Notice::RecordsExpire { topic, records, minimum },
-            false => Notice::RecordsWouldExpire { topic, records, minimum },
+        Some(if losses[0].is_stopped() {
+            Notice::RecordsExpire { topic, records, minimum }
+        } else {
+            Notice::RecordsWouldExpire { topic, records, minimum }
         })
     })
 }

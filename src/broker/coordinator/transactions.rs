@@ -245,10 +245,12 @@ impl TransactionMachine {
         }
         // Under version 2 a producer may recover from such an abort. After a failback it must
         // not: the application now runs in the other cluster.
-        let protocol = match self.is_overtaken_by_mirror(open) {
-            _ if open.standby.involves_source() => TransactionProtocol::EpochPerTransaction,
-            true => TransactionProtocol::Classic,
-            false => TransactionProtocol::of_level(self.metadata.transaction_version()),
+        let protocol = if open.standby.involves_source() {
+            TransactionProtocol::EpochPerTransaction
+        } else if self.is_overtaken_by_mirror(open) {
+            TransactionProtocol::Classic
+        } else {
+            TransactionProtocol::of_level(self.metadata.transaction_version())
         };
         let next = open.fenced(now, protocol);
         standby::cancel_call(self, id);

@@ -311,9 +311,10 @@ impl<R: BufRead> RecordScan<R> {
     /// The next record; `None` after the last one, if no bytes follow it.
     pub(crate) fn next_shape(&mut self) -> Result<Option<RecordShape>, Error> {
         if self.index >= self.count {
-            return match self.input.fill_buf()?.is_empty() {
-                true => Ok(None),
-                false => Err(Error::Trailing { count: self.count }),
+            return if self.input.fill_buf()?.is_empty() {
+                Ok(None)
+            } else {
+                Err(Error::Trailing { count: self.count })
             };
         }
         let index = self.index;

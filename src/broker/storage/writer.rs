@@ -351,9 +351,10 @@ impl Writer {
         self.run_truncations();
         // What could not be written earlier is due again with the next reply that needs it.
         let is_owed = self.checkpoints_owed && !self.unconfirmed.is_empty();
-        let written = match std::mem::take(&mut self.checkpoints_due) || is_owed {
-            true => self.write_checkpoints(),
-            false => Ok(()),
+        let written = if std::mem::take(&mut self.checkpoints_due) || is_owed {
+            self.write_checkpoints()
+        } else {
+            Ok(())
         };
         if let Err(error) = &written {
             self.checkpoints_owed = true;

@@ -141,9 +141,10 @@ pub async fn print(processes: &Processes, arguments: &Arguments, output: Output)
 }
 
 fn line(entry: &(impl Serialize + ToString), output: Output) -> String {
-    match output.json {
-        true => serde_json::to_string(entry).expect("all keys are strings"),
-        false => printable(&entry.to_string()).into_owned(),
+    if output.json {
+        serde_json::to_string(entry).expect("all keys are strings")
+    } else {
+        printable(&entry.to_string()).into_owned()
     }
 }
 

@@ -43,9 +43,10 @@ pub fn status(status: &Status) -> String {
             text += &paragraph(&format!("Node {} failed: {failure}", node.id), width);
         }
     }
-    text += &match status.faults.is_empty() {
-        true => "No paused actors, and no faulty links or disks.\n".to_owned(),
-        false => format!("Faults:\n  {}\n", status.faults.join("\n  ")),
+    text += &if status.faults.is_empty() {
+        "No paused actors, and no faulty links or disks.\n".to_owned()
+    } else {
+        format!("Faults:\n  {}\n", status.faults.join("\n  "))
     };
     format!("{text}\n{}", rules(&status.rules))
 }

@@ -296,9 +296,10 @@ async fn update(admin: &MirrorAdmin, settings: &Properties, option: &'static str
 async fn source_cluster_id(spec: &MirrorSpec) -> Result<String> {
     let source = &spec.source;
     let security = config::client_security(&spec.settings).context("--mirror-config")?;
-    let hint = match security.has_login() {
-        true => "",
-        false => " (if it needs TLS or a login, add --mirror-config)",
+    let hint = if security.has_login() {
+        ""
+    } else {
+        " (if it needs TLS or a login, add --mirror-config)"
     };
     let client = ClientSettings { client_id: CLIENT_ID.to_owned(), security }.client(source);
     let mut last_problem = String::new();

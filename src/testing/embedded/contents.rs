@@ -71,9 +71,12 @@ impl Cluster {
         Box::pin(async move {
             if is_kept {
                 let has_registry = contents.has_schema_ids;
-                let remember = move || match has_registry {
-                    true => std::fs::write(marker, "").map(|()| true),
-                    false => marker.try_exists(),
+                let remember = move || {
+                    if has_registry {
+                        std::fs::write(marker, "").map(|()| true)
+                    } else {
+                        marker.try_exists()
+                    }
                 };
                 let had_registry = spawn_blocking(remember).await.map_err(Error::start)?;
                 contents.has_schema_ids = had_registry.map_err(Error::start)?;

@@ -129,12 +129,11 @@ impl DataDirectory {
         }
         if held > 0 && (nodes < held || voters(nodes) != voters(held)) {
             let path = path.display();
-            let missing_directory = match nodes > held {
-                true => {
-                    let last = first + nodes - 1;
-                    format!(" (or restore node-{last}'s directory if it is missing)")
-                }
-                false => String::new(),
+            let missing_directory = if nodes > held {
+                let last = first + nodes - 1;
+                format!(" (or restore node-{last}'s directory if it is missing)")
+            } else {
+                String::new()
             };
             bail!(
                 "directory {path} holds a cluster of {}, not {nodes}: start it with --nodes \

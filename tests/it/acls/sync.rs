@@ -111,9 +111,10 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
         grant(&destination, "auditor", &[(Cluster, Describe)]).await;
         assert_eq!(call(&alice, 0, delete.into()).await.unwrap().error_code(), 31);
         delete_acls(&destination, "auditor").await;
-        match is_repaired {
-            true => delete_acls(&source, "auditor").await,
-            false => destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
+        if is_repaired {
+            delete_acls(&source, "auditor").await;
+        } else {
+            destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await;
         }
         eventually("the topic is readable", async || read().await == 0).await;
         assert!(alice.access().allows(Write, Topic, TOPIC));

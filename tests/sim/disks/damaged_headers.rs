@@ -381,9 +381,10 @@ impl Story {
         };
         // Each replica compacts its log by itself.
         let is_equal = |other: &Records| self.kind == Kind::Compacted || *other == held[0];
-        match held.len() == 3 && held.iter().all(|held| has_all(held) && is_equal(held)) {
-            true => Ok(()),
-            false => Err(format!("acknowledged: {:?}, held: {held:?}", self.acknowledged)),
+        if held.len() == 3 && held.iter().all(|held| has_all(held) && is_equal(held)) {
+            Ok(())
+        } else {
+            Err(format!("acknowledged: {:?}, held: {held:?}", self.acknowledged))
         }
     }
 }

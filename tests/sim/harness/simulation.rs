@@ -313,9 +313,10 @@ impl Simulation {
         while let Some(directory) = directories.pop() {
             for entry in disk.list(&directory).unwrap() {
                 let path = directory.join(entry.name);
-                match entry.is_dir {
-                    true => directories.push(path),
-                    false => drop(files.insert(path.clone(), disk.read(&path).unwrap())),
+                if entry.is_dir {
+                    directories.push(path);
+                } else {
+                    drop(files.insert(path.clone(), disk.read(&path).unwrap()));
                 }
             }
         }

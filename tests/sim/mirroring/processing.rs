@@ -46,9 +46,10 @@ impl<'a> Processing<'a> {
     /// Returns once everything is mirrored, and the group has an offset on the standby.
     async fn begin(pair: &'a mut Pair, offsets: Offsets, is_transactional: bool) -> Self {
         pair.write(30).await;
-        let application = match is_transactional {
-            true => Application::transactional(&pair.source).await,
-            false => Application::default(),
+        let application = if is_transactional {
+            Application::transactional(&pair.source).await
+        } else {
+            Application::default()
         };
         let outputs = vec![TopicPartition::new(INVOICES, 0), TopicPartition::new(INVOICES, 1)];
         let processing = Processing { pair, application, outputs };

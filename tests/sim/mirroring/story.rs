@@ -481,9 +481,10 @@ impl Story {
             let is_emptied = row.reason.map(Problem::decode) == Some(Problem::CopiedAgain);
             let most = if is_emptied { partition.model.values(standby).count() } else { 0 };
             // A crash or an election before the next stored state loses the count.
-            let expected = match is_interrupted {
-                true => 0..=in_any_replica[usize::try_from(partition.index).unwrap()] + most,
-                false => kept.count()..=local.len() + most,
+            let expected = if is_interrupted {
+                0..=in_any_replica[usize::try_from(partition.index).unwrap()] + most
+            } else {
+                kept.count()..=local.len() + most
             };
             assert!(expected.contains(&cut), "describe counts {cut} discarded, not {expected:?}");
         }

@@ -134,9 +134,10 @@ async fn rebuild_beside_the_former_voters(simulation: &mut Simulation, stops_cle
     let early = write_once(&admin, TOPIC, 0).await;
     let (survivor, former) = choose(simulation);
     let node = survivor.node_id();
-    match stops_cleanly {
-        true => simulation.stop(node).await,
-        false => simulation.crash(&[node], Crash::Kill).await,
+    if stops_cleanly {
+        simulation.stop(node).await;
+    } else {
+        simulation.crash(&[node], Crash::Kill).await;
     }
     let late = write_once(&admin, TOPIC, 0).await;
     check::settle(simulation, TOPIC, 0).await.unwrap();

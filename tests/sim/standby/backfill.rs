@@ -282,9 +282,10 @@ impl Story<'_> {
 
     /// The next start needs consent only for records that the source has deleted.
     async fn mirror_again(&self) {
-        let policy = match self.deleted.is_empty() {
-            true => LocalRecordsPolicy::Keep,
-            false => LocalRecordsPolicy::Discard,
+        let policy = if self.deleted.is_empty() {
+            LocalRecordsPolicy::Keep
+        } else {
+            LocalRecordsPolicy::Discard
         };
         self.start(&TopicRequest::new(MIRROR, &TopicSelector::parse(TOPIC)), policy).await;
         for partition in self.pair.partitions() {

@@ -220,10 +220,8 @@ async fn of_partition(
 ) -> (PartitionIndex, Result<Option<PreviewedTruncation>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
-    let blockage = match topic.is_active_in(mirror) {
-        true => copies::blockage(broker, id).await,
-        false => None,
-    };
+    let blockage =
+        if topic.is_active_in(mirror) { copies::blockage(broker, id).await } else { None };
     // A start does not change a log that follows its source, and compares an active topic only if
     // that has not happened yet.
     if topic.is_active_in(mirror)

@@ -127,9 +127,10 @@ pub fn positions(parts: &[PartFetch], by_id: bool) -> BTreeMap<PartitionKey, Off
 fn offsets(request: &FetchRequest, by_id: bool) -> BTreeMap<PartitionKey, Offset> {
     let mut offsets = BTreeMap::new();
     for topic in &request.topics {
-        let (name, id) = match by_id {
-            true => ("", TopicId(topic.topic_id)),
-            false => (topic.topic.as_str(), TopicId::ZERO),
+        let (name, id) = if by_id {
+            ("", TopicId(topic.topic_id))
+        } else {
+            (topic.topic.as_str(), TopicId::ZERO)
         };
         for partition in &topic.partitions {
             let key = (name.to_owned(), id, partition.partition);

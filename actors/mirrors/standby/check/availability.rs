@@ -137,9 +137,10 @@ impl Prober<'_> {
         let anonymous = Client::new(options);
         let outcome = anonymous.dialect(TIMEOUT).await;
         anonymous.disconnect();
-        match outcome.is_err_and(|error| is_unverified(&error)) {
-            true => self.unless_fetched(partitions, Fault::Unverified),
-            false => Faults::new(),
+        if outcome.is_err_and(|error| is_unverified(&error)) {
+            self.unless_fetched(partitions, Fault::Unverified)
+        } else {
+            Faults::new()
         }
     }
 
@@ -171,9 +172,10 @@ impl Prober<'_> {
             Err(CallError::Link(_)) => BTreeMap::new(),
             Err(CallError::Source(_)) => {
                 let outcome = self.client.reconnecting(leader, 0).connection(TIMEOUT).await;
-                return match outcome.is_err_and(|error| is_unverified(&error)) {
-                    true => self.unless_fetched(led.iter().copied(), Fault::Unverified),
-                    false => Faults::new(),
+                return if outcome.is_err_and(|error| is_unverified(&error)) {
+                    self.unless_fetched(led.iter().copied(), Fault::Unverified)
+                } else {
+                    Faults::new()
                 };
             }
         };

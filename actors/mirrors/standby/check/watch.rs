@@ -131,9 +131,10 @@ impl Watcher {
         {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
-        let written = match self.count_backfill_updates() == earlier_backfill_updates {
-            true => self.topics_written_since(&ends),
-            false => BTreeSet::new(),
+        let written = if self.count_backfill_updates() == earlier_backfill_updates {
+            self.topics_written_since(&ends)
+        } else {
+            BTreeSet::new()
         };
         let has_grown = !written.is_empty();
         if protection.cause != Some(Cause::SourceInUse) {

@@ -39,11 +39,10 @@ pub(super) async fn find(
     let versions = client.versions(TIMEOUT).await.map_err(|_| unavailable)?;
     let has_many_keys = versions.pick(ApiKey::FindCoordinator) >= Some(MANY_KEYS_VERSION);
     let (key_type, key) = key.clone();
-    let request = match has_many_keys {
-        true => {
-            FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() }
-        }
-        false => FindCoordinatorRequest { key_type, key, ..Default::default() },
+    let request = if has_many_keys {
+        FindCoordinatorRequest { key_type, coordinator_keys: vec![key], ..Default::default() }
+    } else {
+        FindCoordinatorRequest { key_type, key, ..Default::default() }
     };
     let response = client.call_any(request, TIMEOUT).await.map_err(|_| unavailable)?;
     let response = FindCoordinatorResponse::try_from(response).map_err(|_| unavailable)?;

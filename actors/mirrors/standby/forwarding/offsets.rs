@@ -62,9 +62,10 @@ pub(super) async fn run(
             result.inspect_err(|_| report_timeout(host, &call.group_id)).ok()
         }
     };
-    result.unwrap_or(Err(match is_unanswered.load(Ordering::Relaxed) {
-        true => OffsetFailure::Unanswered,
-        false => OffsetFailure::Unreachable,
+    result.unwrap_or(Err(if is_unanswered.load(Ordering::Relaxed) {
+        OffsetFailure::Unanswered
+    } else {
+        OffsetFailure::Unreachable
     }))
 }
 

@@ -68,11 +68,15 @@ fn as_no_match(error: Error) -> Error {
 }
 
 fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
-    let bytes = |text: &String| match is_base64 {
-        true => STANDARD.decode(text).map(Bytes::from).map_err(|_| {
-            ErrorKind::Invalid.because("a key, a value or a header's value is not valid base64")
-        }),
-        false => Ok(Bytes::from(text.clone())),
+    let bytes = |text: &String| {
+        if is_base64 {
+            STANDARD.decode(text).map(Bytes::from).map_err(|_| {
+                ErrorKind::Invalid
+                    .because("a key, a value or a header's value is not valid base64")
+            })
+        } else {
+            Ok(Bytes::from(text.clone()))
+        }
     };
     let header = |(key, value): (&String, &String)| {
         Ok(RecordHeader { key: key.clone().into(), value: Some(bytes(value)?) })
@@ -88,12 +92,15 @@ fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
 
 fn encode(at: &TopicPartition, record: &Record, is_base64: bool) -> Result<StoredRecord, Error> {
     let offset = record.offset.0;
-    let text = |bytes: &Bytes| match is_base64 {
-        true => Ok(STANDARD.encode(bytes)),
-        false => String::from_utf8(bytes.to_vec()).map_err(|_| {
-            let why = format!("{at}@{offset} is not text: read it with the option base64");
-            ErrorKind::Failed.because(why)
-        }),
+    let text = |bytes: &Bytes| {
+        if is_base64 {
+            Ok(STANDARD.encode(bytes))
+        } else {
+            String::from_utf8(bytes.to_vec()).map_err(|_| {
+                let why = format!("{at}@{offset} is not text: read it with the option base64");
+                ErrorKind::Failed.because(why)
+            })
+        }
     };
     let header = |header: &RecordHeader| {
         let value = header.value.as_ref().map(text).transpose()?;

@@ -332,9 +332,10 @@ fn note_stored(stage: &Stage<'_>, drafts: Vec<Draft>, base_offset: i64) {
     for (Draft { number: record, at, is_part, .. }, offset) in
         drafts.into_iter().zip(base_offset..)
     {
-        stage.record(match is_part {
-            true => Event::PartStored { record, at, offset },
-            false => Event::Stored { record, offset },
+        stage.record(if is_part {
+            Event::PartStored { record, at, offset }
+        } else {
+            Event::Stored { record, offset }
         });
     }
 }

@@ -31,9 +31,10 @@ impl<'a> Case<'a> {
         let kind = finding.kind;
         let number = *finding.records.first()?;
         let origin = &history.inputs[number];
-        let results = match kind == FindingKind::Duplicated {
-            true => history.repeating_sink(number),
-            false => history.lacking_sink(number),
+        let results = if kind == FindingKind::Duplicated {
+            history.repeating_sink(number)
+        } else {
+            history.lacking_sink(number)
         };
         let results = results.or(history.results.iter().find(|results| results.count(number) > 0));
         // With several sinks, nothing shows which service writes to the one that lacks a result.

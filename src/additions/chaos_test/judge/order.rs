@@ -53,9 +53,10 @@ pub fn reordered(history: &History) -> BTreeMap<Number, Number> {
         sequence.retain(|(number, _)| !history.inputs[*number].is_excused);
         let mut latest = (0, i64::MIN);
         for (number, position) in sequence {
-            match position < latest.1 {
-                true => _ = found.insert(number, latest.0),
-                false => latest = (number, position),
+            if position < latest.1 {
+                found.insert(number, latest.0);
+            } else {
+                latest = (number, position);
             }
         }
     }

@@ -48,9 +48,12 @@ impl Settings {
             let values = matches
                 .get_raw(id)
                 .filter(|_| matches.value_source(id) == Some(ValueSource::CommandLine))?;
-            let text = |value: &std::ffi::OsStr| match option.get_action().takes_values() {
-                true => value.to_string_lossy().into_owned(),
-                false => String::new(),
+            let text = |value: &std::ffi::OsStr| {
+                if option.get_action().takes_values() {
+                    value.to_string_lossy().into_owned()
+                } else {
+                    String::new()
+                }
             };
             Some((key_of(option).to_owned(), values.map(text).collect()))
         };

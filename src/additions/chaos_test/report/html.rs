@@ -42,9 +42,10 @@ pub(super) fn page(plan: &Plan, outcome: &Outcome, logs: &[String]) -> String {
 fn row((index, result): (usize, &ScenarioResult)) -> String {
     let (status, summary) = result.summary();
     let name = escaped(&result.scenario.name);
-    let name = match result.failures.is_empty() {
-        true => name,
-        false => format!("<a href=\"#scenario-{index}\">{name}</a>"),
+    let name = if result.failures.is_empty() {
+        name
+    } else {
+        format!("<a href=\"#scenario-{index}\">{name}</a>")
     };
     let label = status.label();
     let summary = escaped(&summary);

@@ -110,9 +110,10 @@ fn is_over(history: &History, quiet: Duration) -> bool {
 async fn await_transactions(stage: &Stage<'_>) -> Result<bool> {
     let is_decided =
         |history: &History| history.is_caught_up() || history.round.open_transaction.is_some();
-    let mut open = match stage.history(is_decided) {
-        true => BTreeSet::new(),
-        false => stage.open_transactions().await?,
+    let mut open = if stage.history(is_decided) {
+        BTreeSet::new()
+    } else {
+        stage.open_transactions().await?
     };
     let had_any = !open.is_empty();
     let wait = Wait::new(stage.plan.stuck_after, TRANSACTIONS_INTERVAL);

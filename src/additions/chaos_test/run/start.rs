@@ -75,9 +75,12 @@ async fn await_consumers(
             && now_ms() - stage.history(|history| history.rebalanced_ms) >= STABLE_MS
     };
     let is_connected = || stage.history(|history| !history.requests.is_empty());
-    let has_signs = || match is_connected() {
-        true => unread().is_some() && !stage.history(other_topics).is_empty(),
-        false => calls_default_port(stage),
+    let has_signs = || {
+        if is_connected() {
+            unread().is_some() && !stage.history(other_topics).is_empty()
+        } else {
+            calls_default_port(stage)
+        }
     };
     let mut suspicion = Suspicion(None);
     stage
@@ -177,9 +180,10 @@ async fn await_acceptance(
         }
     }
     ensure!(is_accepted || !is_fed || has_failed(), "--feed keeps failing: {error:#}");
-    let advice = match error.to_string().starts_with("no response") {
-        true => "Check the URL of --post, and raise --stuck-after if it starts slowly",
-        false => "Check the URL of --post, and give it what it needs with --samples or --header",
+    let advice = if error.to_string().starts_with("no response") {
+        "Check the URL of --post, and raise --stuck-after if it starts slowly"
+    } else {
+        "Check the URL of --post, and give it what it needs with --samples or --header"
     };
     let is_connected = stage.history(|history| !history.requests.is_empty());
     Ok(match (is_accepted, is_connected || !(is_accepted || calls_default_port(stage))) {
@@ -208,9 +212,10 @@ pub fn failure(stage: &Stage<'_>, sentence: &str) -> anyhow::Error {
         exits.last().map_or(1, |(_, instance, _)| instance)
     });
     let lines = stage.application(|application| application.logs.last_lines(instance));
-    match lines.is_empty() {
-        true => anyhow!("{sentence}\nIt has printed nothing."),
-        false => anyhow!("{sentence}\n{}", lines.join("\n")),
+    if lines.is_empty() {
+        anyhow!("{sentence}\nIt has printed nothing.")
+    } else {
+        anyhow!("{sentence}\n{}", lines.join("\n"))
     }
 }
 

@@ -224,9 +224,10 @@ pub async fn with_cluster(stage: &Stage<'_>) -> Result<()> {
 pub async fn stop(stage: &Stage<'_>) -> Result<()> {
     let outputs = stage.history(History::written_topics);
     let has_output = !outputs.is_empty();
-    let holds = match has_output {
-        true => hit_output(stage, &outputs, Effect::Hold).await?,
-        false => catch_in_batch(stage).await?,
+    let holds = if has_output {
+        hit_output(stage, &outputs, Effect::Hold).await?
+    } else {
+        catch_in_batch(stage).await?
     };
     let is_running = stage.application(|application| application.live()) > 0;
     ensure!(is_running, Miss::WrongMoment("it had already ended"));

@@ -37,9 +37,10 @@ pub enum Failure {
 
 impl Failure {
     pub(super) fn of_preview(error: client::Error) -> Failure {
-        match error.refusal_code() == Some(ErrorCode::BrokerNotAvailable.code()) {
-            true => Failure::SourceUnreachable,
-            false => Failure::Preview(error),
+        if error.refusal_code() == Some(ErrorCode::BrokerNotAvailable.code()) {
+            Failure::SourceUnreachable
+        } else {
+            Failure::Preview(error)
         }
     }
 

@@ -74,9 +74,10 @@ pub fn forecast(standby: &Standby, assessment: &Assessment, clusters: Clusters) 
         let mut copy = vec![Line::Plain(format!("This is what {destination} has:"))];
         copy.extend(losses(report, clusters));
         // While the source works, the warning of further writes matters more than the losses.
-        let sections = match working.is_empty() {
-            true => [copy, warnings(report, clusters)],
-            false => [warnings(report, clusters), copy],
+        let sections = if working.is_empty() {
+            [copy, warnings(report, clusters)]
+        } else {
+            [warnings(report, clusters), copy]
         };
         lines.extend(sections.concat());
     }

@@ -30,9 +30,10 @@ pub(super) async fn check(
     if is_forced || refusals.is_empty() {
         return Ok(refusals.into_iter().chain(writers.warning()).collect());
     }
-    let consequence = match ends_forwarding {
-        true => "Producers then get the fatal error POLICY_VIOLATION, and Kafka gets no commits.",
-        false => "Their writes and commits then stay on the standby, and never reach Kafka.",
+    let consequence = if ends_forwarding {
+        "Producers then get the fatal error POLICY_VIOLATION, and Kafka gets no commits."
+    } else {
+        "Their writes and commits then stay on the standby, and never reach Kafka."
     };
     Err(Halt::Refused(format!(
         "{} Nothing was changed.\nMove these applications to Kafka, wait a minute, and run this \

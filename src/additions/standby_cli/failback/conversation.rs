@@ -124,9 +124,10 @@ impl Operator for Conversation<'_> {
             Event::NothingToDo => {
                 self.has_nothing_to_do.set(true);
                 self.continues_earlier_run.set(false);
-                self.dialog.say(match self.options.is_restore {
-                    true => "The standby has found nothing to restore.",
-                    false => "No topic has failed over, so there is nothing to fail back.",
+                self.dialog.say(if self.options.is_restore {
+                    "The standby has found nothing to restore."
+                } else {
+                    "No topic has failed over, so there is nothing to fail back."
                 });
             }
             Event::Previewed(preview) => json::set_preview(self.dialog, preview),

@@ -181,14 +181,13 @@ impl EndedRun<'_> {
         let pattern =
             topics.iter().map(|topic| exact_pattern(topic)).collect::<Vec<_>>().join("|");
         let delete = Command::new(Side::Source, "kafka-topics --delete").with("--topic", &pattern);
-        let alternative = match self.options.is_restore {
-            true => {
-                format!("and delete the standby's copies, run:\n{}", self.drop_command(topics))
-            }
-            false => format!(
+        let alternative = if self.options.is_restore {
+            format!("and delete the standby's copies, run:\n{}", self.drop_command(topics))
+        } else {
+            format!(
                 "which the standby will then not protect, add {}",
                 leave_behind(self.options, topics)
-            ),
+            )
         };
         format!(
             "1. Stop the producers and consumers of these topics on Kafka, or they may create the \

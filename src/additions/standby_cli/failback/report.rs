@@ -58,12 +58,13 @@ impl<'a> Notes<'a> {
                 .say(&format!("Cannot write the report to {path}: {error}\n{text}"));
         }
         self.dialog.set("reportFile", path.to_string());
-        self.show_new(std::iter::once(match mapping.is_empty() {
-            true => format!("The details are in {path}."),
-            false => format!(
+        self.show_new(std::iter::once(if mapping.is_empty() {
+            format!("The details are in {path}.")
+        } else {
+            format!(
                 "If an application stores its own offsets, as Flink and Spark do, convert them \
                  with the table in {path}."
-            ),
+            )
         }));
     }
 

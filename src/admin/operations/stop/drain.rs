@@ -196,9 +196,10 @@ async fn sample(
     rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
     let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
-    let status = match copy_offsets {
-        true => admin.copy_offsets(request, check, true).await?,
-        false => admin.check_source(request, check).await?,
+    let status = if copy_offsets {
+        admin.copy_offsets(request, check, true).await?
+    } else {
+        admin.check_source(request, check).await?
     };
     Ok((status, rows))
 }

@@ -207,9 +207,10 @@ impl Pair {
         progress.end = range.end;
         let mut at = range.start;
         let mut shadowed = Shadowed::new();
-        let mut ended = match self.compacted {
-            true => compare_records(source, destination, &mut at, &mut shadowed, progress).await,
-            false => compare_batches(source, destination, &mut at, progress).await,
+        let mut ended = if self.compacted {
+            compare_records(source, destination, &mut at, &mut shadowed, progress).await
+        } else {
+            compare_batches(source, destination, &mut at, progress).await
         };
         if matches!(ended, Ok(None)) {
             let rest = range.end..bounds.source_end.max(bounds.destination_end).max(range.end);

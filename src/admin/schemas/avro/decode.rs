@@ -32,13 +32,14 @@ pub(super) fn decode(schema: &AvroSchema, mut data: &[u8]) -> Result<Document, S
     max_decode_recursion_depth(MAX_DEPTH);
     let types = schema.types();
     // Confluent's serializers write a record that consists only of bytes without their length.
-    let datum = match matches!(types.root, Schema::Bytes) {
-        true => Datum::Bytes(std::mem::take(&mut data).to_vec()),
-        false => GenericDatumReader::builder(types.root)
+    let datum = if matches!(types.root, Schema::Bytes) {
+        Datum::Bytes(std::mem::take(&mut data).to_vec())
+    } else {
+        GenericDatumReader::builder(types.root)
             .resolved_writer_schemata(schema.types().resolved)
             .build()
             .and_then(|reader| reader.read_value(&mut data))
-            .map_err(|error| explain(error.details()))?,
+            .map_err(|error| explain(error.details()))?
     };
     if !data.is_empty() {
         return Err("it is longer than its schema says".to_owned());

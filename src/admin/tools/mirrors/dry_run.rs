@@ -38,9 +38,10 @@ pub(super) async fn start(
     outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
         let mirror = request.mirror.to_owned();
-        outcome.notes.add([match request.topics.patterns.is_empty() {
-            true => Notice::WouldNotChange { mirror },
-            false => Notice::WouldSavePatterns { mirror },
+        outcome.notes.add([if request.topics.patterns.is_empty() {
+            Notice::WouldNotChange { mirror }
+        } else {
+            Notice::WouldSavePatterns { mirror }
         }]);
     }
     let unmatched = Box::pin(unmatched::find(admin, request, &names)).await?;

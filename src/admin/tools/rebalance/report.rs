@@ -118,11 +118,14 @@ pub fn conclusion(scan: &ClusterScan, moves: &[Reassignment], drained: &BTreeSet
     if drained.is_empty() {
         return "The cluster is balanced.\n".to_owned();
     }
-    let line = |id| match scan.layout.racks.contains_key(id) {
-        true => format!(
-            "Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n"
-        ),
-        false => format!("Broker {id} holds no replicas of the topics that you may describe.\n"),
+    let line = |id| {
+        if scan.layout.racks.contains_key(id) {
+            format!(
+                "Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n"
+            )
+        } else {
+            format!("Broker {id} holds no replicas of the topics that you may describe.\n")
+        }
     };
     drained.iter().map(line).collect()
 }

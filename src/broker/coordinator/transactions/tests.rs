@@ -43,10 +43,7 @@ impl TransactionMetadata for Cluster {
     }
 
     fn truncations(&self, at: &TopicPartition) -> i32 {
-        match at.topic == RETURNING {
-            true => self.stops.load(Ordering::Relaxed),
-            false => 0,
-        }
+        if at.topic == RETURNING { self.stops.load(Ordering::Relaxed) } else { 0 }
     }
 }
 

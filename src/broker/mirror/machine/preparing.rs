@@ -134,15 +134,14 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             if removals.count == 0 || !context.keeps_records() {
                 return go(context, truncation_step(plan, log_end, source_epoch));
             }
-            let reason = match context.row.has_diverged && removal.local.count > 0 {
-                true => Problem::Diverged {
+            let reason = if context.row.has_diverged && removal.local.count > 0 {
+                Problem::Diverged {
                     offset: plan.to.0,
                     records: removal.local.count,
                     minimum: removal.local.is_minimum,
-                },
-                false => {
-                    Problem::StartWouldRemoveRecords { removals, aborts: has_open_transaction }
                 }
+            } else {
+                Problem::StartWouldRemoveRecords { removals, aborts: has_open_transaction }
             };
             failed::for_good(context, reason)
         }
@@ -213,9 +212,10 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         return failed::on_error(context, attempt, Problem::MirrorLoop { mirror });
     }
     let source_epoch = facts.leader_epoch;
-    let limit = match context.row.has_diverged {
-        true => Some(truncation::limit_of_copy(&log, &facts)),
-        false => truncation::limit(&log, &context.lead.record, &facts),
+    let limit = if context.row.has_diverged {
+        Some(truncation::limit_of_copy(&log, &facts))
+    } else {
+        truncation::limit(&log, &context.lead.record, &facts)
     };
     match limit {
         // Records that stay need the source's log start, even without an epoch to compare, and

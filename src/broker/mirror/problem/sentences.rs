@@ -167,9 +167,10 @@ fn show_field(placeholder: &str, arguments: &Arguments<'_>, outer: Style) -> Str
         "#" => value.quantity().to_string(),
         choice => {
             let (one, other) = choice[1..].split_once('|').expect("a choice has two forms");
-            let is_first = match choice.starts_with('?') {
-                true => !value.show(style).is_empty(),
-                false => value.quantity() == 1,
+            let is_first = if choice.starts_with('?') {
+                !value.show(style).is_empty()
+            } else {
+                value.quantity() == 1
             };
             if is_first { one } else { other }.to_owned()
         }

@@ -193,9 +193,10 @@ impl RefusedBatch {
             RefusedBatch::ZstdTooEarly { .. } => ErrorCode::UnsupportedCompressionType,
             RefusedBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
             RefusedBatch::Records { records } => {
-                match records.iter().all(|record| record.fault == RecordFault::KeyMissing) {
-                    true => ErrorCode::InvalidRecord,
-                    false => ErrorCode::InvalidTimestamp,
+                if records.iter().all(|record| record.fault == RecordFault::KeyMissing) {
+                    ErrorCode::InvalidRecord
+                } else {
+                    ErrorCode::InvalidTimestamp
                 }
             }
             RefusedBatch::Batch(error) => match error {

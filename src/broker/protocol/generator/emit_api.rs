@@ -119,9 +119,10 @@ fn emit_error_code(out: &mut String, apis: &[Api<'_>]) {
     line(out, "/// The top-level error code; 0 if only the parts have codes.");
     line(out, "pub fn error_code(&self) -> i16 { match self {");
     arms(out, apis, |api| {
-        match api.response.fields.iter().any(|field| field.name == "ErrorCode") {
-            true => format!("Response::{}(message) => message.error_code,", api.name),
-            false => format!("Response::{}(_) => 0,", api.name),
+        if api.response.fields.iter().any(|field| field.name == "ErrorCode") {
+            format!("Response::{}(message) => message.error_code,", api.name)
+        } else {
+            format!("Response::{}(_) => 0,", api.name)
         }
     });
     line(out, "} }");

@@ -180,12 +180,13 @@ fn select(
             let keep = format!("|it| {{ {} {items} }}", narrow(&request.values_of(list)));
             let name = field_name(list);
             let null_fails = null_fails.unwrap_or("true");
-            match list.nullable.is_empty() {
-                true => format!("retain(&mut it.{name}, {keep})"),
-                false => format!(
+            if list.nullable.is_empty() {
+                format!("retain(&mut it.{name}, {keep})")
+            } else {
+                format!(
                     "(match &mut it.{name} {{ \
                  Some(list) => retain(list, {keep}), None => {null_fails} && keep(item) }})"
-                ),
+                )
             }
         })
         .collect();

@@ -48,9 +48,10 @@ impl CompactionReach {
     /// or has replaced it, and the next fetch from there finds out which. Only if its epoch is
     /// unknown can that not be compared; what the source has from `committed` on is copied again.
     pub(crate) fn forbids_truncation(&self, offset: Offset, committed: Offset) -> bool {
-        match self.at_source {
-            true => !self.is_comparable() && self.end.min(committed) > offset,
-            false => self.end > offset,
+        if self.at_source {
+            !self.is_comparable() && self.end.min(committed) > offset
+        } else {
+            self.end > offset
         }
     }
 

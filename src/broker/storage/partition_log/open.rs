@@ -242,12 +242,13 @@ impl PartitionLog {
         let Opening { files, dir, config, checkpoint, log_end_min, view, .. } = opening;
         let high_watermark = checkpoint.high_watermark.unwrap_or(recovered.log_start);
         let high_watermark = high_watermark.clamp(recovered.log_start, recovered.log_end);
-        let recovery_point = match recovered.trusted {
-            true => recovered.log_end,
-            false => checkpoint
+        let recovery_point = if recovered.trusted {
+            recovered.log_end
+        } else {
+            checkpoint
                 .recovery_point
                 .unwrap_or(recovered.log_start)
-                .clamp(recovered.log_start, recovered.log_end),
+                .clamp(recovered.log_start, recovered.log_end)
         };
         let view = view.unwrap_or_else(|| Arc::new(ReadView::new(id.clone(), files.clone())));
         let segments = &recovered.segments;
@@ -258,9 +259,10 @@ impl PartitionLog {
         let next_offset = recovered.log_end;
         let log_start = recovered.log_start;
         let had_records = next_offset > Offset::ZERO || loss.is_some();
-        let compaction = match recovered.has_compaction {
-            true => CompactionState::load(&files, &dir, next_offset)?,
-            false => CompactionState::default(),
+        let compaction = if recovered.has_compaction {
+            CompactionState::load(&files, &dir, next_offset)?
+        } else {
+            CompactionState::default()
         };
         view.set_compaction(compaction.reaches());
         view.install(LogState {

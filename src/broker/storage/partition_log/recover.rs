@@ -101,10 +101,8 @@ impl RecoveredLog {
         let lacks_epochs = walk.epochs_changed
             || walk.lacks_all_epochs(first, last)?
             || walk.lacks_last_sealed_epoch(bases)?;
-        let mut suspect = match lacks_epochs {
-            true => Some(first),
-            false => walk.first_suspect(bases, &aborted)?,
-        };
+        let mut suspect =
+            if lacks_epochs { Some(first) } else { walk.first_suspect(bases, &aborted)? };
         if checkpoint.stop == Stop::Clean && suspect.is_none() {
             match walk.trust(bases, aborted.clone()) {
                 Ok(_) if walk.lacks_last_epoch() => {
@@ -387,9 +385,10 @@ impl Walk<'_> {
             active.truncate_batches(self.files)?;
         }
         active.publish();
-        match is_unconfirmed {
-            true => active.write_summary(self.files, self.dir, None)?,
-            false => active.update_summary(self.files, self.dir)?,
+        if is_unconfirmed {
+            active.write_summary(self.files, self.dir, None)?;
+        } else {
+            active.update_summary(self.files, self.dir)?;
         }
         if !aborted.entries().is_empty()
             || self.listing.may_have(base, SegmentFile::TransactionIndex)
@@ -509,9 +508,10 @@ impl Walk<'_> {
         let is_unindexed = bytes <= UNINDEXED_BYTES_MAX
             && !self.listing.may_have(base, SegmentFile::OffsetIndex)
             && !self.listing.may_have(base, SegmentFile::TimeIndex);
-        let indexes = match is_unindexed {
-            true => None,
-            false => Indexes::load(self.files, self.dir, base, bytes, summary)?,
+        let indexes = if is_unindexed {
+            None
+        } else {
+            Indexes::load(self.files, self.dir, base, bytes, summary)?
         };
         let must_create_indexes = indexes.is_none() && !is_unindexed && bytes > 0;
         let mut active = match indexes {

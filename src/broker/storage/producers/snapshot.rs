@@ -108,9 +108,10 @@ impl ProducerStates {
                 write_entry(bytes, *producer_id, entry, Some(batch), batch.timestamp);
             }
             let last = entry.batches.last();
-            let active_at = match entry.is_recent {
-                true => entry.last_timestamp.max(self.checked_at),
-                false => entry.last_timestamp,
+            let active_at = if entry.is_recent {
+                entry.last_timestamp.max(self.checked_at)
+            } else {
+                entry.last_timestamp
             };
             write_entry(bytes, *producer_id, entry, last, active_at);
         }

@@ -259,10 +259,8 @@ impl<'a> ProducerUpdate<'a> {
 }
 
 fn check_sequence(header: &BatchHeader, entry: &ProducerEntry) -> Result<(), Error> {
-    let last_sequence = match entry.epoch == header.producer_epoch {
-        true => entry.last_sequence(),
-        false => Sequence::NONE,
-    };
+    let last_sequence =
+        if entry.epoch == header.producer_epoch { entry.last_sequence() } else { Sequence::NONE };
     if header.base_sequence == last_sequence.plus(1) {
         return Ok(());
     }

@@ -99,14 +99,16 @@ impl ReadView {
             let mut largest = TimestampMs::NONE;
             for (at, segment) in segments.iter().enumerate().filter(|(_, one)| one.base < bound) {
                 let is_whole = segments.get(at + 1).is_some_and(|next| next.base <= bound);
-                largest = largest.max(match is_whole {
-                    true => segment.max_timestamp(),
-                    false => self.largest_below(segment, bound, mode)?,
+                largest = largest.max(if is_whole {
+                    segment.max_timestamp()
+                } else {
+                    self.largest_below(segment, bound, mode)?
                 });
             }
-            match largest > TimestampMs::NONE {
-                true => self.find_timestamp(largest, Offset::ZERO, bound, mode),
-                false => Ok(None),
+            if largest > TimestampMs::NONE {
+                self.find_timestamp(largest, Offset::ZERO, bound, mode)
+            } else {
+                Ok(None)
             }
         })
     }

@@ -59,9 +59,10 @@ impl ReadView {
 
     /// The age of a segment's newest record. Without timestamps, that of the last write counts.
     fn age_ms(&self, segment: &Segment, newest: TimestampMs, now: TimestampMs) -> i64 {
-        let newest = match newest >= TimestampMs(0) {
-            true => Some(newest),
-            false => self.files.disk.modified(segment.path()).ok(),
+        let newest = if newest >= TimestampMs(0) {
+            Some(newest)
+        } else {
+            self.files.disk.modified(segment.path()).ok()
         };
         newest.map_or(0, |newest| now.0.saturating_sub(newest.0))
     }

@@ -174,9 +174,10 @@ impl Writer {
         for (file, delay_ms) in removed.collect::<Vec<_>>() {
             self.remove_later(Job::RemoveFile(file), delay_ms);
         }
-        let later = match self.files.space.is_full() {
-            true => BTreeMap::new(),
-            false => self.upkeep.removals.split_off(&TimestampMs(now.0.saturating_add(1))),
+        let later = if self.files.space.is_full() {
+            BTreeMap::new()
+        } else {
+            self.upkeep.removals.split_off(&TimestampMs(now.0.saturating_add(1)))
         };
         let due = std::mem::replace(&mut self.upkeep.removals, later);
         due.into_values().flatten().for_each(|job| self.start(job));

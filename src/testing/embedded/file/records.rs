@@ -208,9 +208,10 @@ pub(super) fn read(list: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<Se
 /// Reads a JSON array of records, or records that follow each other, as in JSON Lines.
 fn read_file(name: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<SeedRecord>, Error> {
     let (start, text) = name.place.read(name.text("a file name")?)?;
-    let items: Result<Vec<&RawValue>, _> = match text.trim_start().starts_with('[') {
-        true => serde_json::from_str(&text),
-        false => serde_json::Deserializer::from_str(&text).into_iter().collect(),
+    let items: Result<Vec<&RawValue>, _> = if text.trim_start().starts_with('[') {
+        serde_json::from_str(&text)
+    } else {
+        serde_json::Deserializer::from_str(&text).into_iter().collect()
     };
     let items = items.map_err(|error| {
         start.at_line(error.line()).error(format!("this is not valid JSON: {error}"))

@@ -53,11 +53,10 @@ async fn run(
     while !stop.load(Ordering::Relaxed) {
         let next = seen.lock().unwrap().last_key_value().map_or(0, |(offset, _)| offset + 1);
         let again = next > 0 && client.random.next_u64().is_multiple_of(3);
-        let from = match again {
-            true => {
-                i64::try_from(client.random.next_u64() % u64::try_from(next).unwrap()).unwrap()
-            }
-            false => next,
+        let from = if again {
+            i64::try_from(client.random.next_u64() % u64::try_from(next).unwrap()).unwrap()
+        } else {
+            next
         };
         match read(&client, &topic, partition, from).await {
             Some(Ok(records)) => {

@@ -14,9 +14,10 @@ pub const A_WHILE: Duration = Duration::from_secs(5);
 pub fn block(simulation: &Simulation, victim: NodeId, is_silent: bool) {
     simulation.trace.note(&format!("nobody can call node {victim}"));
     for (from, to) in simulation.pairs().into_iter().filter(|(_, to)| *to == victim) {
-        match is_silent {
-            true => simulation.faults(from, to).delay(WAIT_TIMEOUT, WAIT_TIMEOUT),
-            false => simulation.faults(from, to).cut(),
+        if is_silent {
+            simulation.faults(from, to).delay(WAIT_TIMEOUT, WAIT_TIMEOUT);
+        } else {
+            simulation.faults(from, to).cut();
         }
     }
 }

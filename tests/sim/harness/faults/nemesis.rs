@@ -112,10 +112,8 @@ async fn cause_fault(simulation: &mut Simulation, options: Options) {
 }
 
 async fn crash(simulation: &mut Simulation, victims: &[NodeId], options: Options) {
-    let how = match options.power_cuts && pick(simulation, 2) == 0 {
-        true => Crash::PowerCut,
-        false => Crash::Kill,
-    };
+    let how =
+        if options.power_cuts && pick(simulation, 2) == 0 { Crash::PowerCut } else { Crash::Kill };
     simulation.crash(victims, how).await;
     for victim in victims {
         pause(simulation, 0, 1_500).await;

@@ -234,9 +234,10 @@ fn plan_survives_a_purge_before_any_of_its_fetches() {
         let was_purged = Cell::new(true);
         for fetch in (0..).take_while(|_| was_purged.get()) {
             pair::run_with_kafka(1, async |pair| {
-                let story = match is_deleted {
-                    true => Box::pin(after_deletion(pair)).await,
-                    false => Box::pin(after_failover(pair)).await,
+                let story = if is_deleted {
+                    Box::pin(after_deletion(pair)).await
+                } else {
+                    Box::pin(after_failover(pair)).await
                 };
                 write(&story.pair.standby, 1_000..1_010, 1).await;
                 let plan = purge_during(&story, fetch, Box::pin(story.command.dry_run())).await;

@@ -109,9 +109,10 @@ fn lose_records_between_runs(seed: u64) {
                 Box::pin(story.go_through(Outage { disaster, ..Outage::default() })).await;
             } else {
                 story.work_on_standby(6).await;
-                let incident = match step == 2 && is_drained {
-                    true => Incident::ToolIsKilled(before_swap),
-                    false => Incident::UntilCopied,
+                let incident = if step == 2 && is_drained {
+                    Incident::ToolIsKilled(before_swap)
+                } else {
+                    Incident::UntilCopied
                 };
                 Box::pin(story.attempt(incident, "")).await;
             }

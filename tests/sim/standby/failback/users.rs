@@ -149,16 +149,20 @@ fn record_or_commit_that_arrives_after_the_plan_makes_it_an_ordinary_failback() 
             story.applications.ledger.note_read(&input(), LAGGING, &[], true);
             Box::pin(story.wait_for_copy()).await;
             Box::pin(story.fail_over("--force")).await;
-            let change = async |story: &mut Story| match writes {
-                true => story.applications.write(&input()).await,
-                false => drop(story.standby.commit(&input(), LAGGING, 1).await),
+            let change = async |story: &mut Story| {
+                if writes {
+                    story.applications.write(&input()).await
+                } else {
+                    drop(story.standby.commit(&input(), LAGGING, 1).await)
+                }
             };
             let result = Box::pin(run_with_change(story, UNUSED, change)).await;
             assert_eq!(result["result"], "done", "{result}");
             assert!(story.laptops.last().unwrap().has_shown(STOP_APPLICATIONS));
-            match writes {
-                true => Box::pin(story.check_kafka()).await,
-                false => assert_eq!(story.kafka.position(&input(), LAGGING).await, 1),
+            if writes {
+                Box::pin(story.check_kafka()).await
+            } else {
+                assert_eq!(story.kafka.position(&input(), LAGGING).await, 1)
             }
         });
     }

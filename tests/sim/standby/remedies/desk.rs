@@ -246,9 +246,10 @@ impl Desk {
         self.tool.note(&format!("$ heliograph {command}"));
         let names = |servers| command.contains(&format!("--bootstrap-server {servers}"));
         assert!(names(STANDBY) || names(KAFKA), "{command}");
-        let cluster = match names(STANDBY) {
-            true => self.tool.standby(),
-            false => MirrorAdmin { admin: self.tool.source() },
+        let cluster = if names(STANDBY) {
+            self.tool.standby()
+        } else {
+            MirrorAdmin { admin: self.tool.source() }
         };
         let tool = KafkaTool::try_parse_from(command.split_whitespace());
         let tool = tool.unwrap_or_else(|error| panic!("{command}: {error}"));

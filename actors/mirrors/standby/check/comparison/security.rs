@@ -214,9 +214,10 @@ impl Comparer<'_> {
                 name: quotas::name(part).to_owned(),
             });
             let item = Item::Quota { key: quota.key.clone(), entities: List::complete(entities) };
-            match self.image.quotas.overrides(self.context.mirror(), quota) {
-                true => overridden.push(item),
-                false => absent.push(item),
+            if self.image.quotas.overrides(self.context.mirror(), quota) {
+                overridden.push(item);
+            } else {
+                absent.push(item);
             }
         }
         Ok(Differences::Quotas { missing: absent, overridden })

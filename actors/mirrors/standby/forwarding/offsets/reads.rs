@@ -58,9 +58,10 @@ impl SourceGroup<'_> {
         if !rewound.is_empty() && Box::pin(loss::rule_out(&self.context)).await.is_err() {
             let has_lost_data = self.context.host.image().has_lost_data(self.context.mirror());
             for id in rewound {
-                match has_lost_data {
-                    true => found.insert(id, local[&id].position.clone()),
-                    false => found.remove(&id),
+                if has_lost_data {
+                    found.insert(id, local[&id].position.clone());
+                } else {
+                    found.remove(&id);
                 };
             }
         }
@@ -145,9 +146,10 @@ impl SourceGroup<'_> {
             ..OffsetFetchRequestGroup::all_offsets(self.group_id)
         };
         let version = connection.version(ApiKey::OffsetFetch);
-        let request = match version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) {
-            true => OffsetFetchRequest { groups: vec![group], ..Default::default() },
-            false => OffsetFetchRequest::for_single_group(group),
+        let request = if version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) {
+            OffsetFetchRequest { groups: vec![group], ..Default::default() }
+        } else {
+            OffsetFetchRequest::for_single_group(group)
         };
         let require_stable =
             requires_stable && version >= Some(OffsetFetchRequest::STABLE_VERSION);

@@ -206,14 +206,15 @@ pub fn commit_before_result(case: &Case<'_>) -> Option<Advice> {
     let cure = "Commit only offsets up to which every result is stored. That includes any \
                 automatic commits of your library. If a framework commits for you, await each \
                 write before you return or acknowledge.";
-    Some(match is_overtaken_before(case, commit.time_ms) {
-        true => Advice {
+    Some(if is_overtaken_before(case, commit.time_ms) {
+        Advice {
             evidence: format!("{evidence} A later record had its result first."),
             cure: format!(
                 "{cure} A commit also covers all earlier records, so acknowledge them in order."
             ),
-        },
-        false => Advice { evidence: evidence.to_owned(), cure: cure.to_owned() },
+        }
+    } else {
+        Advice { evidence: evidence.to_owned(), cure: cure.to_owned() }
     })
 }
 

@@ -47,13 +47,14 @@ fn headline(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Strin
     let are_new = plan.lost_topics.is_empty() && !options.is_restore;
     let about = if plan.preview.is_estimate() { "about " } else { "" };
     let records = plural(plan.preview.records(), if are_new { "new record" } else { "record" });
-    let applications: &str = match options.is_restore {
-        true => &format!(
+    let applications: &str = if options.is_restore {
+        &format!(
             "First stop the producers and consumers of these topics: {}. All other applications \
              can keep running.",
             some_of(&scope.selected_topics)
-        ),
-        false => "Applications can keep running until you are told to stop them.",
+        )
+    } else {
+        "Applications can keep running until you are told to stop them."
     };
     format!("The standby has {about}{records} to copy to Kafka at {kafka}. {applications}")
 }

@@ -89,9 +89,10 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
     fn expel(&mut self, cx: &mut Context<'_>, member_id: &str) -> bool {
         let is_member = self.members.contains_key(member_id);
         if is_member {
-            let action = match self.has_rebalance_timer(member_id) {
-                true => "timed out in the middle of a rebalance",
-                false => "sent no heartbeat within its session timeout",
+            let action = if self.has_rebalance_timer(member_id) {
+                "timed out in the middle of a rebalance"
+            } else {
+                "sent no heartbeat within its session timeout"
             };
             self.report_member(cx, member_id, action);
             self.remove_member(cx, member_id);

@@ -228,14 +228,13 @@ impl TransactionMachine {
             all.filter(|transaction| transaction.standby.forwarding.is_some()).collect();
         let is_aborting =
             unfinished.iter().any(|transaction| self.is_overtaken_by_mirror(transaction));
-        let blocked = match is_aborting {
-            true => stopping.clone(),
-            false => {
-                let awaited = unfinished
-                    .iter()
-                    .flat_map(|transaction| transaction.partitions.intersection(stopping));
-                awaited.cloned().collect()
-            }
+        let blocked = if is_aborting {
+            stopping.clone()
+        } else {
+            let awaited = unfinished
+                .iter()
+                .flat_map(|transaction| transaction.partitions.intersection(stopping));
+            awaited.cloned().collect()
         };
         StandbyResponse::Unfinished { has_any: !unfinished.is_empty(), blocked }
     }

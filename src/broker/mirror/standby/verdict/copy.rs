@@ -143,9 +143,10 @@ fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
         topics.insert(partition.topic);
     }
     let findings = affected.into_iter().filter_map(|((cause, _), (problem, topics))| {
-        match cause == Cause::SourceDown {
-            true => Some(problem.into()),
-            false => Finding::about_topics(problem, topics),
+        if cause == Cause::SourceDown {
+            Some(problem.into())
+        } else {
+            Finding::about_topics(problem, topics)
         }
     });
     let stopped = faults.iter().filter(|fault| fault.cause == Cause::PartlyStopped);

@@ -173,9 +173,10 @@ fn certificates(facts: &Facts<'_>) -> [Option<Finding>; 2] {
 
 fn full_disks(cluster: &ClusterFacts<'_>) -> Option<Finding> {
     let brokers = List::abbreviated(cluster.full_brokers.iter().map(|id| id.0)).non_empty()?;
-    Some(Finding::from(match cluster.lacks_space_for_writes {
-        true => Problem::FullDisksBlockWrites { brokers },
-        false => Problem::FullDisksReduceReplicas { brokers },
+    Some(Finding::from(if cluster.lacks_space_for_writes {
+        Problem::FullDisksBlockWrites { brokers }
+    } else {
+        Problem::FullDisksReduceReplicas { brokers }
     }))
 }
 
@@ -199,9 +200,10 @@ fn missing_coordinators(facts: &Facts<'_>) -> Option<Finding> {
     let worst = || all.iter().filter(|missing| !needs_election || !missing.has_leader);
     let brokers = worst().flat_map(|missing| &missing.brokers).map(|id| id.0);
     let brokers = List::complete(brokers.collect::<BTreeSet<_>>());
-    let problem = match needs_election {
-        true => Problem::TransactionCoordinatorsOffline { brokers },
-        false => Problem::TransactionCoordinatorsBelowMinIsr { brokers },
+    let problem = if needs_election {
+        Problem::TransactionCoordinatorsOffline { brokers }
+    } else {
+        Problem::TransactionCoordinatorsBelowMinIsr { brokers }
     };
     Finding::about(problem, worst().map(|missing| missing.partition.clone()))
 }

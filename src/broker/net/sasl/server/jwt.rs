@@ -64,9 +64,10 @@ impl TokenValidator {
             .ok_or_else(|| invalid("it is not a signed JWT"))?;
         // A token without a key id may be signed with any of the keys.
         let keys = keys.find(algorithm, header["kid"].as_str()).await?;
-        match keys.iter().any(|key| key.has_signed(signed.as_bytes(), &signature)) {
-            true => Ok(()),
-            false => Err(invalid("no key of the issuer has signed it")),
+        if keys.iter().any(|key| key.has_signed(signed.as_bytes(), &signature)) {
+            Ok(())
+        } else {
+            Err(invalid("no key of the issuer has signed it"))
         }
     }
 

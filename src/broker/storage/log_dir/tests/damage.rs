@@ -141,9 +141,10 @@ fn outcome(bench: &Bench, path: &Path) -> Result<&'static str, String> {
         Ok(records) if records == BATCHES * 3 && lease.view.log_end() == LOG_END => {
             // Followers truncate their logs by these.
             let starts = [0, 1, 2, 3].map(|epoch| lease.view.epoch_start(LeaderEpoch(epoch)));
-            match starts == [0, 15, 30, 45].map(|start| Some(Offset(start))) {
-                true => Ok("whole"),
-                false => Err(format!("the epochs start at {starts:?}")),
+            if starts == [0, 15, 30, 45].map(|start| Some(Offset(start))) {
+                Ok("whole")
+            } else {
+                Err(format!("the epochs start at {starts:?}"))
             }
         }
         Ok(_) if lost && lease.view.loss().is_some_and(|loss| loss.reason.contains("/t-0")) => {
@@ -483,9 +484,10 @@ fn a_log_that_cannot_be_opened_keeps_no_other_down() {
         let (path, _) = batches(&disk).into_iter().rfind(is_damaged).unwrap();
         assert!(damage(&disk, &path, Damage::Bit, &Files::new()));
         // Recovery copies a damaged segment before truncating it.
-        match nearly_full {
-            true => bench.disk.set_free_bytes(1_000),
-            false => bench.disk.set_full(true),
+        if nearly_full {
+            bench.disk.set_free_bytes(1_000);
+        } else {
+            bench.disk.set_full(true);
         }
         bench.dir = open(&bench.disk);
         assert!(bench.dir.lost_records());

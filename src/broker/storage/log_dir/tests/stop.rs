@@ -191,9 +191,12 @@ fn log_is_checked_if_the_saved_states_are_missing_or_damaged() {
     let path = Path::new(DIR).join(SAVED_STATES_FILE);
     for is_missing in [true, false] {
         let mut bench = with_open_transaction(1);
-        bench.stop_and_change(|disk| match is_missing {
-            true => disk.remove(&path).unwrap(),
-            false => disk.open(&path).unwrap().write_at(5, b"?").unwrap(),
+        bench.stop_and_change(|disk| {
+            if is_missing {
+                disk.remove(&path).unwrap()
+            } else {
+                disk.open(&path).unwrap().write_at(5, b"?").unwrap()
+            }
         });
         assert!(!was_trusted(&bench) && !bench.dir.lost_records());
         assert_eq!(open_producers(&bench), [1]);

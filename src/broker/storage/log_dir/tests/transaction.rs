@@ -294,9 +294,10 @@ fn missing_derived_files_are_rebuilt() {
             let paths = suffixes.iter().flat_map(|suffix| files_ending_with(disk, suffix));
             paths.for_each(|path| disk.remove(&path).unwrap());
         };
-        match clean {
-            true => bench.stop_and_change(remove),
-            false => bench.cut_power_after(|_| remove(&disk)),
+        if clean {
+            bench.stop_and_change(remove);
+        } else {
+            bench.cut_power_after(|_| remove(&disk));
         }
         assert_eq!(derived_state(&bench), expected, "{suffixes:?}, clean: {clean}");
         bench.stop_and_cut_power();

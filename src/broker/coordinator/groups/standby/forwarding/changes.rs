@@ -109,9 +109,10 @@ impl GroupMachine {
     /// Whether DeleteGroups goes to the source. A group without offsets here may have some there.
     pub(super) fn is_deleted_at_source(&self, group_id: &str) -> bool {
         let mut topics = self.offsets.of(group_id).map(|(_, offset)| TopicId(offset.topic_id));
-        let is_owned = match self.offsets.has_group(group_id) {
-            true => topics.any(|topic_id| self.mirrored.source_owns(group_id, topic_id)),
-            false => self.mirrored.forwards_group(group_id),
+        let is_owned = if self.offsets.has_group(group_id) {
+            topics.any(|topic_id| self.mirrored.source_owns(group_id, topic_id))
+        } else {
+            self.mirrored.forwards_group(group_id)
         };
         is_owned && !self.groups.has_members(group_id)
     }

@@ -137,9 +137,10 @@ impl GroupMachine {
             return retry;
         }
         let requires_stable = matches!(command, GroupCommand::FetchStableOffsets(_));
-        let mut response = match requires_stable {
-            true => self.fetch_stable_offsets(request),
-            false => self.fetch_offsets(request),
+        let mut response = if requires_stable {
+            self.fetch_stable_offsets(request)
+        } else {
+            self.fetch_offsets(request)
         };
         let owned = self.owned_partitions(group_id, command);
         let mut replaced = BTreeSet::new();
