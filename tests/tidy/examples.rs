@@ -52,7 +52,7 @@ fn long_lines_and_files_are_found() {
     let tests =
         |count: usize| format!("#[cfg(test)]\nmod tests {{\n{}}}\n", "    a();\n".repeat(count));
     assert!(check_length("a.rs", &format!("{code}{}", tests(100))).is_empty());
-    assert_eq!(check_length("a.rs", &format!("{code}{}", tests(300))).len(), 1);
+    assert_eq!(check_length("a.rs", &format!("fn a() {{}}\n{}", tests(300))).len(), 1);
     assert_eq!(check_length("a.rs", &format!("{code}fn b() {{}}\n")).len(), 1);
     assert!(check_length("a/b/tests.rs", &format!("{code}fn b() {{}}\n")).is_empty());
     assert_eq!(check_length("tests/it/a.rs", &"a\n".repeat(FILE_LINES_MAX + 1)).len(), 1);

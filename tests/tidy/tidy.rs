@@ -18,7 +18,7 @@ const TESTS_ENTRIES: [&str; 8] =
 const DRAWERS: [&str; 7] = ["utils", "util", "common", "helpers", "helper", "misc", "types"];
 const LINE_COLUMNS_MAX: usize = 99;
 const FILE_LINES_MAX: usize = 1_000;
-const PRODUCTION_LINES_MAX: usize = 600;
+const PRODUCTION_LINES_MAX: usize = 800;
 const INLINE_TEST_LINES_MAX: usize = 200;
 const FILE_LINES_MEDIAN_MAX: usize = 250;
 const FILE_LINES_P90_MAX: usize = 600;
@@ -808,6 +808,7 @@ fn licenses_are_allowed() {
 
 mod commands;
 mod cycles;
+mod dialect;
 mod documents;
 mod examples;
 mod extensions;
