@@ -32,12 +32,12 @@ use raft::acl::{Operation, ResourceType};
 
 use crate::coordinators::served_states;
 use crate::host::reachability;
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::started::{ClientReply, StartedRequest};
 use admin::reassignments;
-use authorization::{Divided, Rule, authorize, controller, mirror_permissions};
+use authorization::{AccessRule, Divided, authorize, controller, mirror_permissions};
 use cluster::await_topics::await_topics;
 use cluster::{
     api_versions, describe_cluster, describe_quorum, describe_topic_partitions, find_coordinator,
@@ -81,9 +81,9 @@ impl Callers {
     }
 }
 
-/// Generates the functions below from the table. A row has the API, its [`Callers`], its [`Rule`],
-/// and its handler: an expression over the request and its context. Before the handler, a special
-/// API names functions, in this order:
+/// Generates the functions below from the table. A row has the API, its [`Callers`], its
+/// [`AccessRule`], and its handler: an expression over the request and its context. Before the
+/// handler, a special API names functions, in this order:
 ///
 /// - `implies`: adds the items that a request means without naming them. Required if its schema
 ///   says `empty all`, or no permission on those items would be checked.
@@ -121,12 +121,12 @@ macro_rules! apis {
         }
 
         /// The permissions that an API needs.
-        pub const fn rule(key: ApiKey) -> Rule {
+        pub const fn rule(key: ApiKey) -> AccessRule {
             use Operation::*;
             use ResourceType::*;
             match key {
-                $(ApiKey::$early => Rule::InHandler $permission,)*
-                $(ApiKey::$api => Rule::$rule $(($($of),+))?,)*
+                $(ApiKey::$early => AccessRule::InHandler $permission,)*
+                $(ApiKey::$api => AccessRule::$rule $(($($of),+))?,)*
             }
         }
 
@@ -140,7 +140,8 @@ macro_rules! apis {
                 concat!(stringify!($api), " has a rule for each item, so it must be `divisible`"),
             );
             assert!(
-                key.names_mirror_topics() || !matches!(permissions, Rule::MirrorAndTopics(..)),
+                key.names_mirror_topics()
+                    || !matches!(permissions, AccessRule::MirrorAndTopics(..)),
                 concat!(stringify!($api), " must mark its `mirror`, and each `topic` by name"),
             );
             assert!(
@@ -167,7 +168,7 @@ macro_rules! apis {
         }
 
         /// Checks the permissions that a request needs beyond those of its rule.
-        fn check_content(access: &Access<'_>, $request: Request) -> Divided {
+        fn check_content(access: &CallerAccess<'_>, $request: Request) -> Divided {
             match $request {
                 $($(Request::$api(it) => $also_needs(access, it),)?)*
                 other => (Some(other), None),
@@ -201,7 +202,9 @@ macro_rules! apis {
             match $request {
                 $(Request::$early($request) => $begin,)*
                 other => StartedRequest::later(async move {
-                    respond($context, other).await.map_or(Reply::Close, Reply::Response)
+                    respond($context, other)
+                        .await
+                        .map_or(ClientReply::Close, ClientReply::Response)
                 }),
             }
         }

@@ -48,8 +48,8 @@ use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session;
-use crate::request::started::{Reply, StartedRequest};
-use crate::request::throttle::{InDebt, Throttle};
+use crate::request::started::{ClientReply, StartedRequest};
+use crate::request::throttle::{ConnectionThrottle, InDebt};
 use crate::runtime::runtimes::RuntimeHandles;
 use cost::Charge;
 use holding::Holding;
@@ -154,8 +154,8 @@ pub struct Connection<S> {
     pub closed: CancellationToken,
 }
 
-/// A request in progress or, as `InFlight<Reply>`, one whose response is ready. It is queued in a
-/// box, because a channel allocates room for 32 items at once.
+/// A request in progress or, as `InFlight<ClientReply>`, one whose response is ready. It is queued
+/// in a box, because a channel allocates room for 32 items at once.
 struct InFlight<T = StartedRequest> {
     key: ApiKey,
     version: i16,
@@ -169,7 +169,7 @@ struct InFlight<T = StartedRequest> {
 }
 
 impl InFlight {
-    async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<Reply> {
+    async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<ClientReply> {
         let InFlight { key, version, correlation_id, since, started, charge, delivered } = *self;
         let started = if charge.is_large {
             cost::run_large(broker, charge.owner.clone(), started.finish()).await
@@ -244,7 +244,7 @@ async fn serve_requests<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     let login_overdue = pin!(sasl::require_login(context, frames));
     let idle_max = broker.host.config.network.connections_max_idle;
     let holding = Holding::default();
-    let throttle = Throttle::default();
+    let throttle = ConnectionThrottle::default();
     let pacing = Pacing::default();
     let reads =
         pin!(read_requests(frames, context, route, queue, holding.clone(), &throttle, &pacing));
@@ -284,7 +284,7 @@ fn until_evicted<'a>(
 ) -> impl Future<Output = ()> + use<'a> {
     let name = Arc::clone(&context.listener_name);
     let address = context.session.address;
-    let is_anonymous = matches!(context.session.owner(), net::Owner::Address(_))
+    let is_anonymous = matches!(context.session.owner(), net::BudgetOwner::Address(_))
         && !broker.sasl_listeners.contains_key(&*name);
     let traffic = Arc::clone(traffic);
     async move {
@@ -321,7 +321,7 @@ async fn write_responses<W: AsyncWrite + Unpin>(
         }
         let finished = request.finish(writer.broker).await;
         let opened = match &finished.started {
-            Reply::Response(Response::OpenLink(response)) => Some(response.clone()),
+            ClientReply::Response(Response::OpenLink(response)) => Some(response.clone()),
             _ => None,
         };
         if writer.respond(finished).await?.is_break() {
@@ -367,7 +367,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     route: Arc<RouteSlot>,
     queue: mpsc::Sender<Box<InFlight>>,
     holding: Holding,
-    throttle: &Throttle,
+    throttle: &ConnectionThrottle,
     pacing: &Pacing,
 ) -> Result<(), Error> {
     let connected = context.disconnected.get_or_insert_default().as_ref().clone().drop_guard();
@@ -469,7 +469,7 @@ async fn begin(
     frame: Frame,
     context: &RequestContext,
     holding: &Holding,
-    throttle: &Throttle,
+    throttle: &ConnectionThrottle,
     is_queued: bool,
 ) -> Result<InFlight, Error> {
     let since = Instant::now();
@@ -513,7 +513,7 @@ async fn begin(
         };
     moves::check_request(&context, &request)?;
     if !injection::memory::admit(&mut context, &request, frame_bytes + price, &frame_grant) {
-        let started = StartedRequest::Closing(Box::pin(async { Reply::Close }));
+        let started = StartedRequest::Closing(Box::pin(async { ClientReply::Close }));
         return Ok(in_flight(version, started, false, None));
     }
     let is_large = cost::is_large(&context, price);
@@ -572,8 +572,8 @@ impl PeerService for Broker {
         let context = RequestContext::of_peer(self, from, version).with_superseded(superseded);
         Box::pin(async move {
             match injection::begin(context, request).await.finish().await {
-                Reply::Response(response) => Some(response),
-                Reply::Nothing | Reply::Close => None,
+                ClientReply::Response(response) => Some(response),
+                ClientReply::Nothing | ClientReply::Close => None,
             }
         })
     }

@@ -37,7 +37,7 @@ use protocol::messages::{
 };
 use ractor::{ActorCell, ActorRef};
 use raft::consensus::{
-    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, Store,
+    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, StoreLocation,
 };
 use tokio::sync::Notify;
 
@@ -48,7 +48,7 @@ use crate::host::reachability::warn_while_unreachable;
 use crate::host::{Host, QuorumRole};
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
@@ -198,7 +198,7 @@ pub struct ControllerArgs {
     /// The handle that the rest of the node uses.
     pub handle: ControllerHandle,
     /// Where Raft keeps its log and vote.
-    pub store: Store,
+    pub store: StoreLocation,
     /// The file that records how far that store got, to detect lost entries.
     pub progress: ProgressPath,
     /// The node's directory.
@@ -333,7 +333,7 @@ impl Supervisor for ControllerState {
         }
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<ControllerChild>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<ControllerChild>) -> ActorResult {
         if let Some(why) = self.host.failure() {
             return Err(why.into());
         }
@@ -347,7 +347,7 @@ impl Supervisor for ControllerState {
 
 async fn start_consensus(
     host: &Arc<Host>,
-    store: Store,
+    store: StoreLocation,
     progress: ProgressPath,
 ) -> Result<Consensus, raft::consensus::Error> {
     let mut options = ConsensusOptions::new(host.identity.raft_id(), host.node_id(), store);

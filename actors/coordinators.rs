@@ -34,11 +34,11 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MetadataImage};
 
 use crate::host::Host;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::supervision::RestartPolicy;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use appends::InFlight;
 use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
@@ -104,9 +104,9 @@ pub(crate) enum CoordinatorsMsg {
 pub(crate) struct CoordinatorsArgs {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The running coordinators, for the rest of the node.
-    pub shards: Registry<ShardId, ShardHandle>,
+    pub shards: ActorRegistry<ShardId, ShardHandle>,
     /// The coordinators of a standby's sources.
     pub standby: Arc<dyn standby::SourceCoordinators>,
 }
@@ -125,8 +125,8 @@ struct LedPartition {
 #[derive(Debug)]
 pub(crate) struct CoordinatorsState {
     host: Arc<Host>,
-    partitions: Partitions,
-    shards: Registry<ShardId, ShardHandle>,
+    partitions: RunningPartitions,
+    shards: ActorRegistry<ShardId, ShardHandle>,
     children: Children<ShardId>,
     led: BTreeMap<ShardId, LedPartition>,
     /// Outlives the shards: a restarted shard waits for its predecessor's appends.
@@ -186,7 +186,7 @@ impl Supervisor for CoordinatorsState {
         self.shards.insert(id, handle(cell, in_flight));
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<ShardId>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<ShardId>) -> ActorResult {
         self.shards.remove(&ended.key);
         Ok(())
     }

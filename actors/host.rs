@@ -57,11 +57,11 @@ use demotions::Demotions;
 use peers::Peers;
 use replica_reports::{ReplicaReports, SetAside};
 use security::NodeSecurity;
-use settings::Settings;
+use settings::NodeSettings;
 
 /// The identity of a node.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// The cluster id that the node was given, or that its directory had at startup.
     pub cluster_id: Option<String>,
     pub node_id: NodeId,
@@ -80,7 +80,7 @@ pub struct Identity {
     pub initial_users: raft::ScramImage,
 }
 
-impl Identity {
+impl NodeIdentity {
     /// Its id in the Raft group, whether or not it is a member.
     pub fn raft_id(&self) -> RaftId {
         RaftId::of_directory(self.voter_id)
@@ -106,7 +106,7 @@ type Subscriber = Arc<dyn Fn(&Arc<MetadataDelta>) + Send + Sync>;
 
 /// One node, as all its parts see it.
 pub struct Host {
-    pub identity: Identity,
+    pub identity: NodeIdentity,
     /// The settings from startup; [`Host::settings`] has those that can change at runtime.
     pub config: Arc<config::BrokerConfig>,
     pub clock: Clock,
@@ -128,7 +128,7 @@ pub struct Host {
     pub mirror_permits: MirrorPermits,
     /// The topics that are being drained.
     pub drains: drains::Drains,
-    pub(crate) standby: standby::StandbyState,
+    pub(crate) standby: standby::HostStandby,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -149,7 +149,7 @@ pub struct Host {
     pub set_aside: Arc<SetAside>,
     /// Whether this is a voter that no other one could call at the last check.
     pub is_unreachable: AtomicBool,
-    settings: ArcSwap<Settings>,
+    settings: ArcSwap<NodeSettings>,
     image: ArcSwap<MetadataImage>,
     /// Orders the images of different sources.
     publishing: Mutex<()>,
@@ -174,7 +174,7 @@ pub struct Host {
 /// The arguments of [`Host::new`].
 #[derive(Debug)]
 pub(crate) struct HostParts {
-    pub identity: Identity,
+    pub identity: NodeIdentity,
     pub config: Arc<config::BrokerConfig>,
     pub clock: Clock,
     pub entropy: Entropy,
@@ -192,7 +192,7 @@ impl fmt::Debug for Host {
 impl Host {
     /// A host without metadata and without logs yet.
     pub(crate) fn new(parts: HostParts) -> Host {
-        let settings = Settings::fixed(Arc::clone(&parts.config), parts.memory);
+        let settings = NodeSettings::fixed(Arc::clone(&parts.config), parts.memory);
         for voter in &parts.config.voters {
             parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
         }
@@ -208,7 +208,7 @@ impl Host {
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,
-            standby: standby::StandbyState::new(parts.entropy.next_u64(), parts.memory),
+            standby: standby::HostStandby::new(parts.entropy.next_u64(), parts.memory),
             entropy: parts.entropy,
             runtimes: parts.runtimes,
             stopped: CancellationToken::new(),
@@ -573,7 +573,7 @@ impl Host {
 
     /// The current values of the settings that can change at runtime: the broker's and every
     /// topic's.
-    pub fn settings(&self) -> Arc<Settings> {
+    pub fn settings(&self) -> Arc<NodeSettings> {
         self.settings.load_full()
     }
 }

@@ -19,7 +19,7 @@ use protocol::api::ApiKey;
 use protocol::ids::NodeId;
 use raft::{MetadataDelta, MetadataImage};
 
-use ring::{Entry, Ring};
+use ring::{Ring, RingEntry};
 use seen_names::SeenNames;
 
 const KIB: usize = 1024;
@@ -144,7 +144,11 @@ impl Journal {
         }
     }
 
-    pub(crate) fn add_coordinator_events(&self, node: NodeId, events: Vec<events::Event>) {
+    pub(crate) fn add_coordinator_events(
+        &self,
+        node: NodeId,
+        events: Vec<events::CoordinatorEvent>,
+    ) {
         for event in events {
             let (event, frequency) = coordinators::describe(node, event);
             self.add_event(event, frequency);
@@ -221,7 +225,7 @@ struct Found<T> {
     next: u64,
 }
 
-impl<T: Entry + Clone> Found<T> {
+impl<T: RingEntry + Clone> Found<T> {
     fn of(rings: &[&Ring<T>], after: Option<u64>, next: u64) -> Found<T> {
         let after = after.unwrap_or(0);
         let entries = rings.iter().flat_map(|ring| ring.after(after)).cloned().collect();

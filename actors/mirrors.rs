@@ -77,12 +77,12 @@ use raft::{MetadataDelta, MirrorDesired, MirrorName, ResourceKind};
 use crate::host::Host;
 use crate::limits::sizes::ALL_MIRRORS_BYTES;
 use crate::limits::throttled_rate::ThrottledRate;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::partition::mirror::MirrorInput;
 use crate::supervision::RestartPolicy;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
-use crate::supervision::registry::{Registry, Running};
+use crate::supervision::registry::{ActorRegistry, RunningActors};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 pub(crate) use handle::MirrorHandle;
 use mirror::{Mirror, MirrorArgs, MirrorMsg};
@@ -90,7 +90,7 @@ pub(crate) use shared::MirrorShared;
 use shared_budget::SharedBudget;
 
 /// The mirrors that run on a node.
-pub type RunningMirrors = Running<MirrorName, MirrorHandle>;
+pub type RunningMirrors = RunningActors<MirrorName, MirrorHandle>;
 
 /// Messages to the supervisor.
 #[derive(Debug)]
@@ -106,9 +106,9 @@ pub(crate) enum MirrorsMsg {
 pub(crate) struct MirrorsArgs {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The running mirrors, for the rest of the node.
-    pub mirrors: Registry<MirrorName, MirrorHandle>,
+    pub mirrors: ActorRegistry<MirrorName, MirrorHandle>,
 }
 
 /// The actor; everything mutable is in [`MirrorsState`].
@@ -118,8 +118,8 @@ pub(crate) type Mirrors = SupervisorActor<MirrorsState>;
 #[derive(Debug)]
 pub(crate) struct MirrorsState {
     host: Arc<Host>,
-    partitions: Partitions,
-    mirrors: Registry<MirrorName, MirrorHandle>,
+    partitions: RunningPartitions,
+    mirrors: ActorRegistry<MirrorName, MirrorHandle>,
     /// Limits the memory that the fetchers of all mirrors use together.
     bytes: Arc<SharedBudget>,
     /// Limits how fast their throttled fetchers copy together.
@@ -186,7 +186,7 @@ impl Supervisor for MirrorsState {
         mirror::notify_partitions(&self.host, &self.partitions, &name, restarted);
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<MirrorName>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<MirrorName>) -> ActorResult {
         self.mirrors.remove(&ended.key);
         Ok(())
     }

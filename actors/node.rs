@@ -17,7 +17,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use protocol::ids::{BrokerEpoch, NodeId};
 use ractor::{ActorCell, ActorId, ActorRef, RpcReplyPort, SpawnErr};
-use raft::consensus::Store;
+use raft::consensus::StoreLocation;
 use storage::disk::Disk;
 use storage::{Driver, LogDir};
 
@@ -32,7 +32,7 @@ use crate::runtime::entropy::Entropy;
 use crate::runtime::mailbox::{self, respond};
 use crate::runtime::runtimes::{NodeRuntimes, run_blocking};
 use crate::supervision::RestartPolicy;
-use crate::supervision::children::{ChildMsg, Children, Ended, Spawner, has_ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild, Spawner, has_ended};
 use crate::supervision::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 pub(crate) use wiring::Wiring;
@@ -54,7 +54,7 @@ pub(crate) struct NodeArgs {
     /// How the log writers run: on threads, or inline in a simulation.
     pub driver: Driver,
     /// Where Raft keeps its log and vote.
-    pub store: Store,
+    pub store: StoreLocation,
     /// How it talks to the nodes of this process.
     pub links: LinkMode,
     /// The cluster's nodes in this process.
@@ -277,7 +277,7 @@ impl Supervisor for NodeState {
         Ok(())
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<Part>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<Part>) -> ActorResult {
         if self.host.stopped.is_cancelled() {
             return Ok(());
         }

@@ -46,8 +46,8 @@ use tokio::time::Instant;
 use self::mirror::services::MirrorServices;
 use self::mirror::{MirrorInput, MirrorRunner};
 use self::set_aside_backoff::SetAsideBackoff;
-use self::standby::StandbyState;
-use self::standby::message::StandbyMsg;
+use self::standby::PartitionStandby;
+use self::standby::message::PartitionStandbyMsg;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
@@ -61,7 +61,7 @@ use leader::LeaderState;
 
 pub use self::follower_session::FollowerSession;
 pub(crate) use follower::PositionCallback;
-pub(crate) use handle::{PartitionHandle, PartitionShared, Partitions, PendingLease};
+pub(crate) use handle::{PartitionHandle, PartitionShared, PendingLease, RunningPartitions};
 
 /// Longest interval between checks of the followers while there is something to check.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -308,7 +308,7 @@ pub(crate) enum PartitionMsg {
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
     /// Something that happens only on a standby.
-    Standby(StandbyMsg),
+    Standby(PartitionStandbyMsg),
 }
 
 /// What a partition is started with.
@@ -370,7 +370,7 @@ pub(crate) struct PartitionState {
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
-    standby: StandbyState,
+    standby: PartitionStandby,
     /// Guards the writes of a mirror partition, and those that a full disk has refused. It is
     /// cleared whenever the leadership or the mirror's state machine ends.
     producer_order: ProducerOrder,
@@ -406,7 +406,7 @@ impl Worker for PartitionState {
             recheck: None,
             salvage: repair::Salvage::NotTried,
             mirror: None,
-            standby: StandbyState::default(),
+            standby: PartitionStandby::default(),
             producer_order: ProducerOrder::default(),
             has_tick: false,
             myself,

@@ -20,7 +20,7 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MetadataImage, ReplicaFault, ResourceKind};
 use storage::LogId;
 
-use self::standby::StandbyState;
+use self::standby::ReplicasStandby;
 use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::limits::sizes;
@@ -31,11 +31,11 @@ use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShare
 use crate::replicas::isr_changes::SharedQueue;
 use crate::replicas::replica_fetcher::{ReplicaFetcher, ReplicaFetcherArgs, ReplicaFetcherHandle};
 use crate::runtime::runtimes::AbortOnDrop;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
-use crate::supervision::{OFFLINE_PAUSE, RestartPolicy, Verdict};
+use crate::supervision::{OFFLINE_PAUSE, RestartPolicy, SupervisorAction};
 
 /// A child of [`Replicas`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,9 +78,9 @@ pub(crate) enum ReplicasMsg {
 pub(crate) struct ReplicasArgs {
     pub host: Arc<Host>,
     /// The running partitions, for the rest of the node.
-    pub partitions: Registry<TopicIdPartition, PartitionHandle>,
+    pub partitions: ActorRegistry<TopicIdPartition, PartitionHandle>,
     /// What waits for each partition, which survives restarts of this actor.
-    pub waiters: Registry<TopicIdPartition, Arc<Waiters>>,
+    pub waiters: ActorRegistry<TopicIdPartition, Arc<Waiters>>,
     /// The queue for ISR changes.
     pub isr_changes: IsrChanges,
     /// The receiving end of that queue, which survives restarts of this actor.
@@ -96,8 +96,8 @@ pub(crate) type Replicas = SupervisorActor<ReplicasState>;
 #[derive(Debug)]
 pub(crate) struct ReplicasState {
     host: Arc<Host>,
-    partitions: Registry<TopicIdPartition, PartitionHandle>,
-    waiters: Registry<TopicIdPartition, Arc<Waiters>>,
+    partitions: ActorRegistry<TopicIdPartition, PartitionHandle>,
+    waiters: ActorRegistry<TopicIdPartition, Arc<Waiters>>,
     isr_changes: IsrChanges,
     mirror_services: Arc<dyn MirrorServices>,
     children: Children<ReplicasChild>,
@@ -118,7 +118,7 @@ pub(crate) struct ReplicasState {
     _isr_sender: AbortOnDrop,
     /// Runs once caught up: an older image may lack replicas that were added since.
     _replica_warning: Option<AbortOnDrop>,
-    standby: StandbyState,
+    standby: ReplicasStandby,
 }
 
 impl Supervisor for ReplicasState {
@@ -152,7 +152,7 @@ impl Supervisor for ReplicasState {
             myself,
             _isr_sender: sender,
             _replica_warning: None,
-            standby: StandbyState::default(),
+            standby: ReplicasStandby::default(),
         };
         state.start_if_caught_up();
         Ok(state)
@@ -190,7 +190,7 @@ impl Supervisor for ReplicasState {
         }
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<ReplicasChild>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<ReplicasChild>) -> ActorResult {
         match ended.key {
             ReplicasChild::Partition(id) => {
                 self.partitions.remove(&id);
@@ -199,7 +199,7 @@ impl Supervisor for ReplicasState {
                 }
                 let image = self.host.image();
                 self.assign(&image, id);
-                if ended.verdict == Verdict::GiveUp && self.offline.insert(id) {
+                if ended.verdict == SupervisorAction::GiveUp && self.offline.insert(id) {
                     tracing::error!(
                         partition = %id, pause = ?OFFLINE_PAUSE,
                         "ended too often: it is offline, and restarted after a pause"

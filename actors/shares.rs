@@ -16,16 +16,16 @@ use protocol::error_code::ErrorCode;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
 use crate::coordinators::{Shards, pruning};
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::runtime::mailbox;
 use crate::runtime::runtimes::AbortOnDrop;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
-use crate::supervision::{RestartPolicy, Verdict};
+use crate::supervision::{RestartPolicy, SupervisorAction};
 pub(crate) use log::{ReadLimits, settings_of};
-pub(crate) use share_partition::{Exchange, Exchanged, NO_STATE_ADVICE};
+pub(crate) use share_partition::{Exchanged, NO_STATE_ADVICE, ShareExchange};
 use share_partition::{SharePartitionActor, SharePartitionHandle, SharePartitionMsg};
 
 /// The maximum number of share partitions on a node.
@@ -38,7 +38,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SharePartitions {
     supervisor: Arc<Mutex<Option<ActorRef<SharesMsg>>>>,
-    running: Registry<ShareKey, SharePartitionHandle>,
+    running: ActorRegistry<ShareKey, SharePartitionHandle>,
 }
 
 impl SharePartitions {
@@ -50,7 +50,7 @@ impl SharePartitions {
     pub(crate) async fn exchange(
         &self,
         key: &ShareKey,
-        exchange: Exchange,
+        exchange: ShareExchange,
     ) -> Result<Exchanged, ErrorCode> {
         let unavailable = ErrorCode::NotLeaderOrFollower;
         if self.running.get(key).is_none() {
@@ -93,7 +93,7 @@ pub(crate) enum SharesMsg {
 #[derive(Debug, Clone)]
 pub(crate) struct SharesArgs {
     pub shards: Shards,
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     pub shares: SharePartitions,
 }
 
@@ -161,9 +161,9 @@ impl Supervisor for SharesState {
         self.args.shares.running.insert(key, cell.into());
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<ShareKey>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<ShareKey>) -> ActorResult {
         self.args.shares.running.remove(&ended.key);
-        if ended.verdict == Verdict::Stop {
+        if ended.verdict == SupervisorAction::Stop {
             self.children.stop_and_forget(&ended.key);
             self.count -= 1;
         }

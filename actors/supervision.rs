@@ -59,7 +59,7 @@ impl Ending {
 
 /// What the supervisor has to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum SupervisorAction {
     /// Start it again after this long.
     Restart(Duration),
     /// Leave it stopped.
@@ -91,22 +91,22 @@ pub(crate) fn on_child_ended(
     ending: &Ending,
     history: &mut RestartHistory,
     now: Duration,
-) -> Verdict {
+) -> SupervisorAction {
     match ending {
-        Ending::Stopped => return Verdict::Stop,
-        Ending::Killed(_) => return Verdict::Restart(Duration::ZERO),
+        Ending::Stopped => return SupervisorAction::Stop,
+        Ending::Killed(_) => return SupervisorAction::Restart(Duration::ZERO),
         Ending::Failed(_) | Ending::StartFailed(_) => {}
     }
     let (restarts, window, verdict) = match policy {
-        RestartPolicy::Always => (usize::MAX, WINDOW_MAX, Verdict::GiveUp),
-        RestartPolicy::ThenOffline => (10, Duration::from_secs(60), Verdict::GiveUp),
-        RestartPolicy::ThenEscalate => (5, Duration::from_secs(30), Verdict::Escalate),
+        RestartPolicy::Always => (usize::MAX, WINDOW_MAX, SupervisorAction::GiveUp),
+        RestartPolicy::ThenOffline => (10, Duration::from_secs(60), SupervisorAction::GiveUp),
+        RestartPolicy::ThenEscalate => (5, Duration::from_secs(30), SupervisorAction::Escalate),
     };
     history.forget_before(now.saturating_sub(WINDOW_MAX));
     if history.within(now, window) >= restarts {
         return verdict;
     }
-    Verdict::Restart(history.record(now))
+    SupervisorAction::Restart(history.record(now))
 }
 
 impl RestartHistory {

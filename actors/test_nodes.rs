@@ -27,13 +27,13 @@ use uuid::Uuid;
 
 use crate::api;
 use crate::host::peers::{LinkMode, Neighbours, PeerService, Peers};
-use crate::host::{Host, HostParts, Identity};
+use crate::host::{Host, HostParts, NodeIdentity};
 use crate::node::Wiring;
 use crate::replicas::Replicas;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::request::started::Reply;
+use crate::request::started::ClientReply;
 use crate::runtime::clock::Clock;
 use crate::runtime::entropy::Entropy;
 use crate::runtime::runtimes::RuntimeHandles;
@@ -70,7 +70,7 @@ impl TestNodes {
             let disk = Disk::memory();
             let peers = Peers::new(id, LinkMode::Local, WAIT_TIMEOUT, Arc::clone(&neighbours));
             let host = Arc::new(Host::new(HostParts {
-                identity: Identity {
+                identity: NodeIdentity {
                     instance_id: None,
                     initial_voters: None,
                     metadata_directory_id: DirectoryId(Uuid::from_u128(1)),
@@ -182,7 +182,7 @@ impl TestNodes {
             RequestContext::of_client(node, ListenerPurpose::Client, Arc::from("PLAINTEXT"), host);
         let started = api::begin(context.with_request(version, None), request.into()).await;
         let finished = tokio::time::timeout(WAIT_TIMEOUT, started.finish()).await;
-        let Reply::Response(response) = finished.expect("a response in time") else {
+        let ClientReply::Response(response) = finished.expect("a response in time") else {
             panic!("the request gets a response");
         };
         T::try_from(response).unwrap()
@@ -309,7 +309,7 @@ impl<M: Message> Actor for Recorder<M> {
 }
 
 /// Gives a command to the storage and waits for its result.
-pub async fn stored<T: Send + 'static>(command: impl FnOnce(storage::Reply<T>)) -> T {
+pub async fn stored<T: Send + 'static>(command: impl FnOnce(storage::LogReply<T>)) -> T {
     let (sender, receiver) = oneshot::channel();
     command(Box::new(move |result| drop(sender.send(result))));
     receiver.await.unwrap().unwrap()

@@ -56,7 +56,7 @@ use self::sasl::SaslListenerConfig;
 use self::security::{ListenerTls, SecurityConfig};
 use self::timing::{Profile, Timing};
 use self::transactions::TransactionConfig;
-use crate::error::{Error, Fault};
+use crate::error::{ConfigFault, Error};
 use crate::schema::split_list;
 use crate::syntax::host_port::HostPort;
 use crate::syntax::properties::Properties;
@@ -236,7 +236,7 @@ impl BrokerConfig {
     /// Refuses the settings that would be ignored.
     ///
     /// # Errors
-    /// One fault for each: [`Fault::UnknownKey`] if Kafka does not know the name either.
+    /// One fault for each: [`ConfigFault::UnknownKey`] if Kafka does not know the name either.
     pub fn check_strict(&self) -> Result<(), Error> {
         Error::from_faults(self.ignored.iter().map(IgnoredSetting::fault).collect())
     }
@@ -262,7 +262,7 @@ impl BrokerConfig {
     ///
     /// # Errors
     /// The settings of a store do not go together.
-    pub fn tls_with(&self, own: Properties) -> Result<BTreeMap<String, ListenerTls>, Fault> {
+    pub fn tls_with(&self, own: Properties) -> Result<BTreeMap<String, ListenerTls>, ConfigFault> {
         self.security.tls_in(&self.layers.with_dynamic(Properties::new(), own))
     }
 
@@ -278,18 +278,21 @@ impl BrokerConfig {
         brokers.all(|at| Some(&at.name) == self.inter_broker_listener.as_ref())
     }
 
-    fn check_required(&self, faults: &mut Vec<Fault>) {
+    fn check_required(&self, faults: &mut Vec<ConfigFault>) {
         if !self.is_set("node.id") {
-            faults.push(Fault::missing("node.id", "give each node of a cluster its own number"));
+            faults.push(ConfigFault::missing(
+                "node.id",
+                "give each node of a cluster its own number",
+            ));
         }
         if self.layers.given("process.roles").is_none_or(|raw| split_list(raw).is_empty()) {
             let advice = "write broker, controller, or both; ZooKeeper is not supported";
-            faults.push(Fault::missing("process.roles", advice));
+            faults.push(ConfigFault::missing("process.roles", advice));
         }
     }
 
-    fn check_together(&self, faults: &mut Vec<Fault>) {
-        let mut conflict = |text: String| faults.push(Fault::conflict(text));
+    fn check_together(&self, faults: &mut Vec<ConfigFault>) {
+        let mut conflict = |text: String| faults.push(ConfigFault::conflict(text));
         // Whoever resolves the placeholders removes this setting.
         if self.layers.given("config.providers").is_some_and(|raw| !raw.trim().is_empty()) {
             conflict("'config.providers' works only with 'heliograph server'".to_owned());
@@ -341,7 +344,11 @@ impl BrokerConfig {
 }
 
 /// Checks a run-time change of a broker setting.
-pub fn validate_broker_change(scope: ChangeScope, name: &str, value: &str) -> Result<(), Fault> {
+pub fn validate_broker_change(
+    scope: ChangeScope,
+    name: &str,
+    value: &str,
+) -> Result<(), ConfigFault> {
     // Check this first: advice to restart with it would be wrong for a setting that is not built.
     check(name, value)?;
     check_scope(name, scope == ChangeScope::Broker)

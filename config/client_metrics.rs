@@ -1,19 +1,21 @@
 //! The settings of a subscription to client metrics (KIP-714). Like Kafka without a telemetry
 //! plugin, the broker stores these settings but never requests metrics from a client.
 
-use crate::describe::{Described, Source, synonym};
-use crate::error::Fault;
-use crate::schema::Kind::{Int, List};
-use crate::schema::{Key, Valid, split_list};
+use crate::describe::{Described, SettingSource, synonym};
+use crate::error::ConfigFault;
+use crate::schema::SettingKind::{Int, List};
+use crate::schema::{SettingKey, Valid, split_list};
 use crate::syntax::properties::Properties;
 
 /// Every setting of a subscription, sorted by name.
-pub const CLIENT_METRICS_KEYS: &[Key] = &[
-    Key::new("interval.ms", Int, Some("300000"), "Time between two reports of a client.")
+pub const CLIENT_METRICS_KEYS: &[SettingKey] = &[
+    SettingKey::new("interval.ms", Int, Some("300000"), "Time between two reports of a client.")
         .valid(Valid::Between(100, 3_600_000))
         .stored(),
-    Key::new("match", List, Some(""), "The clients that report, as selector=pattern.").stored(),
-    Key::new("metrics", List, Some(""), "Prefixes of the metrics that clients report.").stored(),
+    SettingKey::new("match", List, Some(""), "The clients that report, as selector=pattern.")
+        .stored(),
+    SettingKey::new("metrics", List, Some(""), "Prefixes of the metrics that clients report.")
+        .stored(),
 ];
 
 /// The properties of a client that the setting `match` can refer to.
@@ -27,9 +29,9 @@ const SELECTORS: [&str; 6] = [
 ];
 
 /// Checks the name and value of a subscription's setting.
-pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     let Some(key) = CLIENT_METRICS_KEYS.iter().find(|key| key.name == name) else {
-        return Err(Fault::unknown(name, CLIENT_METRICS_KEYS.iter().map(|key| key.name)));
+        return Err(ConfigFault::unknown(name, CLIENT_METRICS_KEYS.iter().map(|key| key.name)));
     };
     key.parse(raw)?;
     let has_known_selector = |entry: &String| {
@@ -39,15 +41,17 @@ pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), Fault> 
         return Ok(());
     }
     let selectors = SELECTORS.join(", ");
-    Err(Fault::conflict(format!("Write 'match' as selector=pattern, with one of {selectors}")))
+    Err(ConfigFault::conflict(format!(
+        "Write 'match' as selector=pattern, with one of {selectors}"
+    )))
 }
 
 /// Every setting of a subscription with its value and source.
 pub fn describe_client_metrics(own: &Properties) -> Vec<Described> {
-    let describe = |key: &Key| {
+    let describe = |key: &SettingKey| {
         let value = match own.get(key.name) {
-            Some(raw) => synonym(key.name, raw, Source::DynamicClientMetrics),
-            None => synonym(key.name, key.default.unwrap_or_default(), Source::Default),
+            Some(raw) => synonym(key.name, raw, SettingSource::DynamicClientMetrics),
+            None => synonym(key.name, key.default.unwrap_or_default(), SettingSource::Default),
         };
         Described::new(key, false, vec![value])
     };

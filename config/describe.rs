@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-use crate::schema::{Key, Kind};
+use crate::schema::{SettingKey, SettingKind};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum SettingSource {
     /// Set on the topic.
     DynamicTopic = 1,
     /// Set on a subscription to client metrics.
@@ -26,7 +26,7 @@ pub enum Source {
     Default = 5,
 }
 
-impl Source {
+impl SettingSource {
     /// The source's number on the wire.
     pub const fn id(self) -> i8 {
         self as i8
@@ -41,7 +41,7 @@ pub struct Synonym {
     /// Its value there; `None` for a secret or null.
     pub value: Option<String>,
     /// Where it is set.
-    pub source: Source,
+    pub source: SettingSource,
 }
 
 /// One setting as DescribeConfigs shows it.
@@ -52,13 +52,13 @@ pub struct Described {
     /// The value in force; `None` for a secret or null.
     pub value: Option<String>,
     /// Where it comes from.
-    pub source: Source,
+    pub source: SettingSource,
     /// True if it cannot be changed at run time.
     pub read_only: bool,
     /// True for secrets.
     pub sensitive: bool,
     /// Its type; `kind.id()` is the number on the wire.
-    pub kind: Kind,
+    pub kind: SettingKind,
     /// What it means.
     pub documentation: &'static str,
     /// Every place that gives it a value, highest precedence first.
@@ -67,13 +67,13 @@ pub struct Described {
 
 impl Described {
     /// Builds the entry from its values, highest precedence first.
-    pub(crate) fn new(key: &Key, read_only: bool, mut synonyms: Vec<Synonym>) -> Described {
+    pub(crate) fn new(key: &SettingKey, read_only: bool, mut synonyms: Vec<Synonym>) -> Described {
         if key.is_sensitive() {
             synonyms.iter_mut().for_each(|synonym| synonym.value = None);
         }
         let (value, source) = match synonyms.first() {
             Some(first) => (first.value.clone(), first.source),
-            None => (None, Source::Default),
+            None => (None, SettingSource::Default),
         };
         Described {
             name: key.name.into(),
@@ -88,6 +88,6 @@ impl Described {
     }
 }
 
-pub(crate) fn synonym(name: &str, raw: &str, source: Source) -> Synonym {
+pub(crate) fn synonym(name: &str, raw: &str, source: SettingSource) -> Synonym {
     Synonym { name: name.to_owned(), value: Some(raw.trim().to_owned()), source }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// One thing that is wrong with a set of settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum ConfigFault {
     /// No setting has this name.
     #[error("Unknown setting '{name}'.{}", hint(suggestion.as_deref()))]
     UnknownKey {
@@ -86,56 +86,56 @@ pub enum Fault {
     },
 }
 
-impl Fault {
-    pub(crate) fn conflict(text: impl Into<String>) -> Fault {
-        Fault::Conflict(text.into())
+impl ConfigFault {
+    pub(crate) fn conflict(text: impl Into<String>) -> ConfigFault {
+        ConfigFault::Conflict(text.into())
     }
 
-    pub(crate) fn missing(name: &str, reason: &str) -> Fault {
-        Fault::Missing { name: name.to_owned(), reason: reason.to_owned() }
+    pub(crate) fn missing(name: &str, reason: &str) -> ConfigFault {
+        ConfigFault::Missing { name: name.to_owned(), reason: reason.to_owned() }
     }
 
-    pub(crate) fn invalid(name: &str, value: &str, reason: impl Into<String>) -> Fault {
-        Fault::InvalidValue {
+    pub(crate) fn invalid(name: &str, value: &str, reason: impl Into<String>) -> ConfigFault {
+        ConfigFault::InvalidValue {
             name: name.to_owned(),
             value: value.to_owned(),
             reason: reason.into(),
         }
     }
 
-    pub(crate) fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Fault {
+    pub(crate) fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> ConfigFault {
         let suggestion = nearest(name, known).map(str::to_owned);
-        Fault::UnknownKey { name: name.to_owned(), suggestion }
+        ConfigFault::UnknownKey { name: name.to_owned(), suggestion }
     }
 }
 
 /// All faults of one set of settings, at least one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
-    faults: Vec<Fault>,
+    faults: Vec<ConfigFault>,
 }
 
 impl Error {
     /// `Ok` if there are no faults.
-    pub fn from_faults(faults: Vec<Fault>) -> Result<(), Error> {
+    pub fn from_faults(faults: Vec<ConfigFault>) -> Result<(), Error> {
         if faults.is_empty() { Ok(()) } else { Err(Error { faults }) }
     }
 
     /// The faults, in the order they were found.
-    pub fn faults(&self) -> &[Fault] {
+    pub fn faults(&self) -> &[ConfigFault] {
         &self.faults
     }
 }
 
-impl From<Fault> for Error {
-    fn from(fault: Fault) -> Error {
+impl From<ConfigFault> for Error {
+    fn from(fault: ConfigFault) -> Error {
         Error { faults: vec![fault] }
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.faults.iter().map(Fault::to_string).collect::<Vec<_>>().join(" "))
+        f.write_str(&self.faults.iter().map(ConfigFault::to_string).collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -170,12 +170,13 @@ mod tests {
 
     #[test]
     fn a_misspelt_key_is_recognised() {
-        let fault = Fault::unknown("num.partition", ["num.partitions", "node.id"].into_iter());
+        let fault =
+            ConfigFault::unknown("num.partition", ["num.partitions", "node.id"].into_iter());
         assert_eq!(
             fault.to_string(),
             "Unknown setting 'num.partition'. Did you mean 'num.partitions'?"
         );
-        let fault = Fault::unknown("nonsense", ["num.partitions"].into_iter());
+        let fault = ConfigFault::unknown("nonsense", ["num.partitions"].into_iter());
         assert_eq!(fault.to_string(), "Unknown setting 'nonsense'.");
     }
 }

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::broker_synonyms;
 use crate::broker::{consumer_groups, share_groups, streams_groups, table};
-use crate::describe::{Described, Source, synonym};
-use crate::error::Fault;
-use crate::schema::Key;
+use crate::describe::{Described, SettingSource, synonym};
+use crate::error::ConfigFault;
+use crate::schema::SettingKey;
 
-pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
+pub(crate) fn keys() -> impl Iterator<Item = &'static SettingKey> {
     [consumer_groups::GROUP_KEYS, share_groups::GROUP_KEYS, streams_groups::GROUP_KEYS]
         .into_iter()
         .flatten()
@@ -23,20 +23,20 @@ const NOT_BUILT: [&str; 4] =
     ["consumer.assignor.", "errors.deadletterqueue.", "share.assignor.", "streams.assignor."];
 
 /// Checks the name and type of a group's setting.
-pub fn check_group_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub fn check_group_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     match keys().find(|key| key.name == name) {
         Some(key) => key.parse(raw).map(drop),
         None if NOT_BUILT.iter().any(|prefix| name.starts_with(prefix)) => {
-            Err(Fault::NotBuilt { name: name.to_owned(), default: None })
+            Err(ConfigFault::NotBuilt { name: name.to_owned(), default: None })
         }
-        None => Err(Fault::unknown(name, keys().map(|key| key.name))),
+        None => Err(ConfigFault::unknown(name, keys().map(|key| key.name))),
     }
 }
 
 /// Every setting of a group with its value and source.
 pub fn describe_group(own: &BTreeMap<String, String>, broker: &DynamicConfig) -> Vec<Described> {
-    let describe = |key: &Key| {
-        let own = own.get(key.name).map(|raw| synonym(key.name, raw, Source::DynamicGroup));
+    let describe = |key: &SettingKey| {
+        let own = own.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicGroup));
         let defaults = key.synonyms.iter().filter_map(|name| table::find(name));
         let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
         let mut described = Described::new(key, false, own.into_iter().chain(defaults).collect());

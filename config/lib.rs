@@ -55,8 +55,8 @@ pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_metrics::{
     CLIENT_METRICS_KEYS, check_client_metrics_setting, describe_client_metrics,
 };
-pub use describe::{Described, Source, Synonym};
-pub use error::{Error, Fault};
+pub use describe::{Described, SettingSource, Synonym};
+pub use error::{ConfigFault, Error};
 pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{
@@ -72,8 +72,8 @@ pub use mirror::{
 };
 pub use security::aws::{AwsAccessKey, AwsConfig, AwsMechanism, AwsRole, is_aws_region};
 pub use security::connection::{
-    Credentials, IssuedToken, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store,
-    StoreFormat, TlsConfig, TlsVersion,
+    Credentials, IssuedToken, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, StoreFormat,
+    TlsConfig, TlsStore, TlsVersion,
 };
 pub use security::jaas::file::{JaasFile, MissingLogin, PLAIN_MODULE};
 pub use security::placeholders::{

@@ -11,9 +11,9 @@ use std::time::Duration;
 use self::client_files::{canonical, is_ignored_client_key};
 use self::keys::{MIRROR, START_POSITION, find, mirror_key_name};
 use self::start_position::StartPosition;
-use crate::describe::{Described, Source, Synonym, synonym};
-use crate::error::{Error, Fault};
-use crate::schema::{Function, Key, is_true, split_list};
+use crate::describe::{Described, SettingSource, Synonym, synonym};
+use crate::error::{ConfigFault, Error};
+use crate::schema::{Function, SettingKey, is_true, split_list};
 use crate::security::connection::{self, SourceSecurity};
 use crate::security::protocol::SecurityProtocol;
 use crate::standby;
@@ -58,12 +58,12 @@ impl MirrorConfig {
         let renamed =
             settings.iter().map(|(name, raw)| (mirror_key_name(name).into(), raw.clone()));
         let settings: &BTreeMap<String, String> = &renamed.collect();
-        let mut faults: Vec<Fault> = settings
+        let mut faults: Vec<ConfigFault> = settings
             .iter()
             .filter_map(|(name, raw)| check_mirror_setting(name, raw).err())
             .collect();
         if !settings.contains_key("bootstrap.servers") {
-            faults.push(Fault::missing(
+            faults.push(ConfigFault::missing(
                 "bootstrap.servers",
                 "give the addresses of the source cluster, host:port each",
             ));
@@ -73,7 +73,7 @@ impl MirrorConfig {
         let offset_topics = offset_topics(settings);
         if !offset_topics.is_empty() && !offsets_wait_for_records {
             let why = format!("it needs {}=true; set that, or unset this", keys::AFTER_RECORDS);
-            faults.push(Fault::invalid(keys::OFFSET_TOPICS, &offset_topics.join(","), why));
+            faults.push(ConfigFault::invalid(keys::OFFSET_TOPICS, &offset_topics.join(","), why));
         }
         // Settings that are invalid by themselves are reported once.
         let combined = if faults.is_empty() {
@@ -126,7 +126,7 @@ pub fn client_security(settings: &BTreeMap<String, String>) -> Result<SourceSecu
     Ok(combined_security(settings)?)
 }
 
-fn combined_security(settings: &BTreeMap<String, String>) -> Result<SourceSecurity, Fault> {
+fn combined_security(settings: &BTreeMap<String, String>) -> Result<SourceSecurity, ConfigFault> {
     let values =
         settings.iter().map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned()));
     SourceSecurity::from_settings(&values.collect())
@@ -189,12 +189,12 @@ pub fn has_local_retention(settings: &BTreeMap<String, String>) -> bool {
 }
 
 /// All settings of a mirror, built or not.
-pub fn mirror_keys() -> &'static [Key] {
+pub fn mirror_keys() -> &'static [SettingKey] {
     MIRROR
 }
 
 /// Checks one setting of a mirror. A setting that is not built is refused at any value.
-pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     let key = match find(name) {
         Some(key) => key,
         None if is_ignored_client_key(name) => return Ok(()),
@@ -202,25 +202,29 @@ pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
     };
     let raw = &*canonical(name, raw);
     if let Some(reason) = connection::inapplicable(name) {
-        return key.refuse_if_not_built(raw).map_err(|_| Fault::invalid(name, raw, reason));
+        return key.refuse_if_not_built(raw).map_err(|_| ConfigFault::invalid(name, raw, reason));
     }
     if key.function == Function::NotBuilt {
-        return Err(Fault::NotBuilt { name: name.to_owned(), default: None });
+        return Err(ConfigFault::NotBuilt { name: name.to_owned(), default: None });
     }
     key.parse(raw)?;
     match name {
         "bootstrap.servers" => split_list(raw).iter().try_for_each(|entry| {
             let address = HostPort::parse_server(entry)
-                .map_err(|reason| Fault::invalid(name, raw, reason))?;
+                .map_err(|reason| ConfigFault::invalid(name, raw, reason))?;
             if address.host.is_empty() || address.port == 0 {
-                return Err(Fault::invalid(name, raw, "every address needs a host and a port"));
+                return Err(ConfigFault::invalid(
+                    name,
+                    raw,
+                    "every address needs a host and a port",
+                ));
             }
             Ok(())
         }),
         START_POSITION => raw
             .parse::<StartPosition>()
             .map(drop)
-            .map_err(|error| Fault::invalid(name, raw, error.to_string())),
+            .map_err(|error| ConfigFault::invalid(name, raw, error.to_string())),
         _ => connection::check_setting(name, raw),
     }
 }
@@ -231,9 +235,10 @@ pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<Described> {
         .iter()
         .filter(|key| key.function != Function::NotBuilt || settings.contains_key(key.name))
         .map(|key| {
-            let own =
-                settings.get(key.name).map(|raw| synonym(key.name, raw, Source::DynamicBroker));
-            let default = key.default.map(|raw| synonym(key.name, raw, Source::Default));
+            let own = settings
+                .get(key.name)
+                .map(|raw| synonym(key.name, raw, SettingSource::DynamicBroker));
+            let default = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
             let synonyms: Vec<Synonym> = own.into_iter().chain(default).collect();
             Described::new(key, false, synonyms)
         })
@@ -243,7 +248,7 @@ pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<Described> {
 /// A setting's value for logs and debug output: a secret is hidden.
 pub fn loggable<'a>(name: &str, value: &'a str) -> &'a str {
     let key = find(name).or_else(|| crate::broker::table::find(name));
-    if key.is_some_and(Key::is_sensitive) { "[hidden]" } else { value }
+    if key.is_some_and(SettingKey::is_sensitive) { "[hidden]" } else { value }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use crate::broker::not_built::BROKER_NOT_BUILT;
 use crate::broker::table;
 use crate::broker::timing::Profile;
-use crate::schema::{Function, Key, Kind, Scope, Valid};
+use crate::schema::{Function, SettingKey, SettingKind, SettingScope, Valid};
 use crate::{client_metrics, group, mirror, topic};
 
 const INTRODUCTION: &str = "\
@@ -74,7 +74,7 @@ const NOT_BUILT: &str = "These settings are not implemented, and accept only the
 
 /// Every broker, topic, group and mirror setting with its type, default and meaning.
 fn settings_reference() -> String {
-    let brokers: Vec<Key> = table::built().chain(BROKER_NOT_BUILT).copied().collect();
+    let brokers: Vec<SettingKey> = table::built().chain(BROKER_NOT_BUILT).copied().collect();
     let sections = [
         INTRODUCTION.to_owned(),
         section(BROKERS, &brokers, broker_notes, BROKERS_NOT_BUILT),
@@ -86,10 +86,15 @@ fn settings_reference() -> String {
     sections.join("\n")
 }
 
-fn section(head: &str, keys: &[Key], notes: fn(&Key) -> Vec<String>, not_built: &str) -> String {
-    let mut keys: Vec<&Key> = keys.iter().collect();
+fn section(
+    head: &str,
+    keys: &[SettingKey],
+    notes: fn(&SettingKey) -> Vec<String>,
+    not_built: &str,
+) -> String {
+    let mut keys: Vec<&SettingKey> = keys.iter().collect();
     keys.sort_by_key(|key| key.name);
-    let (missing, built): (Vec<&Key>, Vec<&Key>) =
+    let (missing, built): (Vec<&SettingKey>, Vec<&SettingKey>) =
         keys.into_iter().partition(|key| key.function == Function::NotBuilt);
     let mut text = format!("{head}\n| Setting | Type | Default | Meaning |\n|---|---|---|---|\n");
     text.extend(built.into_iter().map(|key| row(key, &notes(key))));
@@ -102,12 +107,14 @@ fn section(head: &str, keys: &[Key], notes: fn(&Key) -> Vec<String>, not_built: 
     text
 }
 
-fn row(key: &Key, notes: &[String]) -> String {
+fn row(key: &SettingKey, notes: &[String]) -> String {
     let default = match key.default {
         None => "none".to_owned(),
         Some("") => "empty".to_owned(),
         // Spaces let a long list wrap.
-        Some(list) if key.kind == Kind::List => quoted(&list.split(',').collect::<Vec<_>>()),
+        Some(list) if key.kind == SettingKind::List => {
+            quoted(&list.split(',').collect::<Vec<_>>())
+        }
         Some(value) => format!("`{value}`"),
     };
     let kind = format!("{:?}", key.kind).to_lowercase();
@@ -116,7 +123,7 @@ fn row(key: &Key, notes: &[String]) -> String {
     format!("| `{}` | {kind} | {default} | {meaning} |\n", key.name)
 }
 
-fn notes(key: &Key) -> Vec<String> {
+fn notes(key: &SettingKey) -> Vec<String> {
     let inherited = (!key.synonyms.is_empty())
         .then(|| format!("The default comes from the broker's {}.", quoted(key.synonyms)));
     let stored = (key.function == Function::Stored)
@@ -124,7 +131,7 @@ fn notes(key: &Key) -> Vec<String> {
     [valid_values(key.valid), inherited, stored].into_iter().flatten().collect()
 }
 
-fn broker_notes(key: &Key) -> Vec<String> {
+fn broker_notes(key: &SettingKey) -> Vec<String> {
     let mut notes = notes(key);
     notes.extend(
         Profile::Dev
@@ -132,9 +139,9 @@ fn broker_notes(key: &Key) -> Vec<String> {
             .map(|value| format!("Default in `heliograph dev`: `{value}`.")),
     );
     match key.scope {
-        Scope::ReadOnly => {}
-        Scope::ClusterWide => notes.push("Dynamic.".to_owned()),
-        Scope::ClusterDefault => {
+        SettingScope::ReadOnly => {}
+        SettingScope::ClusterWide => notes.push("Dynamic.".to_owned()),
+        SettingScope::ClusterDefault => {
             notes.push("Dynamic, with `kafka-configs --broker-defaults`.".to_owned())
         }
     }

@@ -1,12 +1,12 @@
 //! The types that the settings tables are built from (a setting's type, default, valid values,
 //! scope, and whether it is built), and the parser for a single value.
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 
 /// Kafka's type of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum SettingKind {
     /// `true` or `false`.
     Boolean = 1,
     /// Free text.
@@ -27,7 +27,7 @@ pub enum Kind {
     Password = 9,
 }
 
-impl Kind {
+impl SettingKind {
     /// The type's number in DescribeConfigs responses.
     pub const fn id(self) -> i8 {
         self as i8
@@ -36,7 +36,7 @@ impl Kind {
 
 /// Where a setting may be changed while brokers run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Scope {
+pub enum SettingScope {
     /// Only in the settings a node starts with.
     ReadOnly,
     /// For one broker or for the cluster's default at run time.
@@ -81,17 +81,17 @@ pub enum Valid {
 
 /// One setting.
 #[derive(Debug, Clone, Copy)]
-pub struct Key {
+pub struct SettingKey {
     /// Kafka's name.
     pub name: &'static str,
     /// Its type.
-    pub kind: Kind,
+    pub kind: SettingKind,
     /// The default as text; `None` is Kafka's null.
     pub default: Option<&'static str>,
     /// Valid values.
     pub valid: Valid,
     /// For broker settings: where it may be changed.
-    pub scope: Scope,
+    pub scope: SettingScope,
     /// Whether it does anything.
     pub function: Function,
     /// For topic settings: the broker settings that supply the default; the first one set wins.
@@ -100,20 +100,20 @@ pub struct Key {
     pub doc: &'static str,
 }
 
-impl Key {
+impl SettingKey {
     /// A built, read-only setting that accepts any value.
     pub const fn new(
         name: &'static str,
-        kind: Kind,
+        kind: SettingKind,
         default: Option<&'static str>,
         doc: &'static str,
-    ) -> Key {
-        Key {
+    ) -> SettingKey {
+        SettingKey {
             name,
             kind,
             default,
             valid: Valid::Any,
-            scope: Scope::ReadOnly,
+            scope: SettingScope::ReadOnly,
             function: Function::Built,
             synonyms: &[],
             doc,
@@ -121,54 +121,54 @@ impl Key {
     }
 
     /// Accepts only numbers of at least `low`.
-    pub const fn at_least(mut self, low: i64) -> Key {
+    pub const fn at_least(mut self, low: i64) -> SettingKey {
         self.valid = Valid::Between(low, i64::MAX);
         self
     }
 
     /// Restricts the valid values.
-    pub const fn valid(mut self, valid: Valid) -> Key {
+    pub const fn valid(mut self, valid: Valid) -> SettingKey {
         self.valid = valid;
         self
     }
 
     /// Changeable at run time for one broker or all.
-    pub const fn cluster_wide(mut self) -> Key {
-        self.scope = Scope::ClusterWide;
+    pub const fn cluster_wide(mut self) -> SettingKey {
+        self.scope = SettingScope::ClusterWide;
         self
     }
 
     /// Changeable at run time, but only for all brokers together.
-    pub const fn cluster_default(mut self) -> Key {
-        self.scope = Scope::ClusterDefault;
+    pub const fn cluster_default(mut self) -> SettingKey {
+        self.scope = SettingScope::ClusterDefault;
         self
     }
 
     /// Accepted and shown, not acted on.
-    pub const fn stored(mut self) -> Key {
+    pub const fn stored(mut self) -> SettingKey {
         self.function = Function::Stored;
         self
     }
 
     /// Refused at any value but the default.
-    pub const fn not_built(mut self) -> Key {
+    pub const fn not_built(mut self) -> SettingKey {
         self.function = Function::NotBuilt;
         self
     }
 
     /// Takes its default from these broker settings.
-    pub const fn from_broker(mut self, synonyms: &'static [&'static str]) -> Key {
+    pub const fn from_broker(mut self, synonyms: &'static [&'static str]) -> SettingKey {
         self.synonyms = synonyms;
         self
     }
 
     /// True for secrets.
     pub const fn is_sensitive(&self) -> bool {
-        matches!(self.kind, Kind::Password)
+        matches!(self.kind, SettingKind::Password)
     }
 
     /// Parses a value and checks it against the type and the valid values.
-    pub fn parse(&self, raw: &str) -> Result<Value, Fault> {
+    pub fn parse(&self, raw: &str) -> Result<Value, ConfigFault> {
         let raw = raw.trim();
         let value = self.parse_kind(raw).map_err(|reason| self.invalid(raw, reason))?;
         self.check(&value).map_err(|reason| self.invalid(raw, reason))?;
@@ -182,7 +182,7 @@ impl Key {
     }
 
     /// Refuses a setting that is not built, unless the value changes nothing.
-    pub fn refuse_if_not_built(&self, raw: &str) -> Result<(), Fault> {
+    pub fn refuse_if_not_built(&self, raw: &str) -> Result<(), ConfigFault> {
         match self.function {
             Function::Built | Function::Stored => Ok(()),
             Function::NotBuilt => self.refuse_change(raw),
@@ -197,37 +197,39 @@ impl Key {
         empty || (requested.is_some() && requested == default)
     }
 
-    fn refuse_change(&self, raw: &str) -> Result<(), Fault> {
+    fn refuse_change(&self, raw: &str) -> Result<(), ConfigFault> {
         if self.is_default(raw) {
             return Ok(());
         }
-        Err(Fault::NotBuilt {
+        Err(ConfigFault::NotBuilt {
             name: self.name.to_owned(),
             default: self.default.map(str::to_owned),
         })
     }
 
-    fn invalid(&self, raw: &str, reason: String) -> Fault {
+    fn invalid(&self, raw: &str, reason: String) -> ConfigFault {
         let value = if self.is_sensitive() { "[hidden]" } else { raw };
-        Fault::InvalidValue { name: self.name.to_owned(), value: value.to_owned(), reason }
+        ConfigFault::InvalidValue { name: self.name.to_owned(), value: value.to_owned(), reason }
     }
 
     fn parse_kind(&self, raw: &str) -> Result<Value, String> {
         match self.kind {
-            Kind::Boolean if raw.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
-            Kind::Boolean if raw.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
-            Kind::Boolean => Err("it must be true or false".to_owned()),
-            Kind::String | Kind::Class | Kind::Password => Ok(Value::Text(raw.to_owned())),
-            Kind::Int => number(raw, i64::from(i32::MIN), i64::from(i32::MAX)),
-            Kind::Short => number(raw, i64::from(i16::MIN), i64::from(i16::MAX)),
-            Kind::Long => number(raw, i64::MIN, i64::MAX),
-            Kind::Double => raw
+            SettingKind::Boolean if raw.eq_ignore_ascii_case("true") => Ok(Value::Boolean(true)),
+            SettingKind::Boolean if raw.eq_ignore_ascii_case("false") => Ok(Value::Boolean(false)),
+            SettingKind::Boolean => Err("it must be true or false".to_owned()),
+            SettingKind::String | SettingKind::Class | SettingKind::Password => {
+                Ok(Value::Text(raw.to_owned()))
+            }
+            SettingKind::Int => number(raw, i64::from(i32::MIN), i64::from(i32::MAX)),
+            SettingKind::Short => number(raw, i64::from(i16::MIN), i64::from(i16::MAX)),
+            SettingKind::Long => number(raw, i64::MIN, i64::MAX),
+            SettingKind::Double => raw
                 .parse::<f64>()
                 .ok()
                 .filter(|number| number.is_finite())
                 .map(Value::Double)
                 .ok_or_else(|| "it must be a number".to_owned()),
-            Kind::List => Ok(Value::List(split_list(raw))),
+            SettingKind::List => Ok(Value::List(split_list(raw))),
         }
     }
 
@@ -268,15 +270,15 @@ impl Key {
 /// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of [`Kind::Boolean`].
+    /// Of [`SettingKind::Boolean`].
     Boolean(bool),
-    /// Of [`Kind::Int`], [`Kind::Short`] and [`Kind::Long`].
+    /// Of [`SettingKind::Int`], [`SettingKind::Short`] and [`SettingKind::Long`].
     Number(i64),
-    /// Of [`Kind::Double`].
+    /// Of [`SettingKind::Double`].
     Double(f64),
-    /// Of [`Kind::String`], [`Kind::Class`] and [`Kind::Password`].
+    /// Of [`SettingKind::String`], [`SettingKind::Class`] and [`SettingKind::Password`].
     Text(String),
-    /// Of [`Kind::List`].
+    /// Of [`SettingKind::List`].
     List(Vec<String>),
 }
 
@@ -339,7 +341,7 @@ mod tests {
 
     #[test]
     fn numbers_are_checked_against_their_range() {
-        let key = Key::new("n", Kind::Short, Some("3"), "").at_least(1);
+        let key = SettingKey::new("n", SettingKind::Short, Some("3"), "").at_least(1);
         assert_eq!(key.parse(" 7 ").unwrap(), Value::Number(7));
         assert!(key.parse("0").unwrap_err().to_string().contains("at least 1"));
         assert!(key.parse("40000").unwrap_err().to_string().contains("32767"));
@@ -348,17 +350,18 @@ mod tests {
 
     #[test]
     fn error_messages_omit_secrets() {
-        let key = Key::new("p", Kind::Password, None, "").valid(Valid::OneOf(&["x"]));
+        let key =
+            SettingKey::new("p", SettingKind::Password, None, "").valid(Valid::OneOf(&["x"]));
         let fault = key.parse("hunter2").unwrap_err().to_string();
         assert!(!fault.contains("hunter2"), "{fault}");
     }
 
     #[test]
     fn unimplemented_settings_are_accepted_only_at_their_default() {
-        let key = Key::new("n", Kind::Int, Some("8"), "").not_built();
+        let key = SettingKey::new("n", SettingKind::Int, Some("8"), "").not_built();
         assert!(key.refuse_if_not_built(" 8").is_ok());
         assert!(key.refuse_if_not_built("9").is_err());
-        let key = Key::new("s", Kind::String, None, "").not_built();
+        let key = SettingKey::new("s", SettingKind::String, None, "").not_built();
         assert!(key.refuse_if_not_built("").is_ok());
         assert!(key.refuse_if_not_built("x").is_err());
     }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Fault;
-use crate::schema::{Key, Kind, Valid, is_true, split_list};
+use crate::error::ConfigFault;
+use crate::schema::{SettingKey, SettingKind, Valid, is_true, split_list};
 
 /// The setting with the names that a check ignores.
 pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
@@ -26,17 +26,17 @@ const KEEP_TOMBSTONES: &str = "mirror.keep.tombstones";
 /// A source that works can be silent for almost this long, until a probe has reached it.
 const FAILOVER_AFTER_MIN_MS: i64 = 2_000;
 
-pub(crate) const CHECK_EXCLUDE_KEY: Key = Key::new(
+pub(crate) const CHECK_EXCLUDE_KEY: SettingKey = SettingKey::new(
     CHECK_EXCLUDE,
-    Kind::List,
+    SettingKind::List,
     Some(""),
     "Patterns of users, topics, groups and other names that the mirror's check ignores.",
 )
 .valid(Valid::Regex);
 
-pub(crate) const FAILOVER_AFTER_KEY: Key = Key::new(
+pub(crate) const FAILOVER_AFTER_KEY: SettingKey = SettingKey::new(
     FAILOVER_AFTER,
-    Kind::Int,
+    SettingKind::Int,
     Some("0"),
     "The destination fails over automatically once the source has been silent, has refused \
      most writes, or has blocked writes by losing records, for this long. It does not do so \
@@ -45,25 +45,25 @@ pub(crate) const FAILOVER_AFTER_KEY: Key = Key::new(
 )
 .at_least(0);
 
-pub(crate) const FAILOVER_DISARMED_KEY: Key = Key::new(
+pub(crate) const FAILOVER_DISARMED_KEY: SettingKey = SettingKey::new(
     FAILOVER_DISARMED,
-    Kind::Boolean,
+    SettingKind::Boolean,
     Some("false"),
     "Suspends automatic failover, for example during maintenance of the source.",
 );
 
-pub(crate) const KEEP_TOMBSTONES_KEY: Key = Key::new(
+pub(crate) const KEEP_TOMBSTONES_KEY: SettingKey = SettingKey::new(
     KEEP_TOMBSTONES,
-    Kind::Boolean,
+    SettingKind::Boolean,
     Some("false"),
     "Whether compaction keeps tombstones that were written after a failover, until the topic \
      is mirrored again or the mirror is deleted. A failback needs them to delete the same \
      keys on the source.",
 );
 
-pub(crate) const MIRROR_WRITES_KEY: Key = Key::new(
+pub(crate) const MIRROR_WRITES_KEY: SettingKey = SettingKey::new(
     MIRROR_WRITES,
-    Kind::String,
+    SettingKind::String,
     Some("refuse"),
     "Whether the destination refuses writes to a mirrored topic, or forwards them to the \
      source. A forwarded write with acks=all is acknowledged once both clusters have it. The \
@@ -71,9 +71,9 @@ pub(crate) const MIRROR_WRITES_KEY: Key = Key::new(
 )
 .valid(Valid::OneOf(&["refuse", "forward"]));
 
-pub(crate) const TRANSACTIONAL_IDS_KEY: Key = Key::new(
+pub(crate) const TRANSACTIONAL_IDS_KEY: SettingKey = SettingKey::new(
     TRANSACTIONAL_IDS,
-    Kind::List,
+    SettingKind::List,
     Some(""),
     "Transactional ids whose transactions are forwarded to the source, as regular \
      expressions. Needs mirror.writes=forward, and the transaction protocol of Kafka 4 at the \
@@ -113,23 +113,23 @@ pub fn keeps_tombstones(settings: &BTreeMap<String, String>) -> bool {
 }
 
 /// Finds the settings that do not go together.
-pub(crate) fn faults(settings: &BTreeMap<String, String>) -> Vec<Fault> {
+pub(crate) fn faults(settings: &BTreeMap<String, String>) -> Vec<ConfigFault> {
     let mut faults = Vec::new();
     if forwards_writes(settings) && is_true(settings.get("mirror.follow.truncation")) {
         let why = "mirror.follow.truncation=true would discard acknowledged records that the \
                    source has lost; set it to false";
-        faults.push(Fault::invalid(MIRROR_WRITES, "forward", why));
+        faults.push(ConfigFault::invalid(MIRROR_WRITES, "forward", why));
     }
     let forwarded_ids = transactional_ids(settings);
     if !forwarded_ids.is_empty() && !forwards_writes(settings) {
         let why = format!("it needs {MIRROR_WRITES}=forward; set that, or unset this");
-        faults.push(Fault::invalid(TRANSACTIONAL_IDS, &forwarded_ids.join(","), why));
+        faults.push(ConfigFault::invalid(TRANSACTIONAL_IDS, &forwarded_ids.join(","), why));
     }
     faults.extend(failover_fault(settings));
     faults
 }
 
-fn failover_fault(settings: &BTreeMap<String, String>) -> Option<Fault> {
+fn failover_fault(settings: &BTreeMap<String, String>) -> Option<ConfigFault> {
     let after_ms = failover_after_ms(settings)?;
     let why = if after_ms < FAILOVER_AFTER_MIN_MS {
         format!("it must be at least {FAILOVER_AFTER_MIN_MS} milliseconds, or 0 to turn it off")
@@ -140,7 +140,7 @@ fn failover_fault(settings: &BTreeMap<String, String>) -> Option<Fault> {
     } else {
         return None;
     };
-    Some(Fault::invalid(FAILOVER_AFTER, &after_ms.to_string(), why))
+    Some(ConfigFault::invalid(FAILOVER_AFTER, &after_ms.to_string(), why))
 }
 
 #[cfg(test)]

@@ -9,10 +9,10 @@ use self::keys::TOPIC;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::{Layers, broker_synonyms};
 use crate::broker::table;
-use crate::describe::{Described, Source, Synonym, synonym};
-use crate::error::Fault;
+use crate::describe::{Described, SettingSource, Synonym, synonym};
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::{Key, Value};
+use crate::schema::{SettingKey, Value};
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 
 /// Shows a topic's desired mirroring state. Only the mirroring commands change it: clients can
@@ -126,7 +126,7 @@ impl TopicConfig {
     pub fn effective(
         overrides: &BTreeMap<String, String>,
         broker: &DynamicConfig,
-    ) -> (TopicConfig, Vec<Fault>) {
+    ) -> (TopicConfig, Vec<ConfigFault>) {
         let mut values = broker.topic_values.clone();
         let mut faults = Vec::new();
         let mut unreadable = Vec::new();
@@ -203,7 +203,7 @@ pub(crate) type TopicValues = BTreeMap<&'static str, Value>;
 
 /// The settings of a topic that has none of its own, on a broker with these layers.
 pub(crate) fn default_values(layers: &Layers) -> TopicValues {
-    let value = |key: &'static Key| {
+    let value = |key: &'static SettingKey| {
         let given = key.synonyms.iter().find_map(|name| Some((*name, layers.given(name)?)));
         let given = given.and_then(|(name, raw)| key.parse(&in_topic_units(name, raw)).ok());
         Some((key.name, given.or_else(|| key.default_value())?))
@@ -212,25 +212,25 @@ pub(crate) fn default_values(layers: &Layers) -> TopicValues {
 }
 
 /// All topic settings, sorted by name.
-pub fn topic_keys() -> &'static [Key] {
+pub fn topic_keys() -> &'static [SettingKey] {
     TOPIC
 }
 
 /// Checks a topic setting. One that is not built is accepted only at a value that changes nothing.
 /// The caller must refuse [`MIRROR_NAME`] first: its error code differs.
-pub fn check_topic_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub fn check_topic_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     parse(name, raw).map(|_| ())
 }
 
 /// Checks that a topic's own settings do not contradict each other.
-pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), Fault> {
+pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), ConfigFault> {
     let number = |name: &str| match parse(name, settings.get(name)?) {
         Ok((_, Value::Number(number))) => Some(number),
         Ok(_) | Err(_) => None,
     };
     let lags = number("min.compaction.lag.ms").zip(number("max.compaction.lag.ms"));
     match lags.filter(|(shortest, longest)| shortest > longest) {
-        Some((shortest, longest)) => Err(Fault::conflict(format!(
+        Some((shortest, longest)) => Err(ConfigFault::conflict(format!(
             "'min.compaction.lag.ms' ({shortest}) must not be above 'max.compaction.lag.ms' \
              ({longest})"
         ))),
@@ -278,8 +278,9 @@ pub fn describe_topic(
     overrides: &BTreeMap<String, String>,
     broker: &DynamicConfig,
 ) -> Vec<Described> {
-    let describe = |key: &Key| {
-        let own = overrides.get(key.name).map(|raw| synonym(key.name, raw, Source::DynamicTopic));
+    let describe = |key: &SettingKey| {
+        let own =
+            overrides.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicTopic));
         let mut synonyms: Vec<Synonym> = own.into_iter().collect();
         for name in key.synonyms {
             synonyms.extend(
@@ -288,11 +289,12 @@ pub fn describe_topic(
                     .flat_map(|key| broker_synonyms(key, broker.layers())),
             );
         }
-        let fallback = key.default.map(|raw| synonym(key.name, raw, Source::Default));
+        let fallback = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
         if key.synonyms.is_empty() || synonyms.is_empty() {
             synonyms.extend(fallback.clone());
         }
-        let inherited = synonyms.first().map(|first| first.source) != Some(Source::DynamicTopic);
+        let inherited =
+            synonyms.first().map(|first| first.source) != Some(SettingSource::DynamicTopic);
         let value_here = synonyms
             .first()
             .and_then(|first| first.value.as_deref().map(|raw| in_topic_units(&first.name, raw)));
@@ -305,14 +307,14 @@ pub fn describe_topic(
     TOPIC.iter().map(describe).collect()
 }
 
-fn find(name: &str) -> Result<&'static Key, Fault> {
+fn find(name: &str) -> Result<&'static SettingKey, ConfigFault> {
     TOPIC
         .iter()
         .find(|key| key.name == name)
-        .ok_or_else(|| Fault::unknown(name, TOPIC.iter().map(|key| key.name)))
+        .ok_or_else(|| ConfigFault::unknown(name, TOPIC.iter().map(|key| key.name)))
 }
 
-fn parse(name: &str, raw: &str) -> Result<(&'static Key, Value), Fault> {
+fn parse(name: &str, raw: &str) -> Result<(&'static SettingKey, Value), ConfigFault> {
     let key = find(name)?;
     key.refuse_if_not_built(raw)?;
     Ok((key, key.parse(raw)?))

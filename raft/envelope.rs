@@ -5,7 +5,7 @@
 //! ```text
 //! offset  width  field
 //!      0      1  magic    0x48
-//!      1      2  kind     what the payload is, see [`Kind`]; big endian, as are all below
+//!      1      2  kind     what the payload is, see [`EnvelopeKind`]; big endian, as are all below
 //!      3      2  version  of the payload's layout, from 1
 //!      5      4  length   of the payload in bytes
 //!      9      4  crc32c   over bytes 0..9 and the payload
@@ -30,7 +30,7 @@ pub const HEADER_BYTES: usize = CRC + 4;
 
 /// What an envelope holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum EnvelopeKind {
     /// One entry of the Raft log.
     Entry = 1,
     /// The last vote.
@@ -55,7 +55,7 @@ pub enum Kind {
     InitialUsers = 11,
 }
 
-impl Kind {
+impl EnvelopeKind {
     /// The number on disk and on the wire: never reuse one.
     fn code(self) -> u16 {
         self as u16
@@ -85,13 +85,13 @@ pub enum Error {
         /// The kind found.
         actual: u16,
         /// The kind requested.
-        expected: Kind,
+        expected: EnvelopeKind,
     },
     /// The payload was written by a newer release, or its version is 0.
     #[error("{kind:?} has version {actual}, this release reads up to {known}")]
     Version {
         /// What the payload is.
-        kind: Kind,
+        kind: EnvelopeKind,
         /// The version found.
         actual: u16,
         /// The newest version known here.
@@ -101,7 +101,7 @@ pub enum Error {
     #[error("the checksum of {kind:?} is {actual:#010x}, its header says {stored:#010x}")]
     Checksum {
         /// What the payload is.
-        kind: Kind,
+        kind: EnvelopeKind,
         /// Computed from the bytes.
         actual: u32,
         /// Found in the header.
@@ -111,7 +111,7 @@ pub enum Error {
     #[error("{kind:?} has {actual} bytes, the limit is {limit}")]
     TooLong {
         /// What the payload is.
-        kind: Kind,
+        kind: EnvelopeKind,
         /// Its length.
         actual: usize,
         /// The longest allowed.
@@ -121,7 +121,7 @@ pub enum Error {
     #[error("{kind:?} cannot be read: {reason}")]
     Payload {
         /// What the payload is.
-        kind: Kind,
+        kind: EnvelopeKind,
         /// bincode's message.
         reason: String,
     },
@@ -133,7 +133,7 @@ pub enum Error {
 /// [`Error::TooLong`] past `limit` or 2³² − 1 bytes, [`Error::Payload`] if serde refuses the
 /// value.
 pub fn encode<T: Serialize>(
-    kind: Kind,
+    kind: EnvelopeKind,
     version: u16,
     value: &T,
     limit: usize,
@@ -161,7 +161,7 @@ pub fn encode<T: Serialize>(
 /// # Errors
 /// Every variant of [`Error`].
 pub fn decode<T: DeserializeOwned>(
-    kind: Kind,
+    kind: EnvelopeKind,
     version: u16,
     bytes: &[u8],
     limit: usize,
@@ -172,7 +172,7 @@ pub fn decode<T: DeserializeOwned>(
 }
 
 /// Checks the header and returns the payload.
-fn open(kind: Kind, version: u16, bytes: &[u8], limit: usize) -> Result<&[u8], Error> {
+fn open(kind: EnvelopeKind, version: u16, bytes: &[u8], limit: usize) -> Result<&[u8], Error> {
     if bytes.len() < HEADER_BYTES {
         return Err(Error::Length { actual: bytes.len(), expected: HEADER_BYTES });
     }

@@ -12,7 +12,7 @@ use protocol::ids::TopicId;
 use protocol::inspect::{Field, Inspect, Value};
 use raft::{ResourceKind, acl};
 
-use super::authorization::Rule;
+use super::authorization::AccessRule;
 use crate::limits::audit_log::{self, AuditLine};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -59,7 +59,7 @@ pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<A
     let rule = super::rule(key);
     if !rule.administers()
         || session.internal
-        || matches!(rule, Rule::ClusterOrNode(_)) && context.is_from_node()
+        || matches!(rule, AccessRule::ClusterOrNode(_)) && context.is_from_node()
         || !audit_log::is_enabled()
     {
         return None;
@@ -81,7 +81,10 @@ pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
     let has_items = fields.iter().any(|(_, value)| matches!(value.inspect(), Value::List(1.., _)));
     let checks_only_items = matches!(
         super::rule(rest.api_key()),
-        Rule::Topics(_) | Rule::TopicsOrCluster(..) | Rule::Groups(_) | Rule::Resources(_)
+        AccessRule::Topics(_)
+            | AccessRule::TopicsOrCluster(..)
+            | AccessRule::Groups(_)
+            | AccessRule::Resources(_)
     );
     if has_items || !checks_only_items {
         line.on_authorized();

@@ -19,7 +19,7 @@ use raft::{MetadataImage, ResourceKind};
 
 use super::transactions::add_partitions::BROKERS_FROM;
 use crate::limits::log_limit::Shortened;
-use crate::request::access::{Access, Denial};
+use crate::request::access::{CallerAccess, Denial};
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
@@ -40,7 +40,7 @@ const USED_BY_BROKERS: [ApiKey; 9] = [
 
 /// The permissions that an API needs, as in Kafka 4.4 and KIP-1279.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Rule {
+pub enum AccessRule {
     /// No permission.
     Anyone,
     /// An operation on the cluster.
@@ -83,64 +83,69 @@ pub enum Rule {
     InHandler(ResourceType, Operation),
 }
 
-impl Rule {
+impl AccessRule {
     /// Whether anything is checked before the handler runs.
     pub(super) const fn precedes_handler(self) -> bool {
-        !matches!(self, Rule::Anyone | Rule::InHandler(..))
+        !matches!(self, AccessRule::Anyone | AccessRule::InHandler(..))
     }
 
     /// Whether it is that of an administrator's change, which the audit log records.
     pub(super) const fn administers(self) -> bool {
         use Operation::{Alter, AlterConfigs, Create, Delete};
         match self {
-            Rule::Cluster(operation)
-            | Rule::ClusterOrNode(operation)
-            | Rule::Topics(operation)
-            | Rule::TopicsOrCluster(operation, _)
-            | Rule::Groups(operation)
-            | Rule::GroupAndTopics(operation, _)
-            | Rule::TransactionGroupAndTopics(operation, ..)
-            | Rule::Resources(operation)
-            | Rule::CoordinatorKeys(operation)
-            | Rule::Transaction(operation)
-            | Rule::TransactionAndGroup(operation, _)
-            | Rule::TransactionOrCluster(operation, _)
-            | Rule::Mirror(operation)
-            | Rule::MirrorAndTopics(operation, _)
-            | Rule::InHandler(_, operation) => {
+            AccessRule::Cluster(operation)
+            | AccessRule::ClusterOrNode(operation)
+            | AccessRule::Topics(operation)
+            | AccessRule::TopicsOrCluster(operation, _)
+            | AccessRule::Groups(operation)
+            | AccessRule::GroupAndTopics(operation, _)
+            | AccessRule::TransactionGroupAndTopics(operation, ..)
+            | AccessRule::Resources(operation)
+            | AccessRule::CoordinatorKeys(operation)
+            | AccessRule::Transaction(operation)
+            | AccessRule::TransactionAndGroup(operation, _)
+            | AccessRule::TransactionOrCluster(operation, _)
+            | AccessRule::Mirror(operation)
+            | AccessRule::MirrorAndTopics(operation, _)
+            | AccessRule::InHandler(_, operation) => {
                 matches!(operation, Create | Delete | Alter | AlterConfigs)
             }
-            Rule::Anyone | Rule::ClusterIfController(_) | Rule::Producers => false,
+            AccessRule::Anyone | AccessRule::ClusterIfController(_) | AccessRule::Producers => {
+                false
+            }
         }
     }
 
     /// Whether it admits changes of a mirror or its settings.
     pub(super) const fn can_change_mirror(self) -> bool {
         self.administers()
-            && matches!(self, Rule::Mirror(_) | Rule::MirrorAndTopics(..) | Rule::Resources(_))
+            && matches!(
+                self,
+                AccessRule::Mirror(_) | AccessRule::MirrorAndTopics(..) | AccessRule::Resources(_)
+            )
     }
 
     /// The operation that each item needs, if there is one.
     pub(super) const fn item_operation(self) -> Option<Operation> {
         match self {
-            Rule::Topics(operation)
-            | Rule::TopicsOrCluster(operation, _)
-            | Rule::Groups(operation)
-            | Rule::GroupAndTopics(_, operation)
-            | Rule::TransactionGroupAndTopics(_, _, operation)
-            | Rule::Resources(operation)
-            | Rule::CoordinatorKeys(operation) => Some(operation),
-            Rule::Anyone
-            | Rule::Cluster(_)
-            | Rule::ClusterOrNode(_)
-            | Rule::ClusterIfController(_)
-            | Rule::Producers
-            | Rule::Transaction(_)
-            | Rule::TransactionOrCluster(..)
-            | Rule::TransactionAndGroup(..)
-            | Rule::Mirror(_)
-            | Rule::MirrorAndTopics(..)
-            | Rule::InHandler(..) => None,
+            AccessRule::Topics(operation)
+            | AccessRule::TopicsOrCluster(operation, _)
+            | AccessRule::Groups(operation)
+            | AccessRule::GroupAndTopics(_, operation)
+            | AccessRule::TransactionGroupAndTopics(_, _, operation)
+            | AccessRule::Resources(operation)
+            | AccessRule::CoordinatorKeys(operation) => Some(operation),
+            AccessRule::Anyone
+            | AccessRule::Cluster(_)
+            | AccessRule::ClusterOrNode(_)
+            | AccessRule::ClusterIfController(_)
+            | AccessRule::Producers
+            | AccessRule::Transaction(_)
+            | AccessRule::TransactionOrCluster(..)
+            | AccessRule::TransactionAndGroup(..)
+            | AccessRule::Mirror(_)
+            | AccessRule::MirrorAndTopics(..)
+            | AccessRule::InHandler(..) => None,
         }
     }
 }
@@ -190,7 +195,8 @@ pub(crate) async fn authorize(
         let refusal = refuse_whole(&access, &request, context.version, denial);
         return (None, Refusals(refusal.into_iter().collect::<Vec<_>>()));
     }
-    let is_exempt = matches!(rule, Rule::TopicsOrCluster(_, it) if access.allows_on_cluster(it));
+    let is_exempt =
+        matches!(rule, AccessRule::TopicsOrCluster(_, it) if access.allows_on_cluster(it));
     let (rest, mut refusals) = match rule.item_operation().filter(|_| !is_exempt) {
         Some(operation) => split(context, &access, rule, operation, request),
         None => (Some(request), Refusals::default()),
@@ -203,9 +209,9 @@ pub(crate) async fn authorize(
 
 /// Checks the permissions without which no part of a request is served.
 fn check_whole(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     context: &RequestContext,
-    rule: Rule,
+    rule: AccessRule,
     request: &Request,
 ) -> Result<(), Denial> {
     use ResourceType::{ClusterMirror, Group, Topic, TransactionalId};
@@ -214,49 +220,49 @@ fn check_whole(
     };
     let scope = request.scope();
     match rule {
-        Rule::ClusterIfController(_)
+        AccessRule::ClusterIfController(_)
             if context.listener != ListenerPurpose::Controller || access.is_node() =>
         {
             Ok(())
         }
-        Rule::ClusterOrNode(_) if access.is_node() => Ok(()),
-        Rule::Cluster(operation)
-        | Rule::ClusterOrNode(operation)
-        | Rule::ClusterIfController(operation) => access.check_cluster(operation),
-        Rule::GroupAndTopics(operation, _) => check(operation, Group, scope.group),
-        Rule::TransactionOrCluster(_, operation) if context.version >= BROKERS_FROM => {
+        AccessRule::ClusterOrNode(_) if access.is_node() => Ok(()),
+        AccessRule::Cluster(operation)
+        | AccessRule::ClusterOrNode(operation)
+        | AccessRule::ClusterIfController(operation) => access.check_cluster(operation),
+        AccessRule::GroupAndTopics(operation, _) => check(operation, Group, scope.group),
+        AccessRule::TransactionOrCluster(_, operation) if context.version >= BROKERS_FROM => {
             access.check_cluster(operation)
         }
         // The caller could probe for the ids of hidden topics, or take one before a mirror does.
-        Rule::TopicsOrCluster(..) if chooses_topic_id(request) => {
+        AccessRule::TopicsOrCluster(..) if chooses_topic_id(request) => {
             access.check_cluster(Operation::ClusterAction)
         }
-        Rule::Transaction(operation) | Rule::TransactionOrCluster(operation, _) => {
+        AccessRule::Transaction(operation) | AccessRule::TransactionOrCluster(operation, _) => {
             check(operation, TransactionalId, scope.transaction)
         }
-        Rule::TransactionAndGroup(on_transaction, on_group)
-        | Rule::TransactionGroupAndTopics(on_transaction, on_group, _) => {
+        AccessRule::TransactionAndGroup(on_transaction, on_group)
+        | AccessRule::TransactionGroupAndTopics(on_transaction, on_group, _) => {
             check(on_transaction, TransactionalId, scope.transaction)?;
             check(on_group, Group, scope.group)
         }
-        Rule::Mirror(operation) => check(operation, ClusterMirror, scope.mirror),
-        Rule::MirrorAndTopics(on_mirror, on_topics) => {
+        AccessRule::Mirror(operation) => check(operation, ClusterMirror, scope.mirror),
+        AccessRule::MirrorAndTopics(on_mirror, on_topics) => {
             check(on_mirror, ClusterMirror, scope.mirror)?;
             let mut topics = request.mirror_topics().into_iter();
             topics.try_for_each(|topic| access.check(on_topics, Topic, topic))
         }
-        Rule::Producers if scope.transaction.is_some() => {
+        AccessRule::Producers if scope.transaction.is_some() => {
             check(Operation::Write, TransactionalId, scope.transaction)
         }
-        Rule::Producers if access.allows_on_any(Operation::Write, Topic) => Ok(()),
-        Rule::Producers => access.check_cluster(Operation::IdempotentWrite),
-        Rule::Anyone
-        | Rule::Topics(_)
-        | Rule::TopicsOrCluster(..)
-        | Rule::Groups(_)
-        | Rule::Resources(_)
-        | Rule::CoordinatorKeys(_)
-        | Rule::InHandler(..) => Ok(()),
+        AccessRule::Producers if access.allows_on_any(Operation::Write, Topic) => Ok(()),
+        AccessRule::Producers => access.check_cluster(Operation::IdempotentWrite),
+        AccessRule::Anyone
+        | AccessRule::Topics(_)
+        | AccessRule::TopicsOrCluster(..)
+        | AccessRule::Groups(_)
+        | AccessRule::Resources(_)
+        | AccessRule::CoordinatorKeys(_)
+        | AccessRule::InHandler(..) => Ok(()),
     }
 }
 
@@ -266,7 +272,7 @@ fn chooses_topic_id(request: &Request) -> bool {
 }
 
 fn refuse_whole(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     request: &Request,
     version: i16,
     denial: Denial,
@@ -295,8 +301,8 @@ fn refuse_whole(
 
 fn split(
     context: &RequestContext,
-    access: &Access<'_>,
-    rule: Rule,
+    access: &CallerAccess<'_>,
+    rule: AccessRule,
     operation: Operation,
     request: Request,
 ) -> (Option<Request>, Refusals) {
@@ -329,14 +335,14 @@ fn split(
 }
 
 fn check_item(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     image: &MetadataImage,
-    rule: Rule,
+    rule: AccessRule,
     operation: Operation,
     item: Item<'_>,
 ) -> Result<(), ItemError> {
     let (resource_type, name) = match (rule, item.resource) {
-        (Rule::Resources(_), Some((kind, name))) => match ResourceKind::from_code(kind) {
+        (AccessRule::Resources(_), Some((kind, name))) => match ResourceKind::from_code(kind) {
             Some(ResourceKind::Topic) => (ResourceType::Topic, Some(name)),
             Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, Some(name)),
             Some(ResourceKind::Group) => (ResourceType::Group, Some(name)),
@@ -344,13 +350,15 @@ fn check_item(
                 (ResourceType::Cluster, Some(CLUSTER_NAME))
             }
         },
-        (Rule::CoordinatorKeys(_), _) if item.transaction.is_some() => {
+        (AccessRule::CoordinatorKeys(_), _) if item.transaction.is_some() => {
             (ResourceType::TransactionalId, item.transaction)
         }
-        (Rule::CoordinatorKeys(_), _) if item.group.is_none() => {
+        (AccessRule::CoordinatorKeys(_), _) if item.group.is_none() => {
             return Ok(access.check_cluster(Operation::ClusterAction)?);
         }
-        (Rule::Groups(_) | Rule::CoordinatorKeys(_), _) => (ResourceType::Group, item.group),
+        (AccessRule::Groups(_) | AccessRule::CoordinatorKeys(_), _) => {
+            (ResourceType::Group, item.group)
+        }
         _ if item.topic_id.is_nil() => (ResourceType::Topic, item.topic),
         _ => {
             let name = image.topics.visible_name_of(TopicId(item.topic_id));
@@ -364,7 +372,7 @@ fn check_item(
 /// As in Kafka, a caller that may describe a topic but not delete it learns its name, or that it
 /// does not exist.
 fn disclose_describable(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     image: &MetadataImage,
     refused: &mut DeleteTopicsResponse,
 ) {

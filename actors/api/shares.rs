@@ -23,8 +23,8 @@ use uuid::Uuid;
 use super::special::Split;
 use crate::error::Error;
 use crate::request::context::RequestContext;
-use crate::request::share_sessions::{CLOSE, Member, OPEN, member_of};
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::share_sessions::{CLOSE, OPEN, SessionMember, member_of};
+use crate::request::started::{ClientReply, StartedRequest};
 
 /// The length of a UUID as text.
 const MEMBER_ID_BYTES_MAX: usize = 36;
@@ -90,7 +90,7 @@ pub(super) fn serve_whole(
     let context = context.clone();
     Some(StartedRequest::later(async move {
         let response = serve(&context, request, api, injected).await;
-        Reply::Response(match api {
+        ClientReply::Response(match api {
             ShareApi::Fetch => response.into(),
             ShareApi::Acknowledge => as_acknowledge_response(response).into(),
         })
@@ -166,7 +166,7 @@ async fn serve(
 /// the session ends.
 fn admit(
     context: &RequestContext,
-    member: &Member,
+    member: &SessionMember,
     request: &ShareFetchRequest,
     api: ShareApi,
 ) -> Result<CancellationToken, Error> {

@@ -21,7 +21,7 @@ use raft::acl::{Operation, ResourceType};
 
 use super::records::fetch;
 use crate::request::context::RequestContext;
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::started::{ClientReply, StartedRequest};
 
 /// First version of Fetch with sessions.
 const SESSIONS_FROM: i16 = 7;
@@ -72,7 +72,7 @@ pub(super) fn close_without_acks(
     split: &mut Split,
 ) -> Option<StartedRequest> {
     (whole.acks == 0 && split.rest.is_none())
-        .then(|| StartedRequest::Closing(Box::pin(async { Reply::Close })))
+        .then(|| StartedRequest::Closing(Box::pin(async { ClientReply::Close })))
 }
 
 /// Serves a Metadata request even if every topic gets an error, because the client still needs
@@ -106,6 +106,6 @@ pub(super) fn fetch_whole(
     }
     let context = context.clone();
     Some(StartedRequest::later(async move {
-        Reply::Response(Response::Fetch(fetch::fetch_except(context, whole, &codes).await))
+        ClientReply::Response(Response::Fetch(fetch::fetch_except(context, whole, &codes).await))
     }))
 }

@@ -13,7 +13,7 @@ pub(crate) mod write_txn_markers;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinator::transactions::standby::StandbyResponse;
+use coordinator::transactions::standby::TransactionStandbyResponse;
 use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionMachine, TransactionResponse};
 use protocol::control::TransactionEnd;
@@ -55,7 +55,7 @@ async fn call_coordinator(
         .map_err(|error| error.code())?
     {
         TransactionResponse::Refused(code) => Err(code),
-        TransactionResponse::Standby(StandbyResponse::OldProtocol) => {
+        TransactionResponse::Standby(TransactionStandbyResponse::OldProtocol) => {
             standby::transactions::report_old_protocol(&context.broker.host, transactional_id);
             Err(ErrorCode::PolicyViolation)
         }

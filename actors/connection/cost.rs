@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use net::{Account, Frame, Grant, Owner};
+use net::{Account, BudgetOwner, Frame, Grant};
 use parking_lot::Mutex;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request};
@@ -23,7 +23,7 @@ use crate::runtime::runtimes::run_slow;
 
 /// The resources that a request holds until its response is written.
 pub(super) struct Charge {
-    pub(super) owner: Owner,
+    pub(super) owner: BudgetOwner,
     pub(super) is_large: bool,
     pub(super) _held: Option<(Grant, Held)>,
 }
@@ -231,7 +231,7 @@ fn price(context: &RequestContext, api: ApiKey, size: RequestSize) -> usize {
 /// request that is waiting does not block other large requests.
 pub(super) fn run_large<T>(
     broker: &Broker,
-    owner: Owner,
+    owner: BudgetOwner,
     work: impl Future<Output = T>,
 ) -> impl Future<Output = T> {
     // Boxed, so that small requests and idle connections do not hold the space.
@@ -261,8 +261,9 @@ mod tests {
     #[tokio::test]
     async fn large_request_blocks_neither_the_runtime_nor_other_large_requests() {
         let nodes = TestNodes::start(1, "").await;
-        let wait =
-            |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
+        let wait = |_| {
+            Box::pin(run_large(nodes.node(1), BudgetOwner::Process, std::future::pending::<()>()))
+        };
         let mut waiting: Vec<_> = (0..10).map(wait).collect();
         assert!(waiting.iter_mut().all(|request| request.now_or_never().is_none()));
         let runtimes = NodeRuntimes::start("large", 1, 32).unwrap();
@@ -274,7 +275,7 @@ mod tests {
         };
         let large = runtimes
             .handles()
-            .spawn_data(async move { run_large(&node, Owner::Process, work).await });
+            .spawn_data(async move { run_large(&node, BudgetOwner::Process, work).await });
         tokio::time::timeout(WAIT_TIMEOUT, large).await.unwrap().unwrap();
     }
 
@@ -282,7 +283,7 @@ mod tests {
     async fn one_account_cannot_take_all_threads_for_large_requests() {
         let nodes = TestNodes::start(1, "").await;
         let node = nodes.node(1);
-        let user = |name: &str| Owner::Principal(name.into());
+        let user = |name: &str| BudgetOwner::Principal(name.into());
         let runs_at_once = |name| run_large(node, user(name), async {}).now_or_never().is_some();
         let meanwhile = run_large(node, user("a"), async { ["a", "b"].map(runs_at_once) }).await;
         assert_eq!(meanwhile, [false, true]);

@@ -15,7 +15,7 @@ use raft::MetadataImage;
 use uuid::Uuid;
 
 use crate::host::Host;
-use crate::host::faults::rules::{Action, ActiveRule, Edit};
+use crate::host::faults::rules::{ActiveRule, Edit, FaultAction};
 
 /// Edits the response to `request`, and returns the rules that have hit it.
 pub(super) fn apply(
@@ -28,7 +28,7 @@ pub(super) fn apply(
     hit.retain(|rule| {
         let spec = &rule.spec;
         let claim = || rules.claim(rule, &host.entropy);
-        let Action::Edit(edit) = rule.action else { return false };
+        let FaultAction::Edit(edit) = rule.action else { return false };
         if spec.group.is_some() && spec.group != request.group
             || spec.transactional_id.is_some() && spec.transactional_id != request.transactional_id
         {
@@ -73,7 +73,7 @@ pub(super) fn withhold_records(host: &Host, request: &RequestEntry, response: &m
     let rules = &host.peers.injected().rules;
     for rule in rules.candidates(response.api_key(), host.node_id(), &request.client_id) {
         if rule.added_ms > request.time_ms
-            && !matches!(rule.action, Action::Edit(_) | Action::Count)
+            && !matches!(rule.action, FaultAction::Edit(_) | FaultAction::Count)
         {
             fetched_records(response, &rule.spec, &host.image())
                 .into_iter()

@@ -99,7 +99,7 @@ impl Holding {
 
 #[cfg(test)]
 mod tests {
-    use net::{Budget, Owner};
+    use net::{Budget, BudgetOwner};
 
     use super::*;
 
@@ -114,7 +114,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_connections_holding_much_contended_memory_become_overdue() {
-        let budget = Budget::new(100 * MIB).account(Owner::Process);
+        let budget = Budget::new(100 * MIB).account(BudgetOwner::Process);
         let [large, small] = [Holding::default(), Holding::default()];
         let much = granted(&budget, 99 * MIB).await;
         let little = granted(&budget, MIB / 4).await;

@@ -21,18 +21,18 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::observation::{self, Observation};
+use super::observation::{self, ObservedRequest};
 use super::{Error, RESPONSES_AFTER_CLOSE};
 use crate::api;
 use crate::api::special::Split;
 use crate::host::faults::Party;
 use crate::host::faults::consequences::Consequence;
 use crate::host::faults::holds::{HeldRequest, HoldEnd, NotHeld};
-use crate::host::faults::rules::{Action, ActiveRule};
+use crate::host::faults::rules::{ActiveRule, FaultAction};
 use crate::host::peers::node_of_client_id;
 use crate::journal::short_name;
 use crate::request::context::RequestContext;
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::started::{ClientReply, StartedRequest};
 
 const MESSAGE: &str = "A chaos rule injected this error.";
 
@@ -83,7 +83,7 @@ pub(super) async fn begin(context: RequestContext, request: Request) -> StartedR
             apply_rules(context, request, rules, None).await.finish().await
         });
     }
-    let observation = Observation::begin(&context, &request);
+    let observation = ObservedRequest::begin(&context, &request);
     if are_armed || context.held_requests.any() {
         return Box::pin(begin_with_rules(context, request, observation)).await;
     }
@@ -102,7 +102,7 @@ fn candidates(context: &RequestContext, request: &Request) -> Vec<Arc<ActiveRule
 async fn begin_with_rules(
     context: RequestContext,
     request: Request,
-    observation: Option<Box<Observation>>,
+    observation: Option<Box<ObservedRequest>>,
 ) -> StartedRequest {
     let rules = candidates(&context, &request);
     if !context.held_requests.any() && !rules.iter().any(|rule| rule.hold.is_some()) {
@@ -116,7 +116,7 @@ async fn begin_with_rules(
     // and so must those behind it.
     let task = runtimes.spawn_data(async move {
         if turn.await.is_err() && !place.follows_executed_request().await {
-            return Reply::Close;
+            return ClientReply::Close;
         }
         let rules = candidates(&context, &request);
         let started = apply_rules(context, request, rules, observation).await;
@@ -130,14 +130,14 @@ async fn begin_with_rules(
             reply = started.finish() => Some(reply),
             () = abandoned => None,
         };
-        if !matches!(reply, Some(Reply::Close)) {
+        if !matches!(reply, Some(ClientReply::Close)) {
             successor.send(()).ok();
         }
-        reply.unwrap_or(Reply::Close)
+        reply.unwrap_or(ClientReply::Close)
     });
     StartedRequest::later(async move {
         give_turn.send(()).ok();
-        task.await.unwrap_or(Reply::Close)
+        task.await.unwrap_or(ClientReply::Close)
     })
 }
 
@@ -146,7 +146,7 @@ fn apply_rules(
     context: RequestContext,
     request: Request,
     rules: Vec<Arc<ActiveRule>>,
-    observation: Option<Box<Observation>>,
+    observation: Option<Box<ObservedRequest>>,
 ) -> BoxFuture<'static, StartedRequest> {
     Box::pin(async move {
         if rules.is_empty() {
@@ -157,7 +157,9 @@ fn apply_rules(
             match faults.try_rule(rule).await {
                 Next::Rule => {}
                 Next::Handler => break,
-                Next::Close => return StartedRequest::Closing(Box::pin(async { Reply::Close })),
+                Next::Close => {
+                    return StartedRequest::Closing(Box::pin(async { ClientReply::Close }));
+                }
             }
         }
         faults.begin().await
@@ -182,14 +184,14 @@ struct Faults {
     for_response: Option<Arc<ActiveRule>>,
     /// Tells the holds that have released the request when it has been executed.
     released: Vec<DropGuard>,
-    observation: Option<Box<Observation>>,
+    observation: Option<Box<ObservedRequest>>,
 }
 
 impl Faults {
     fn new(
         context: RequestContext,
         whole: Request,
-        observation: Option<Box<Observation>>,
+        observation: Option<Box<ObservedRequest>>,
     ) -> Faults {
         let rest = Some(api::spelled_out(&context, whole.clone()));
         let split = Split { refused: Vec::new(), rest };
@@ -220,40 +222,40 @@ impl Faults {
         let host = Arc::clone(&self.context.broker.host);
         let part = self.select(spec, true);
         // A response without items may have no place for an error.
-        let needs_part = has_filter(spec) || matches!(rule.action, Action::Error(..));
-        if matches!(rule.action, Action::Edit(_))
+        let needs_part = has_filter(spec) || matches!(rule.action, FaultAction::Error(..));
+        if matches!(rule.action, FaultAction::Edit(_))
             || (needs_part && part.is_none())
             || !host.peers.injected().rules.claim(&rule, &host.entropy)
         {
             return Next::Rule;
         }
         match rule.action {
-            Action::Error(code, consequence) => {
+            FaultAction::Error(code, consequence) => {
                 let part = part.expect("an error needs a part");
                 self.refuse(rule, part, code, consequence).await;
             }
-            Action::Delay(delay) => {
+            FaultAction::Delay(delay) => {
                 self.count_hit(&rule);
                 rule.removed.run_until_cancelled(sleep(delay)).await;
                 return Next::Handler;
             }
-            Action::Close => {
+            FaultAction::Close => {
                 self.count_hit(&rule);
                 return Next::Close;
             }
-            Action::LoseResponse | Action::HoldResponse => {
+            FaultAction::LoseResponse | FaultAction::HoldResponse => {
                 if closes_in_any_case(&rule) {
                     self.count_hit(&rule);
                 }
                 self.for_response = Some(rule);
                 return Next::Handler;
             }
-            Action::Hold => match hold(&self.context, &rule, &mut self.observation).await {
+            FaultAction::Hold => match hold(&self.context, &rule, &mut self.observation).await {
                 Some(released) => self.released.push(released),
                 None => return Next::Close,
             },
-            Action::Count => self.count_hit(&rule),
-            Action::Edit(_) => unreachable!("edits are applied to responses"),
+            FaultAction::Count => self.count_hit(&rule),
+            FaultAction::Edit(_) => unreachable!("edits are applied to responses"),
         }
         Next::Rule
     }
@@ -308,7 +310,7 @@ impl Faults {
             || for_response.as_deref().is_some_and(closes_in_any_case);
         let rest = Box::pin(async move {
             for (started, rule) in hidden {
-                if let (Reply::Response(real), Some(observation)) =
+                if let (ClientReply::Response(real), Some(observation)) =
                     (started.finish().await, &mut observation)
                 {
                     observation.note_response(&real);
@@ -326,12 +328,12 @@ impl Faults {
             if let Some(rule) = for_response.as_ref().filter(|_| is_without_effect) {
                 context.broker.host.peers.injected().rules.give_back(rule);
             } else if let Some(rule) = for_response {
-                if rule.action == Action::LoseResponse {
+                if rule.action == FaultAction::LoseResponse {
                     count_hit(&context, &rule, &mut observation);
-                    return Reply::Close;
+                    return ClientReply::Close;
                 }
                 if hold(&context, &rule, &mut observation).await.is_none() {
-                    return Reply::Close;
+                    return ClientReply::Close;
                 }
                 if context.disconnected.as_ref().is_some_and(|token| token.is_cancelled()) {
                     return reply;
@@ -354,13 +356,13 @@ fn has_filter(rule: &Rule) -> bool {
 
 /// Whether a rule loses a response whatever that has. One to a fetch must have records.
 fn closes_in_any_case(rule: &ActiveRule) -> bool {
-    rule.action == Action::LoseResponse && rule.api != ApiKey::Fetch
+    rule.action == FaultAction::LoseResponse && rule.api != ApiKey::Fetch
 }
 
 fn count_hit(
     context: &RequestContext,
     rule: &ActiveRule,
-    observation: &mut Option<Box<Observation>>,
+    observation: &mut Option<Box<ObservedRequest>>,
 ) {
     rule.count_hit(&context.broker.host, context.client_id.as_deref().unwrap_or_default());
     observation.iter_mut().for_each(|observation| observation.note_rule(rule));
@@ -371,7 +373,7 @@ fn count_hit(
 async fn hold(
     context: &RequestContext,
     rule: &ActiveRule,
-    observation: &mut Option<Box<Observation>>,
+    observation: &mut Option<Box<ObservedRequest>>,
 ) -> Option<DropGuard> {
     let host = &context.broker.host;
     let hold = rule.hold.as_ref().expect("the rule is a hold");
@@ -429,11 +431,11 @@ async fn begin_split(
     let served = api::begin(context, rest).await;
     StartedRequest::later(async move {
         match served.finish().await {
-            Reply::Response(served) => {
+            ClientReply::Response(served) => {
                 let served = as_received(&served, version).unwrap_or(served);
-                Reply::Response(refusals.into_iter().fold(served, Response::merge))
+                ClientReply::Response(refusals.into_iter().fold(served, Response::merge))
             }
-            Reply::Nothing | Reply::Close => Reply::Close,
+            ClientReply::Nothing | ClientReply::Close => ClientReply::Close,
         }
     })
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use net::keepalive::{self, Silence};
-use net::{BoxedStream, LINK_REQUESTS_MAX, Owner};
+use net::{BoxedStream, BudgetOwner, LINK_REQUESTS_MAX};
 use tokio::io::AsyncWrite;
 use tokio::sync::mpsc;
 
@@ -34,7 +34,7 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
 ) -> Result<(), Error> {
     let traffic = writer.traffic;
     let broker = writer.broker;
-    let account = broker.budgets.response_bytes.account(Owner::Process);
+    let account = broker.budgets.response_bytes.account(BudgetOwner::Process);
     let responses = async {
         // Most links have one request at a time. It stays out of the set, which would wake its own
         // task whenever that request waits.

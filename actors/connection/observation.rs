@@ -19,10 +19,10 @@ use uuid::Uuid;
 
 use super::edits;
 use crate::host::Host;
-use crate::host::faults::rules::{Action, ActiveRule, Edit};
+use crate::host::faults::rules::{ActiveRule, Edit, FaultAction};
 use crate::journal::{Frequency, now_ms, short_name};
 use crate::request::context::RequestContext;
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::started::{ClientReply, StartedRequest};
 
 /// Bounds the memory of one entry, and the time that a request spends on it.
 const PARTITIONS_MAX: usize = 1000;
@@ -30,7 +30,7 @@ const PARTITIONS_MAX: usize = 1000;
 /// A request that has not ended. Dropping it adds its entry to the journal, so that a request
 /// whose connection or node has ended is not missed.
 #[derive(Debug)]
-pub(crate) struct Observation {
+pub(crate) struct ObservedRequest {
     host: Arc<Host>,
     api: ApiKey,
     /// Only the drop takes it.
@@ -57,7 +57,7 @@ fn error_name(api: ApiKey, code: i16) -> String {
 
 /// Lets an observation, if there is one, end with its request.
 pub(crate) fn wrap(
-    observation: Option<Box<Observation>>,
+    observation: Option<Box<ObservedRequest>>,
     started: StartedRequest,
 ) -> StartedRequest {
     let Some(mut observation) = observation else { return started };
@@ -71,9 +71,12 @@ pub(crate) fn wrap(
     if is_closing { StartedRequest::Closing(observed) } else { StartedRequest::Later(observed) }
 }
 
-impl Observation {
+impl ObservedRequest {
     /// Begins to follow a request, if the cluster has a journal.
-    pub(crate) fn begin(context: &RequestContext, request: &Request) -> Option<Box<Observation>> {
+    pub(crate) fn begin(
+        context: &RequestContext,
+        request: &Request,
+    ) -> Option<Box<ObservedRequest>> {
         let host = &context.broker.host;
         host.peers.neighbours().journal()?;
         let api = request.api_key();
@@ -84,15 +87,15 @@ impl Observation {
         let host = Arc::clone(host);
         let entry = Some(entry);
         let frequency = Frequency::Ordinary;
-        let mut observation = Box::new(Observation { host, api, entry, frequency });
+        let mut observation = Box::new(ObservedRequest { host, api, entry, frequency });
         observation.note_names(scope);
         observation.note_request(request, context.version);
         Some(observation)
     }
 
     /// Notes a reply that is ready, and lets rules edit it.
-    pub(super) fn on_reply(&mut self, reply: &mut Reply) {
-        let Reply::Response(response) = reply else { return };
+    pub(super) fn on_reply(&mut self, reply: &mut ClientReply) {
+        let ClientReply::Response(response) = reply else { return };
         let are_armed = self.host.peers.injected().rules.are_armed();
         if let Some(entry) = self.entry.as_ref().filter(|_| are_armed) {
             edits::withhold_records(&self.host, entry, response);
@@ -101,7 +104,7 @@ impl Observation {
         if let Some(entry) = self.entry.as_ref().filter(|_| are_armed) {
             for rule in edits::apply(&self.host, entry, response) {
                 self.note_rule(&rule);
-                if let Action::Edit(Edit::PartitionError(code)) = rule.action {
+                if let FaultAction::Edit(Edit::PartitionError(code)) = rule.action {
                     self.note_error(None, code);
                 }
             }
@@ -109,8 +112,8 @@ impl Observation {
     }
 
     /// Ends the observation: the connection gets this reply.
-    pub(super) fn on_sent(mut self: Box<Self>, reply: &Reply) {
-        self.entry().responded = matches!(reply, Reply::Response(_));
+    pub(super) fn on_sent(mut self: Box<Self>, reply: &ClientReply) {
+        self.entry().responded = matches!(reply, ClientReply::Response(_));
     }
 
     /// Whether its response shows that it has stored or delivered nothing.
@@ -125,7 +128,7 @@ impl Observation {
 
     pub(super) fn note_rule(&mut self, rule: &ActiveRule) {
         self.entry().rule.clone_from(&rule.spec.name);
-        if rule.action != Action::Count {
+        if rule.action != FaultAction::Count {
             self.idle_if(false);
         }
     }
@@ -388,7 +391,7 @@ impl Observation {
     }
 }
 
-impl Drop for Observation {
+impl Drop for ObservedRequest {
     fn drop(&mut self) {
         if let Some((mut entry, journal)) =
             self.entry.take().zip(self.host.peers.neighbours().journal())

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::InFlight;
 use crate::request::broker::Broker;
-use crate::request::started::Reply;
+use crate::request::started::ClientReply;
 
 /// Runs a request together with the queued ones behind it that may overlap. Also returns the first
 /// request that may not.
@@ -16,7 +16,7 @@ pub(super) async fn run(
     first: Box<InFlight>,
     requests: &mut mpsc::Receiver<Box<InFlight>>,
     broker: &Broker,
-) -> (Vec<InFlight<Reply>>, Option<Box<InFlight>>) {
+) -> (Vec<InFlight<ClientReply>>, Option<Box<InFlight>>) {
     let mut running = Vec::new();
     let mut next = Some(first);
     while let Some(delivered) = next.as_mut().and_then(|request| request.delivered.take()) {

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use net::{FairSemaphore, Owner};
+use net::{BudgetOwner, FairSemaphore};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ pub(super) struct Pacing {
 
 #[derive(Debug, Default)]
 struct State {
-    owner: Option<Owner>,
+    owner: Option<BudgetOwner>,
     /// When the slice ends if the current poll lasts that long.
     ends_at: Option<Instant>,
 }
@@ -31,7 +31,7 @@ struct State {
 impl Pacing {
     /// Sets the account under which the connection queues. A connection without an account yields
     /// after each time slice, but does not queue.
-    pub(super) fn set_owner(&self, owner: Option<Owner>) {
+    pub(super) fn set_owner(&self, owner: Option<BudgetOwner>) {
         self.state.lock().owner = owner;
     }
 

@@ -22,7 +22,7 @@ use super::traffic::Traffic;
 use super::{Error, InFlight, cost};
 use crate::api::callers;
 use crate::request::broker::Broker;
-use crate::request::started::Reply;
+use crate::request::started::ClientReply;
 
 /// How often to check that a write makes progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -44,14 +44,14 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
     /// The socket failed, the client does not read, or not even an error can be encoded.
     pub(super) async fn respond(
         &mut self,
-        finished: InFlight<Reply>,
+        finished: InFlight<ClientReply>,
     ) -> Result<ControlFlow<()>, Error> {
         let InFlight { key, version, correlation_id, since, started: reply, charge, .. } =
             finished;
         let response = match reply {
-            Reply::Response(response) => response,
-            Reply::Nothing => return Ok(ControlFlow::Continue(())),
-            Reply::Close => return Ok(ControlFlow::Break(())),
+            ClientReply::Response(response) => response,
+            ClientReply::Nothing => return Ok(ControlFlow::Continue(())),
+            ClientReply::Close => return Ok(ControlFlow::Break(())),
         };
         let broker = self.broker;
         let account = &broker.budgets.response_bytes.account(charge.owner.clone());
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn unencodable_or_over_budget_response_becomes_an_error() {
-        let budget = net::Budget::new(COUNTED_BYTES_MIN * 2).account(net::Owner::Process);
+        let budget = net::Budget::new(COUNTED_BYTES_MIN * 2).account(net::BudgetOwner::Process);
         let listed = |bytes: usize, count: usize| {
             let mirror =
                 ListedMirror { source_bootstrap: "x".repeat(bytes), ..ListedMirror::default() };

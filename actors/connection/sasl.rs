@@ -17,10 +17,10 @@ use super::cost::{self, request_account};
 use super::holding::Holding;
 use super::{Error, InFlight, begin};
 use crate::request::context::RequestContext;
-use crate::request::login::{Login, LoginFailure, Stage};
+use crate::request::login::{Login, LoginFailure, LoginStage};
 use crate::request::session::Session;
-use crate::request::started::{Reply, StartedRequest};
-use crate::request::throttle::Throttle;
+use crate::request::started::{ClientReply, StartedRequest};
+use crate::request::throttle::ConnectionThrottle;
 use crate::runtime::login_threads;
 
 /// How long a client has for its first login.
@@ -74,7 +74,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
     let is_first = login.user().is_none();
     let mut response = respond(&login, frame, key, context, holding).await?;
     let mut flow = ControlFlow::Continue(());
-    if let Stage::Failed(failure) = login.stage() {
+    if let LoginStage::Failed(failure) = login.stage() {
         flow = ControlFlow::Break(());
         report(context, &failure);
         // Clients retry after a closed connection, but give up after an error code.
@@ -102,19 +102,19 @@ async fn respond(
 ) -> Result<Option<InFlight>, Error> {
     use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
     let stage = login.stage();
-    let unthrottled = Throttle::default();
-    let is_bare = matches!(stage, Stage::Exchange { is_bare: true, .. });
+    let unthrottled = ConnectionThrottle::default();
+    let is_bare = matches!(stage, LoginStage::Exchange { is_bare: true, .. });
     match (stage, key) {
         _ if is_bare => {
             let request = SaslAuthenticateRequest { auth_bytes: frame.bytes }.into();
             let wrapped = request_frame(&request, 0, 0, None).map_err(Error::Header)?;
             frame.bytes = wrapped.slice(PREFIX_BYTES..);
         }
-        (Stage::Start, Some(ApiVersions | SaslHandshake))
-        | (Stage::Exchange { .. }, Some(SaslHandshake | SaslAuthenticate))
-        | (Stage::LoggedIn { .. }, Some(SaslHandshake)) => {}
-        (Stage::LoggedIn { .. }, Some(SaslAuthenticate)) if login.admits(None) => {}
-        (Stage::Exchange { .. }, Some(ApiVersions)) => {
+        (LoginStage::Start, Some(ApiVersions | SaslHandshake))
+        | (LoginStage::Exchange { .. }, Some(SaslHandshake | SaslAuthenticate))
+        | (LoginStage::LoggedIn { .. }, Some(SaslHandshake)) => {}
+        (LoginStage::LoggedIn { .. }, Some(SaslAuthenticate)) if login.admits(None) => {}
+        (LoginStage::Exchange { .. }, Some(ApiVersions)) => {
             login.fail(LoginFailure::OutOfOrder);
             let error_code = ErrorCode::IllegalSaslState.code();
             let refusal = ApiVersionsResponse { error_code, ..Default::default() }.into();
@@ -122,13 +122,13 @@ async fn respond(
             return Ok(Some(InFlight { started: StartedRequest::Done(refusal), ..request }));
         }
         (stage, _) => {
-            let has_expired = matches!(stage, Stage::LoggedIn { .. });
+            let has_expired = matches!(stage, LoginStage::LoggedIn { .. });
             login.fail(if has_expired { LoginFailure::Expired } else { LoginFailure::OutOfOrder });
             return Ok(None);
         }
     }
     let request = begin(frame, context, holding, &unthrottled, false).await?;
-    let Reply::Response(response) = request.started.finish().await else { return Ok(None) };
+    let ClientReply::Response(response) = request.started.finish().await else { return Ok(None) };
     let version = if is_bare { BARE_VERSION } else { request.version };
     Ok(Some(InFlight { version, started: StartedRequest::Done(response), ..request }))
 }

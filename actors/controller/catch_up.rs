@@ -73,8 +73,8 @@ mod tests {
 
     use protocol::ids::{DirectoryId, NodeId};
     use raft::consensus::{
-        BoxFuture, ConsensusOptions, MemoryStore, ProgressPath, QuorumMember, RaftId, Store,
-        Transport, TransportError,
+        BoxFuture, ConsensusOptions, MemoryStore, ProgressPath, QuorumMember, RaftId,
+        StoreLocation, Transport, TransportError,
     };
     use storage::disk::Disk;
 
@@ -96,7 +96,7 @@ mod tests {
     }
 
     async fn start(store: &MemoryStore, progress: &ProgressPath) -> Consensus {
-        let store = Store::Memory(store.clone());
+        let store = StoreLocation::Memory(store.clone());
         let mut options = ConsensusOptions::new(RaftId(1), NodeId(1), store);
         options.progress = Some(progress.clone());
         Consensus::start(options, Arc::new(Nobody)).await.unwrap()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use config::{BrokerConfig, DynamicConfig};
-use net::Owner;
+use net::BudgetOwner;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::ids::{
@@ -87,9 +87,9 @@ impl IncomingRequest {
     }
 
     /// Whose account pays for it.
-    pub(super) fn owner(&self) -> Owner {
+    pub(super) fn owner(&self) -> BudgetOwner {
         let principal = self.envelope().and_then(|envelope| envelope.principal.as_deref());
-        principal.map_or(Owner::Process, |name| Owner::Principal(name.into()))
+        principal.map_or(BudgetOwner::Process, |name| BudgetOwner::Principal(name.into()))
     }
 
     /// How many new topic ids it may need: one for each of its topics, and one for an internal

@@ -22,7 +22,7 @@ use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::periodic_elections::PeriodicElections;
 use super::sessions::Sessions;
-use super::standby::StandbyState;
+use super::standby::ControllerStandby;
 use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -139,7 +139,7 @@ pub struct ControllerLeaderState {
     sessions: Sessions,
     callers: Callers,
     survivors: Survivors,
-    standby: StandbyState,
+    standby: ControllerStandby,
     mutation_quotas: MutationQuotas,
     pattern_threads: Arc<LongWork>,
     unclean_elections: PeriodicElections,
@@ -232,7 +232,7 @@ impl Worker for ControllerLeaderState {
             sessions,
             callers,
             survivors: Survivors::new(session),
-            standby: StandbyState::default(),
+            standby: ControllerStandby::default(),
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
             myself,
         })

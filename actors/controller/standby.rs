@@ -11,11 +11,11 @@ use self::staging_leases::StagingLeases;
 
 /// What the active controller keeps in memory only for a standby.
 #[derive(Debug, Default)]
-pub(super) struct StandbyState {
+pub(super) struct ControllerStandby {
     staging_leases: StagingLeases,
 }
 
-impl StandbyState {
+impl ControllerStandby {
     /// Sees every request before it is decided.
     pub(super) fn on_request(&mut self, image: &MetadataImage, request: &Request) {
         self.staging_leases.on_request(image, request);

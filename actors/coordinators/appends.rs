@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use coordinator::{CoordinatorRecord, Token, TransactionalAppend};
+use coordinator::{CoordinatorRecord, EffectToken, TransactionalAppend};
 use protocol::batch::BatchBuilder;
 use protocol::control::end_transaction_marker;
 use protocol::error_code::ErrorCode;
@@ -56,7 +56,7 @@ fn batches_like(empty: &BatchBuilder, records: &[CoordinatorRecord], now: Timest
 
 /// How an append ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AppendEnd {
     /// The records are below the high watermark.
     Committed,
     /// Nothing was written.
@@ -65,11 +65,11 @@ pub enum Outcome {
     Unknown(ErrorCode),
 }
 
-impl Outcome {
+impl AppendEnd {
     /// Converts a result of the partition.
-    pub fn of<T>(result: &Result<T, Error>) -> Outcome {
+    pub fn of<T>(result: &Result<T, Error>) -> AppendEnd {
         let error = match result {
-            Ok(_) => return Outcome::Committed,
+            Ok(_) => return AppendEnd::Committed,
             Err(error) => error,
         };
         let wrote_nothing = match error {
@@ -83,31 +83,35 @@ impl Outcome {
             | Error::Kafka { .. }
             | Error::Unreachable { .. } => false,
         };
-        if wrote_nothing { Outcome::Refused(error.code()) } else { Outcome::Unknown(error.code()) }
+        if wrote_nothing {
+            AppendEnd::Refused(error.code())
+        } else {
+            AppendEnd::Unknown(error.code())
+        }
     }
 }
 
 /// Reports outcomes in the order of the appends, whatever order they arrive in.
 #[derive(Debug, Default)]
 pub struct Reports {
-    waiting: VecDeque<(Token, Option<Outcome>)>,
+    waiting: VecDeque<(EffectToken, Option<AppendEnd>)>,
 }
 
 impl Reports {
     /// Adds an append in progress.
-    pub fn begin(&mut self, token: Token) {
+    pub fn begin(&mut self, token: EffectToken) {
         self.waiting.push_back((token, None));
     }
 
     /// Sets the outcome of an append.
-    pub fn end(&mut self, token: Token, outcome: Outcome) {
+    pub fn end(&mut self, token: EffectToken, outcome: AppendEnd) {
         if let Some(place) = self.waiting.iter_mut().find(|(waiting, _)| *waiting == token) {
             place.1 = Some(outcome);
         }
     }
 
     /// The next outcome in order, if it is known.
-    pub fn pop(&mut self) -> Option<(Token, Outcome)> {
+    pub fn pop(&mut self) -> Option<(EffectToken, AppendEnd)> {
         let (token, outcome) = *self.waiting.front()?;
         let outcome = outcome?;
         self.waiting.pop_front();
@@ -157,10 +161,10 @@ impl Drop for AppendGuard {
 }
 
 /// Makes a committed append durable on the leader, whose log then wins after a power cut.
-pub(super) async fn sync(host: &Host, partition: &PartitionHandle) -> Outcome {
+pub(super) async fn sync(host: &Host, partition: &PartitionHandle) -> AppendEnd {
     match partition.shared().sync_log(host, Offset(i64::MAX)).await {
-        Ok(_) => Outcome::Committed,
-        Err(error) => Outcome::Unknown(error.code()),
+        Ok(_) => AppendEnd::Committed,
+        Err(error) => AppendEnd::Unknown(error.code()),
     }
 }
 
@@ -171,14 +175,14 @@ mod tests {
     #[test]
     fn append_results_are_reported_in_order() {
         let mut reports = Reports::default();
-        reports.begin(Token(1));
-        reports.begin(Token(2));
-        reports.end(Token(2), Outcome::Committed);
+        reports.begin(EffectToken(1));
+        reports.begin(EffectToken(2));
+        reports.end(EffectToken(2), AppendEnd::Committed);
         assert_eq!(reports.pop(), None);
-        reports.end(Token(1), Outcome::Refused(ErrorCode::NotEnoughReplicas));
-        let refused = Outcome::Refused(ErrorCode::NotEnoughReplicas);
-        assert_eq!(reports.pop(), Some((Token(1), refused)));
-        assert_eq!(reports.pop(), Some((Token(2), Outcome::Committed)));
+        reports.end(EffectToken(1), AppendEnd::Refused(ErrorCode::NotEnoughReplicas));
+        let refused = AppendEnd::Refused(ErrorCode::NotEnoughReplicas);
+        assert_eq!(reports.pop(), Some((EffectToken(1), refused)));
+        assert_eq!(reports.pop(), Some((EffectToken(2), AppendEnd::Committed)));
         assert!(reports.is_empty());
     }
 

@@ -12,18 +12,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator::events::Events;
 use coordinator::standby::Call;
-use coordinator::{Effect, Machine, Markers, RequestId, Token};
+use coordinator::{CoordinatorEffect, EffectToken, Machine, Markers, RequestId};
 use net::Grant;
 use protocol::ids::{LeaderEpoch, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
-use super::appends::{self, Outcome, Reports};
+use super::appends::{self, AppendEnd, Reports};
 use super::load;
 use super::load_source::LoadSource;
 use super::markers::MarkerSender;
-use super::sender::Sender;
+use super::sender::CommandSender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use super::standby;
@@ -50,7 +50,7 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
     Request {
         command: M::Command,
         /// `None` for the cluster's own commands.
-        sender: Option<Sender>,
+        sender: Option<CommandSender>,
         /// Admission, held until the response.
         permit: Grant,
         /// Receives the response, at once or much later.
@@ -72,15 +72,15 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         /// The generation in which it was made.
         generation: u64,
         /// Which append.
-        token: Token,
-        outcome: Outcome,
+        token: EffectToken,
+        outcome: AppendEnd,
     },
     /// The markers of a transaction are written.
     MarkersWritten {
         /// The generation in which they were sent.
         generation: u64,
         /// Which markers.
-        token: Token,
+        token: EffectToken,
     },
     /// A call to the source of a standby has ended.
     Standby(standby::CallEnded),
@@ -149,7 +149,7 @@ struct Serving<M: ShardMachine> {
     timers: Timers<M::Timer>,
     reports: Reports,
     /// The tasks for markers and calls. They end with the state machine that waits for them.
-    tasks: BTreeMap<Token, AbortOnDrop>,
+    tasks: BTreeMap<EffectToken, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
 }
@@ -238,7 +238,13 @@ fn start_load<M: ShardMachine>(
 
 impl<M: ShardMachine> CoordinatorShardState<M> {
     /// Has a request return once it is its sender's turn. The shard serves others meanwhile.
-    fn defer(&self, command: M::Command, mut sender: Sender, permit: Grant, reply: ShardReply<M>) {
+    fn defer(
+        &self,
+        command: M::Command,
+        mut sender: CommandSender,
+        permit: Grant,
+        reply: ShardReply<M>,
+    ) {
         let myself = self.myself.clone();
         self.host.runtimes.spawn_data(async move {
             sender.wait_for_turn().await;
@@ -328,7 +334,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         })));
     }
 
-    fn on_append_ended(&mut self, generation: u64, token: Token, outcome: Outcome) {
+    fn on_append_ended(&mut self, generation: u64, token: EffectToken, outcome: AppendEnd) {
         if generation != self.generation {
             return;
         }
@@ -339,9 +345,9 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             && let Some((token, outcome)) = serving.reports.pop()
         {
             let result = match outcome {
-                Outcome::Committed => Ok(()),
-                Outcome::Refused(code) => Err(code),
-                Outcome::Unknown(code) => {
+                AppendEnd::Committed => Ok(()),
+                AppendEnd::Refused(code) => Err(code),
+                AppendEnd::Unknown(code) => {
                     tracing::info!(
                         kind = ?M::KIND, partition = %self.source.partition, ?code,
                         "an append may or may not be in the log: reloading the coordinator"
@@ -354,7 +360,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
     }
 
-    fn on_markers_written(&mut self, generation: u64, token: Token) {
+    fn on_markers_written(&mut self, generation: u64, token: EffectToken) {
         if generation == self.generation
             && let Phase::Serving(serving) = &mut self.phase
         {
@@ -417,7 +423,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.to_remove.extend(std::mem::take(&mut self.removing).into_values());
         if let Phase::Serving(serving) = &mut self.phase {
             for effect in serving.machine.on_resigned() {
-                if let Effect::Reply { to, response } = effect {
+                if let CoordinatorEffect::Reply { to, response } = effect {
                     self.reply(to, response);
                 }
             }
@@ -427,7 +433,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
     }
 
-    fn execute(&mut self, effects: Vec<Effect<M::Response, M::Timer>>) {
+    fn execute(&mut self, effects: Vec<CoordinatorEffect<M::Response, M::Timer>>) {
         // Before the replies, so that an event precedes the requests that follow from it.
         if let Some(journal) = self.host.peers.neighbours().journal()
             && let Phase::Serving(serving) = &mut self.phase
@@ -437,25 +443,29 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => {
+                CoordinatorEffect::Append { records, token } => {
                     let batches = appends::batches(&records, self.host.clock.wall_time());
                     self.append(batches, TransactionGuard::None, token);
                 }
-                Effect::AppendTransactional { append, token } => {
+                CoordinatorEffect::AppendTransactional { append, token } => {
                     let (batches, guard) =
                         appends::transactional(&append, self.host.clock.wall_time());
                     self.append(batches, guard, token);
                 }
-                Effect::Reply { to, response } => self.reply(to, response),
-                Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
-                Effect::Standby { call, token } => self.start_standby_call(*call, token),
-                Effect::SetTimer { timer, after_ms } => {
+                CoordinatorEffect::Reply { to, response } => self.reply(to, response),
+                CoordinatorEffect::WriteMarkers { markers, token } => {
+                    self.write_markers(markers, token)
+                }
+                CoordinatorEffect::Standby { call, token } => {
+                    self.start_standby_call(*call, token)
+                }
+                CoordinatorEffect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
                         serving.timers.set(timer, at);
                     }
                 }
-                Effect::CancelTimer { timer } => {
+                CoordinatorEffect::CancelTimer { timer } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         serving.timers.cancel(&timer);
                     }
@@ -465,7 +475,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.schedule_wake();
     }
 
-    fn append(&mut self, batches: Bytes, guard: TransactionGuard, token: Token) {
+    fn append(&mut self, batches: Bytes, guard: TransactionGuard, token: EffectToken) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
@@ -495,7 +505,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             };
             let outcome = match to_sync.filter(|_| result.is_ok()) {
                 Some(partition) => appends::sync(&host, &partition).await,
-                None => Outcome::of(&result),
+                None => AppendEnd::of(&result),
             };
             drop(in_flight);
             let ended = CoordinatorShardMsg::AppendEnded { generation, token, outcome };
@@ -505,7 +515,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         });
     }
 
-    fn write_markers(&mut self, markers: Markers, token: Token) {
+    fn write_markers(&mut self, markers: Markers, token: EffectToken) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
@@ -522,7 +532,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
 
-    fn start_standby_call(&mut self, call: Call, token: Token) {
+    fn start_standby_call(&mut self, call: Call, token: EffectToken) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };

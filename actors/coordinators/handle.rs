@@ -7,13 +7,13 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{BoxFuture, Budget, Owner};
+use net::{BoxFuture, Budget, BudgetOwner};
 use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
 
 use super::appends::InFlight;
 use super::coordinator_shard::CoordinatorShardMsg;
-use super::sender::Sender;
+use super::sender::CommandSender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use crate::error::{ActorRefusal, Error};
@@ -70,14 +70,15 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     /// Like [`CoordinatorShardHandle::call`], and charges the coordinator's time to `sender`.
     pub(crate) async fn call_for(
         &self,
-        sender: Option<Sender>,
+        sender: Option<CommandSender>,
         command: M::Command,
         timeout: Duration,
     ) -> Result<M::Response, Error> {
         let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
             let gone = || Error::from(ActorRefusal::NotCoordinator);
-            let owner = sender.as_ref().map_or(Owner::Process, |sender| sender.owner().clone());
+            let owner =
+                sender.as_ref().map_or(BudgetOwner::Process, |sender| sender.owner().clone());
             let mut permit = self.requests.account(owner).grant();
             permit.grow(1).await;
             let message = |reply| CoordinatorShardMsg::Request { command, sender, permit, reply };

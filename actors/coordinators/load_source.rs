@@ -6,14 +6,14 @@ use protocol::ids::{LeaderEpoch, TopicIdPartition};
 
 use super::appends::InFlight;
 use crate::host::Host;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 
 /// What to load, and from where.
 #[derive(Debug, Clone)]
 pub struct LoadSource {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The partition of the internal topic.
     pub partition: TopicIdPartition,
     /// The leader epoch in which this node leads it.

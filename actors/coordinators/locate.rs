@@ -19,16 +19,16 @@ use super::shard_machine::ShardMachine;
 use super::{ShardId, ShardKind};
 use crate::error::ActorRefusal;
 use crate::host::Host;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::runtime::batcher::Batcher;
-use crate::supervision::registry::Running;
+use crate::supervision::registry::RunningActors;
 
 /// This node's coordinators, and what is needed to reach those of other nodes.
 #[derive(Debug, Clone)]
 pub struct Shards {
     pub host: Arc<Host>,
     /// The coordinators that run here.
-    pub running: Running<ShardId, ShardHandle>,
+    pub running: RunningActors<ShardId, ShardHandle>,
     /// Reads of mirror states on their way to coordinators.
     pub(super) state_reads: StateBatcher<(), StoredState>,
     /// The same for writes.
@@ -40,7 +40,7 @@ pub(super) type StateBatcher<T, R> = Batcher<(String, NodeId), T, Result<R, Erro
 
 impl Shards {
     /// The coordinators of the node `host`.
-    pub(crate) fn new(host: Arc<Host>, running: Running<ShardId, ShardHandle>) -> Shards {
+    pub(crate) fn new(host: Arc<Host>, running: RunningActors<ShardId, ShardHandle>) -> Shards {
         Shards { host, running, state_reads: Batcher::default(), state_writes: Batcher::default() }
     }
 }
@@ -214,9 +214,12 @@ pub(crate) fn automatic_topic(config: &config::BrokerConfig, name: &str) -> Crea
 async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
     let topic = automatic_topic(&host.config, kind.topic());
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let result =
-        controller_client::forward(host, Forwarding::default(), &Request::CreateTopics(request))
-            .await;
+    let result = controller_client::forward(
+        host,
+        ForwardingInfo::default(),
+        &Request::CreateTopics(request),
+    )
+    .await;
     let (code, why) = match result {
         Ok(Response::CreateTopics(response)) => match response.topics.into_iter().next() {
             Some(topic) => (ErrorCode::from_code(topic.error_code), topic.error_message),

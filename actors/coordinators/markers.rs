@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::host::Host;
 use crate::host::leader_client;
-use crate::runtime::batcher::{Batch, Batcher};
+use crate::runtime::batcher::{Batcher, RequestBatch};
 use crate::runtime::retries::Retries;
 
 /// Timeout for one request. A leader may have to wait until a follower has left the ISR.
@@ -124,7 +124,7 @@ impl MarkerSender {
 async fn send(
     host: Arc<Host>,
     leader: NodeId,
-    mut batch: Batch<WritableTxnMarker, ErrorCode, MarkerId>,
+    mut batch: RequestBatch<WritableTxnMarker, ErrorCode, MarkerId>,
 ) {
     let items = batch.items();
     let leads = |image: &MetadataImage| {

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 use super::locate::StateBatcher;
 use super::{ShardId, ShardKind, Shards, locate, served_states as served};
 use crate::host::leader_client;
-use crate::runtime::batcher::Batch;
+use crate::runtime::batcher::RequestBatch;
 use crate::runtime::join::join_many;
 use crate::runtime::retries::Retries;
 
@@ -285,7 +285,7 @@ async fn send<O: Operation>(
     shards: Shards,
     mirror: String,
     node: NodeId,
-    mut batch: Batch<O::Row, Result<O::Output, ErrorCode>>,
+    mut batch: RequestBatch<O::Row, Result<O::Output, ErrorCode>>,
 ) {
     let image = shards.host.image();
     let rows = batch.items();

@@ -7,10 +7,10 @@ use protocol::ids::TopicIdPartition;
 
 use super::{ShardId, ShardKind, Shards, locate};
 use crate::Error;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 
 /// Prunes all logs at the configured interval. After a failure, the next round tries again.
-pub(crate) async fn prune_for_ever(shards: Shards, partitions: Partitions) {
+pub(crate) async fn prune_for_ever(shards: Shards, partitions: RunningPartitions) {
     loop {
         tokio::time::sleep(shards.host.config.groups.share.prune_interval).await;
         for (ShardId { kind, partition }, _) in shards.running.entries() {
@@ -27,7 +27,7 @@ pub(crate) async fn prune_for_ever(shards: Shards, partitions: Partitions) {
 
 async fn prune(
     shards: &Shards,
-    partitions: &Partitions,
+    partitions: &RunningPartitions,
     id: TopicIdPartition,
 ) -> Result<(), Error> {
     let Ok(shard) = locate::shard::<ShareMachine>(shards, id.partition) else { return Ok(()) };

@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{OnlyPermit, Owner};
+use net::{BudgetOwner, OnlyPermit};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -43,38 +43,45 @@ impl Effort {
 pub(crate) type TimeMeter = Box<dyn FnOnce(Duration) + Send>;
 
 /// The client that pays for one command.
-pub struct Sender {
+pub struct CommandSender {
     accounts: Arc<SlowAccounts>,
-    owner: Owner,
+    owner: BudgetOwner,
     meter: Option<TimeMeter>,
     effort: Effort,
     turn: Option<OnlyPermit>,
     delivered: Option<CancellationToken>,
 }
 
-impl Sender {
+impl CommandSender {
     pub(crate) fn new(
         accounts: Arc<SlowAccounts>,
-        owner: Owner,
+        owner: BudgetOwner,
         meter: Option<TimeMeter>,
     ) -> Self {
-        Sender { accounts, owner, meter, effort: Effort::Unknown, turn: None, delivered: None }
+        CommandSender {
+            accounts,
+            owner,
+            meter,
+            effort: Effort::Unknown,
+            turn: None,
+            delivered: None,
+        }
     }
 
     /// Sets a token that is cancelled once no later command can overtake this one.
-    pub(crate) fn with_delivered(self, delivered: Option<CancellationToken>) -> Sender {
-        Sender { delivered, ..self }
+    pub(crate) fn with_delivered(self, delivered: Option<CancellationToken>) -> CommandSender {
+        CommandSender { delivered, ..self }
     }
 
-    pub(super) fn with_effort(self, effort: Effort) -> Sender {
-        Sender { effort, ..self }
+    pub(super) fn with_effort(self, effort: Effort) -> CommandSender {
+        CommandSender { effort, ..self }
     }
 
-    pub(super) fn owner(&self) -> &Owner {
+    pub(super) fn owner(&self) -> &BudgetOwner {
         &self.owner
     }
 
-    /// Whether the command needs [`Sender::wait_for_turn`] first.
+    /// Whether the command needs [`CommandSender::wait_for_turn`] first.
     pub(super) fn must_wait(&self) -> bool {
         match self.effort {
             Effort::Small => false,
@@ -114,15 +121,15 @@ mod tests {
     use super::*;
     use crate::limits::slow_accounts::SLOW_PERIOD_FACTOR;
 
-    fn sender(accounts: &Arc<SlowAccounts>, name: &str) -> Sender {
-        Sender::new(Arc::clone(accounts), Owner::Principal(name.into()), None)
+    fn sender(accounts: &Arc<SlowAccounts>, name: &str) -> CommandSender {
+        CommandSender::new(Arc::clone(accounts), BudgetOwner::Principal(name.into()), None)
     }
 
     #[tokio::test(start_paused = true)]
     async fn slow_command_makes_only_its_account_wait_and_only_for_a_while() {
         let accounts = Arc::<SlowAccounts>::default();
         let must_wait = || ["a", "b"].map(|name| sender(&accounts, name).must_wait());
-        accounts.add(Owner::Principal("a".into()), SLOW);
+        accounts.add(BudgetOwner::Principal("a".into()), SLOW);
         assert_eq!(must_wait(), [true, false]);
         assert!(!sender(&accounts, "a").with_effort(Effort::Small).must_wait());
         tokio::time::advance(SLOW * SLOW_PERIOD_FACTOR).await;

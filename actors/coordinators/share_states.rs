@@ -2,7 +2,7 @@
 
 use coordinator::record_form::repeats_too_much;
 use coordinator::shares::{
-    NO_STATE, Operation, ShareKey, ShareMachine, ShareResult, ShareState, ShareStateCommand,
+    NO_STATE, ShareKey, ShareMachine, ShareOperation, ShareResult, ShareState, ShareStateCommand,
 };
 use coordinator::state_batches;
 use futures_util::future::join_all;
@@ -28,17 +28,17 @@ const CONCURRENT_MAX: usize = 128;
 /// # Errors
 /// The coordinator's refusal, or COORDINATOR_NOT_AVAILABLE after the timeout. In the latter case
 /// the operation may still take effect.
-pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> ShareResult {
+pub async fn call(shards: &Shards, key: &ShareKey, operation: ShareOperation) -> ShareResult {
     let host = &shards.host;
     let timeout = host.config.groups.share.write_timeout;
     let deadline = Instant::now() + timeout;
     let mut retries = RETRIES;
-    if matches!(operation, Operation::Initialize { .. } | Operation::Copy { .. }) {
+    if matches!(operation, ShareOperation::Initialize { .. } | ShareOperation::Copy { .. }) {
         let created = Box::pin(locate::ensure_topic(host, ShardKind::Share, timeout)).await;
         created.or(Err(ErrorCode::CoordinatorNotAvailable))?;
     }
     let lacks_topic = || locate::partition_count(&host.image(), ShardKind::Share).is_none();
-    if matches!(operation, Operation::Summarize | Operation::Delete) && lacks_topic() {
+    if matches!(operation, ShareOperation::Summarize | ShareOperation::Delete) && lacks_topic() {
         return Ok(ShareState::none());
     }
     loop {
@@ -85,7 +85,7 @@ fn is_retriable(shards: &Shards, key: &ShareKey, code: ErrorCode) -> bool {
 /// Runs each operation with [`call`], and returns the results in the order of the operations.
 pub async fn call_all(
     shards: &Shards,
-    operations: Vec<(ShareKey, Operation)>,
+    operations: Vec<(ShareKey, ShareOperation)>,
 ) -> Vec<ShareResult> {
     if operations.first().is_some_and(|(key, _)| repeats_too_much(&key.group, operations.len())) {
         return vec![Err(ErrorCode::InvalidGroupId); operations.len()];
@@ -102,14 +102,14 @@ pub async fn call_all(
 pub(crate) async fn call_here(
     shards: &Shards,
     key: ShareKey,
-    operation: Operation,
+    operation: ShareOperation,
 ) -> ShareResult {
     let image = shards.host.image();
     let count =
         locate::partition_count(&image, ShardKind::Share).ok_or(ErrorCode::NotCoordinator)?;
     let shard = locate::shard::<ShareMachine>(shards, key.coordinator(count));
     let shard = shard.map_err(|refusal| crate::Error::from(refusal).code())?;
-    if operation != Operation::Delete && image.topics.partition(key.id()).is_none() {
+    if operation != ShareOperation::Delete && image.topics.partition(key.id()).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     let timeout = shards.host.config.groups.share.write_timeout;
@@ -123,7 +123,7 @@ fn coordinator_of(image: &MetadataImage, key: &ShareKey) -> Option<NodeId> {
 }
 
 /// The request that runs an operation on another node.
-fn to_request(key: &ShareKey, operation: &Operation) -> Request {
+fn to_request(key: &ShareKey, operation: &ShareOperation) -> Request {
     // Builds a request with one topic and one partition, and sets these fields of the partition.
     macro_rules! request {
         ($message:ident { $($field:ident: $value:expr),* }) => {{
@@ -140,28 +140,32 @@ fn to_request(key: &ShareKey, operation: &Operation) -> Request {
         }};
     }
     match operation {
-        Operation::Initialize { state_epoch, start_offset }
-        | Operation::Copy { state_epoch, start_offset, .. } => {
+        ShareOperation::Initialize { state_epoch, start_offset }
+        | ShareOperation::Copy { state_epoch, start_offset, .. } => {
             request!(InitializeShareGroupStateRequest {
                 state_epoch: *state_epoch,
                 start_offset: *start_offset,
-                is_copy: matches!(operation, Operation::Copy { .. }),
-                is_raised: matches!(operation, Operation::Copy { is_raised: true, .. })
+                is_copy: matches!(operation, ShareOperation::Copy { .. }),
+                is_raised: matches!(operation, ShareOperation::Copy { is_raised: true, .. })
             })
         }
-        Operation::Read { leader_epoch, epoch_starts } => request!(ReadShareGroupStateRequest {
-            leader_epoch: *leader_epoch,
-            epoch_starts: epoch_starts.clone()
-        }),
-        Operation::Write(change) => request!(WriteShareGroupStateRequest {
+        ShareOperation::Read { leader_epoch, epoch_starts } => {
+            request!(ReadShareGroupStateRequest {
+                leader_epoch: *leader_epoch,
+                epoch_starts: epoch_starts.clone()
+            })
+        }
+        ShareOperation::Write(change) => request!(WriteShareGroupStateRequest {
             state_epoch: change.state_epoch,
             leader_epoch: change.leader_epoch,
             start_offset: change.start_offset,
             delivery_complete_count: change.complete_count,
             state_batches: state_batches!(change.batches => write_share_group_state_request)
         }),
-        Operation::Summarize => request!(ReadShareGroupStateSummaryRequest { leader_epoch: -1 }),
-        Operation::Delete => request!(DeleteShareGroupStateRequest {}),
+        ShareOperation::Summarize => {
+            request!(ReadShareGroupStateSummaryRequest { leader_epoch: -1 })
+        }
+        ShareOperation::Delete => request!(DeleteShareGroupStateRequest {}),
     }
 }
 

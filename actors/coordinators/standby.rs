@@ -7,7 +7,7 @@ pub(crate) mod unfinished;
 
 use std::sync::Arc;
 
-use coordinator::Token;
+use coordinator::EffectToken;
 use coordinator::standby::{Call, CallResult};
 use futures_util::future::BoxFuture;
 
@@ -24,7 +24,7 @@ pub(crate) use forwarding::SourceCoordinators;
 pub struct CallEnded {
     /// The shard's generation in which it began.
     pub(super) generation: u64,
-    pub(super) token: Token,
+    pub(super) token: EffectToken,
     pub(super) result: CallResult,
 }
 

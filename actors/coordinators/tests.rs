@@ -39,10 +39,10 @@ use protocol::messages::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::sender::Sender;
+use super::sender::CommandSender;
 use super::{ShardHandle, ShardId, ShardKind, Shards, locate, mirror_states, served_states};
 use crate::api;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::LinkMode;
 use crate::limits::sizes::SHARD_REQUESTS_MAX;
 use crate::process::ProcessHandle;
@@ -50,7 +50,7 @@ use crate::process::dev::{DevCluster, DevSpec, World};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const GROUP: &str = "readers";
@@ -116,7 +116,7 @@ async fn create_topic(cluster: &DevCluster, name: &str, partitions: i32) -> Topi
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let request = Request::CreateTopics(request);
-    controller_client::forward(&any.host, Forwarding::default(), &request).await.unwrap();
+    controller_client::forward(&any.host, ForwardingInfo::default(), &request).await.unwrap();
     for broker in cluster.brokers().values() {
         assert!(
             broker.host.wait_for_image(WAIT_TIMEOUT, |i| i.topics.by_name(name).is_some()).await
@@ -303,7 +303,7 @@ async fn group_lives_through_a_crash_of_its_coordinator(name: &str, links: LinkM
             .await;
     assert_eq!(listed.groups[0].group_id, GROUP);
     // While a coordinator is still starting, the list would be incomplete.
-    let none: Registry<ShardId, ShardHandle> = Registry::default();
+    let none: ActorRegistry<ShardId, ShardHandle> = ActorRegistry::default();
     let shards = Shards::new(Arc::clone(&node.host), none.running());
     let starting = Broker::new(
         node.controller.clone(),
@@ -440,9 +440,13 @@ async fn delete_topic(cluster: &DevCluster, name: &str) {
         ..DeleteTopicsRequest::default()
     };
     let any = cluster.brokers().values().next().unwrap();
-    controller_client::forward(&any.host, Forwarding::default(), &Request::DeleteTopics(request))
-        .await
-        .unwrap();
+    controller_client::forward(
+        &any.host,
+        ForwardingInfo::default(),
+        &Request::DeleteTopics(request),
+    )
+    .await
+    .unwrap();
 }
 
 /// The topics of which a node's coordinator stores the group's offsets.
@@ -521,7 +525,7 @@ async fn prepare_mirror(cluster: &DevCluster, topic_id: TopicId, partitions: i32
         ..CreateMirrorRequest::default()
     };
     let request = Request::CreateMirror(request);
-    controller_client::forward(&any.host, Forwarding::default(), &request).await.unwrap();
+    controller_client::forward(&any.host, ForwardingInfo::default(), &request).await.unwrap();
     let partitions =
         (0..partitions).map(|index| BumpPartition { partition_index: index, min_leader_epoch: 3 });
     let topics = vec![BumpTopic { topic_id: topic_id.0, partitions: partitions.collect() }];
@@ -757,9 +761,10 @@ async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
     committed(&cluster).await;
     let node = coordinator(&cluster).await;
     let shard = locate::group_shard(&node.shards, GROUP).unwrap();
-    let owner = |name: &str| net::Owner::Principal(name.into());
-    let sender =
-        |name: &str| Sender::new(Arc::clone(&node.budgets.slow_accounts), owner(name), None);
+    let owner = |name: &str| net::BudgetOwner::Principal(name.into());
+    let sender = |name: &str| {
+        CommandSender::new(Arc::clone(&node.budgets.slow_accounts), owner(name), None)
+    };
     let describe = |name: &str, timeout: Duration| {
         let command = GroupCommand::DescribeGroup { group_id: GROUP.to_owned(), api_version: 5 };
         Box::pin(shard.call_for(Some(sender(name)), command, timeout))

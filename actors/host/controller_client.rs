@@ -75,7 +75,7 @@ const FORWARD_BYTES_MAX: usize = 4 << 20;
 
 /// What a broker adds to a client's request when forwarding it.
 #[derive(Debug, Clone, Default)]
-pub struct Forwarding {
+pub struct ForwardingInfo {
     /// The client's principal; `None` if this process is the caller.
     pub principal: Option<String>,
     /// The client's IP address.
@@ -97,7 +97,7 @@ pub struct Forwarding {
 /// No leader responded in time, or the leader could not decode the request.
 pub async fn forward(
     host: &Arc<Host>,
-    forwarding: Forwarding,
+    forwarding: ForwardingInfo,
     request: &Request,
 ) -> Result<Response, Error> {
     let key = request.api_key();

@@ -28,7 +28,7 @@ use raft::generation;
 use storage::disk::Disk;
 use uuid::Uuid;
 
-use crate::host::Identity;
+use crate::host::NodeIdentity;
 use crate::runtime::entropy::Entropy;
 
 const FILE: &str = "meta.properties";
@@ -197,8 +197,8 @@ impl MetaProperties {
     }
 
     /// The identity of the node whose file this is.
-    pub(crate) fn identity(&self, initial_users: raft::ScramImage) -> Identity {
-        Identity {
+    pub(crate) fn identity(&self, initial_users: raft::ScramImage) -> NodeIdentity {
+        NodeIdentity {
             cluster_id: self.cluster_id.clone(),
             node_id: NodeId(self.node_id),
             directory_id: self.directory_id,

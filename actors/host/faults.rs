@@ -10,12 +10,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use chaos_api::{Command, DiskFault, Endpoint, NodeRef};
-use net::route::{Condition, Cut, Direction, Route};
+use net::route::{Cut, Direction, LinkCondition, LinkRoute};
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
-use storage::disk::{Fault, FaultSwitch};
+use storage::disk::{FaultSwitch, InjectedFault};
 
-use rules::Rules;
+use rules::FaultRules;
 
 /// One end of a link.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +76,7 @@ pub struct InjectedFaults {
     directions: Mutex<BTreeMap<(Party, Party), Arc<Direction>>>,
     disks: Mutex<BTreeMap<NodeId, Arc<FaultSwitch>>>,
     /// For the requests of clients.
-    pub rules: Rules,
+    pub rules: FaultRules,
 }
 
 impl InjectedFaults {
@@ -92,23 +92,26 @@ impl InjectedFaults {
     }
 
     /// A route on which `near` applies the faults of both directions.
-    pub fn route(&self, near: Party, far: Party) -> Route {
+    pub fn route(&self, near: Party, far: Party) -> LinkRoute {
         let outbound = self.direction(near.clone(), far.clone());
-        Route { outbound, inbound: self.direction(far, near) }
+        LinkRoute { outbound, inbound: self.direction(far, near) }
     }
 
     /// The route of a socket between nodes. Each applies only the faults of what it sends, so that
     /// a delay counts once, whether or not they share a process.
-    pub(crate) fn socket_route(&self, near: NodeId, far: NodeId) -> Route {
-        Route { outbound: self.direction(Party::Node(near), Party::Node(far)), ..Route::default() }
+    pub(crate) fn socket_route(&self, near: NodeId, far: NodeId) -> LinkRoute {
+        LinkRoute {
+            outbound: self.direction(Party::Node(near), Party::Node(far)),
+            ..LinkRoute::default()
+        }
     }
 
     /// The route that the calls of `near` to `far` take in addition to that of all their traffic.
     /// A cut stops these connections in both directions, because a leader sends on its follower's
     /// replication stream without waiting for a request.
-    pub(crate) fn dial_route(&self, near: NodeId, far: NodeId) -> Route {
+    pub(crate) fn dial_route(&self, near: NodeId, far: NodeId) -> LinkRoute {
         let calls = self.direction(Party::Dialer(near), Party::Node(far));
-        Route { outbound: Arc::clone(&calls), inbound: calls }
+        LinkRoute { outbound: Arc::clone(&calls), inbound: calls }
     }
 
     /// The switch for the disk of a node's logs.
@@ -125,7 +128,7 @@ impl InjectedFaults {
     pub fn active(&self) -> Vec<ActiveFault> {
         let mut faults = Vec::new();
         for ((from, to), direction) in self.directions.lock().iter() {
-            let Condition { cut, delay } = direction.condition();
+            let LinkCondition { cut, delay } = direction.condition();
             let cut = cut.map(|cut| match cut {
                 Cut::Silent => format!("cut {}", from.link_to(to)),
                 Cut::Reset => format!("cut {} (reset)", from.link_to(to)),
@@ -139,9 +142,11 @@ impl InjectedFaults {
         }
         for (node, switch) in self.disks.lock().iter() {
             let description = match switch.get() {
-                Some(Fault::Full) => format!("disk {node} full"),
-                Some(Fault::Slow(delay)) => format!("disk {node} slow ({} ms)", delay.as_millis()),
-                Some(Fault::Failing) => format!("disk {node} failing"),
+                Some(InjectedFault::Full) => format!("disk {node} full"),
+                Some(InjectedFault::Slow(delay)) => {
+                    format!("disk {node} slow ({} ms)", delay.as_millis())
+                }
+                Some(InjectedFault::Failing) => format!("disk {node} failing"),
                 None => continue,
             };
             let node = NodeRef::Id(node.0);
@@ -156,7 +161,7 @@ impl InjectedFaults {
     pub fn clear(&self) -> Vec<String> {
         let mut lines = self.describe();
         for direction in self.directions.lock().values() {
-            direction.change(|condition| *condition = Condition::default());
+            direction.change(|condition| *condition = LinkCondition::default());
         }
         self.disks.lock().values().for_each(|switch| switch.set(None));
         lines.extend(self.rules.remove(|_| true).iter().map(|name| format!("rule {name}")));

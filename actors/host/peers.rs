@@ -9,10 +9,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use config::HostPort;
-use net::route::Route;
+use net::route::LinkRoute;
 use net::{
-    AddressBook, BoxFuture, BoxedStream, Faults, FaultyLink, LinkError, PeerLink, Reconnecting,
-    TcpLink, TcpLinkOptions,
+    AddressBook, BoxFuture, BoxedStream, FaultyLink, LinkError, LinkFaults, PeerLink,
+    Reconnecting, TcpLink, TcpLinkOptions,
 };
 use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
@@ -102,7 +102,7 @@ pub struct Neighbours {
     source_connector: Mutex<Option<Arc<dyn net::Connector>>>,
     nodes: Mutex<BTreeMap<NodeId, Weak<dyn PeerService>>>,
     addresses: Mutex<BTreeMap<NodeId, NodeAddresses>>,
-    faults: Mutex<BTreeMap<(NodeId, NodeId), Faults>>,
+    faults: Mutex<BTreeMap<(NodeId, NodeId), LinkFaults>>,
 }
 
 impl fmt::Debug for Neighbours {
@@ -159,11 +159,11 @@ impl Neighbours {
     }
 
     /// The switch with which tests lose, duplicate and reorder the calls of one node to another.
-    pub fn faults(&self, from: NodeId, to: NodeId) -> Faults {
+    pub fn faults(&self, from: NodeId, to: NodeId) -> LinkFaults {
         self.faults
             .lock()
             .entry((from, to))
-            .or_insert_with(|| Faults::new(fault_seed(from, to)))
+            .or_insert_with(|| LinkFaults::new(fault_seed(from, to)))
             .clone()
     }
 
@@ -362,8 +362,8 @@ struct LocalLink {
     to: NodeId,
     plane: Plane,
     neighbours: Arc<Neighbours>,
-    dial: Route,
-    route: Route,
+    dial: LinkRoute,
+    route: LinkRoute,
     /// Cancelled when the next fetch arrives: as on a connection, that ends the wait of the last
     /// one.
     last_fetch: Mutex<CancellationToken>,

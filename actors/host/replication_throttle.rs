@@ -14,19 +14,19 @@ const UNLIMITED: u64 = i64::MAX.unsigned_abs();
 
 /// A throttle, as it applies to one follower of one partition.
 #[derive(Debug)]
-pub struct Throttle<'a> {
+pub struct ReplicaThrottle<'a> {
     rate: &'a ThrottledRate,
     is_in_sync: bool,
 }
 
-impl<'a> Throttle<'a> {
+impl<'a> ReplicaThrottle<'a> {
     /// The throttle on what this node's leader sends to `follower`, if there is one.
     pub fn of_leader(host: &'a Host, id: TopicIdPartition, follower: NodeId) -> Option<Self> {
         if host.settings().broker().leader_throttled_rate == UNLIMITED {
             return None;
         }
         let is_in_sync = listed(host, id, follower, |topic| &topic.leader_throttled_replicas)?;
-        Some(Throttle { rate: &host.leader_rate, is_in_sync })
+        Some(ReplicaThrottle { rate: &host.leader_rate, is_in_sync })
     }
 
     /// The throttle on what this node's follower fetches, if there is one.
@@ -36,7 +36,7 @@ impl<'a> Throttle<'a> {
         }
         let is_in_sync =
             listed(host, id, host.node_id(), |topic| &topic.follower_throttled_replicas)?;
-        Some(Throttle { rate: &host.follower_rate, is_in_sync })
+        Some(ReplicaThrottle { rate: &host.follower_rate, is_in_sync })
     }
 
     /// Whether the follower has to wait for the rate.

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub enum Error {
     /// The settings do not go together.
     #[error(transparent)]
-    Settings(#[from] config::Fault),
+    Settings(#[from] config::ConfigFault),
     /// The named listener has an unusable store.
     #[error("Listener {0}: {1}.")]
     Stores(String, io::Error),

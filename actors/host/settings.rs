@@ -18,7 +18,7 @@ use crate::runtime::clock::millis;
 
 /// The settings of one node and of every topic, as of one image. Immutable; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct Settings {
+pub struct NodeSettings {
     /// The node's settings at startup.
     fixed: Arc<BrokerConfig>,
     /// Makes the indexes sparser under a memory limit.
@@ -34,12 +34,12 @@ pub struct Settings {
     reported: Arc<Mutex<BTreeSet<&'static str>>>,
 }
 
-impl Settings {
+impl NodeSettings {
     /// The settings of a node that has no image yet.
-    pub(crate) fn fixed(fixed: Arc<BrokerConfig>, memory: NodeMemory) -> Settings {
+    pub(crate) fn fixed(fixed: Arc<BrokerConfig>, memory: NodeMemory) -> NodeSettings {
         let broker = DynamicConfig::at_start(&fixed);
         let topic_defaults = Arc::new(broker.topic_defaults.clone());
-        Settings {
+        NodeSettings {
             fixed,
             index_interval_bytes_min: sizes::index_interval_bytes_min(memory),
             broker: Arc::new(broker),
@@ -51,7 +51,7 @@ impl Settings {
 
     /// Recomputes all settings from `image`.
     #[must_use]
-    pub(crate) fn of_image(&self, image: &MetadataImage, node: NodeId) -> Settings {
+    pub(crate) fn of_image(&self, image: &MetadataImage, node: NodeId) -> NodeSettings {
         let broker = dynamic_broker(&self.fixed, image, node);
         let mut topics = OrdMap::new();
         for (resource, own) in image.configs.iter() {
@@ -60,7 +60,7 @@ impl Settings {
                 topics.insert(TopicName::from(&*resource.name), Arc::new(config));
             }
         }
-        Settings {
+        NodeSettings {
             fixed: Arc::clone(&self.fixed),
             index_interval_bytes_min: self.index_interval_bytes_min,
             topic_defaults: Arc::new(broker.topic_defaults.clone()),
@@ -77,7 +77,7 @@ impl Settings {
         image: &MetadataImage,
         node: NodeId,
         changed: &BTreeSet<ConfigResource>,
-    ) -> Settings {
+    ) -> NodeSettings {
         changed.iter().for_each(|resource| self.report_ignored(image, node, resource));
         if changed.iter().any(|resource| resource.kind == ResourceKind::Broker) {
             return self.of_image(image, node);
@@ -222,7 +222,7 @@ mod tests {
     fn topic_settings_override_cluster_settings_which_override_node_settings() {
         let node = NodeId(1);
         let mut image = MetadataImage::default();
-        let first = Settings::fixed(broker(), NodeMemory::default()).of_image(&image, node);
+        let first = NodeSettings::fixed(broker(), NodeMemory::default()).of_image(&image, node);
         assert_eq!(first.topic("t").min_insync_replicas, 1);
         set(&mut image, ResourceKind::Broker, "", "min.insync.replicas", "2");
         let changed = BTreeSet::from([ConfigResource::new(ResourceKind::Broker, "")]);

@@ -12,7 +12,7 @@ use crate::limits::sizes;
 
 /// What the parts of a node know about forwarded writes, offsets and transactions.
 #[derive(Debug)]
-pub(crate) struct StandbyState {
+pub(crate) struct HostStandby {
     /// Which transactional ids are forwarded.
     pub(crate) forwarded_ids: ForwardedIds,
     /// Which offsets of groups are forwarded.
@@ -23,10 +23,10 @@ pub(crate) struct StandbyState {
     pub(crate) log_limit: OncePerCause,
 }
 
-impl StandbyState {
+impl HostStandby {
     /// The versions of forwarded offsets begin at a number derived from `random`.
-    pub(super) fn new(random: u64, memory: NodeMemory) -> StandbyState {
-        StandbyState {
+    pub(super) fn new(random: u64, memory: NodeMemory) -> HostStandby {
+        HostStandby {
             forwarded_ids: ForwardedIds::default(),
             offset_owners: OffsetOwners::new(random),
             comparisons: LongWork::new(memory.size(sizes::LONG_WORK)),

@@ -8,14 +8,14 @@ use protocol::ids::NodeId;
 use super::{Frequency, NO_MEMBERS, now_ms};
 
 /// The journal's entry for an event of a coordinator on `node`.
-pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency) {
+pub(super) fn describe(node: NodeId, event: events::CoordinatorEvent) -> (Event, Frequency) {
     let new = |kind, text| Event { node: Some(node.0), ..Event::new(now_ms(), kind, text) };
     match event {
-        events::Event::RebalanceCause { group_id, cause } => {
+        events::CoordinatorEvent::RebalanceCause { group_id, cause } => {
             let event = new(EventKind::Rebalance, format!("group {group_id}: {cause}"));
             (Event { group: Some(group_id), ..event }, Frequency::Ordinary)
         }
-        events::Event::RebalanceResult { group_id, generation, members } => {
+        events::CoordinatorEvent::RebalanceResult { group_id, generation, members } => {
             let result = if members.is_empty() {
                 NO_MEMBERS.to_owned()
             } else {
@@ -25,7 +25,12 @@ pub(super) fn describe(node: NodeId, event: events::Event) -> (Event, Frequency)
             let event = new(EventKind::RebalanceEnd, text);
             (Event { group: Some(group_id), ..event }, Frequency::Ordinary)
         }
-        events::Event::TransactionOutcome { transactional_id, end, is_requested, partitions } => {
+        events::CoordinatorEvent::TransactionOutcome {
+            transactional_id,
+            end,
+            is_requested,
+            partitions,
+        } => {
             let (kind, outcome) = match (end, is_requested) {
                 (TransactionEnd::Commit, _) => (EventKind::Commit, "committed"),
                 (TransactionEnd::Abort, true) => (EventKind::Abort, "aborted by its producer"),

@@ -12,7 +12,7 @@ const ALLOCATION_BYTES: usize = 24;
 const ENTRY_BYTES: usize = 48 + ALLOCATION_BYTES;
 
 /// What a ring needs to know of its entries.
-pub(super) trait Entry {
+pub(super) trait RingEntry {
     fn time_ms(&self) -> f64;
     /// The memory that it owns besides itself.
     fn heap_bytes(&self) -> usize;
@@ -28,7 +28,7 @@ pub(super) struct Ring<T> {
     last_dropped: u64,
 }
 
-impl<T: Entry> Ring<T> {
+impl<T: RingEntry> Ring<T> {
     pub fn new(bytes_max: usize) -> Ring<T> {
         Ring { entries: VecDeque::new(), bytes: 0, bytes_max, last_dropped: 0 }
     }
@@ -60,7 +60,7 @@ fn bytes_of_texts<const N: usize>(texts: [Option<&String>; N]) -> usize {
     texts.into_iter().flatten().map(|text| text.capacity() + ALLOCATION_BYTES).sum()
 }
 
-impl Entry for Event {
+impl RingEntry for Event {
     fn time_ms(&self) -> f64 {
         self.time_ms
     }
@@ -71,7 +71,7 @@ impl Entry for Event {
     }
 }
 
-impl Entry for RequestEntry {
+impl RingEntry for RequestEntry {
     fn time_ms(&self) -> f64 {
         self.time_ms
     }

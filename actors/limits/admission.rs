@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net::{Account, Budget, FairSemaphore, Grant, Owner};
+use net::{Account, Budget, BudgetOwner, FairSemaphore, Grant};
 use tokio::sync::Semaphore;
 
 use super::memory::NodeMemory;
@@ -82,7 +82,7 @@ impl LongWork {
     /// Waits for its turn and for the result; `None` if the work panicked or the node is stopping.
     pub async fn run<T: Send + 'static>(
         &self,
-        owner: Owner,
+        owner: BudgetOwner,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let permit = self.semaphore.acquire(owner).await;

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use config::QuotaWindows;
-use net::{Budget, Grant, Owner};
+use net::{Budget, BudgetOwner, Grant};
 use parking_lot::Mutex;
 use raft::{Quota, QuotaKey};
 use tokio::time::Instant;
@@ -59,12 +59,12 @@ impl QuotaUsage {
     }
 
     /// What is left of a quota; negative if it is overdrawn.
-    pub(crate) fn balance(&self, owner: &Owner, quota: Quota<'_>) -> f64 {
+    pub(crate) fn balance(&self, owner: &BudgetOwner, quota: Quota<'_>) -> f64 {
         self.with_balance(owner, quota, |balance| *balance)
     }
 
     /// Counts an amount, and returns how long its client has to wait.
-    pub(crate) fn spend(&self, owner: &Owner, quota: Quota<'_>, amount: f64) -> Duration {
+    pub(crate) fn spend(&self, owner: &BudgetOwner, quota: Quota<'_>, amount: f64) -> Duration {
         self.with_balance(owner, quota, |balance| {
             *balance -= amount;
             if quota.key == QuotaKey::RequestPercentage {
@@ -79,7 +79,7 @@ impl QuotaUsage {
     /// longer than a window.
     pub(crate) fn try_spend(
         &self,
-        owner: &Owner,
+        owner: &BudgetOwner,
         quota: Quota<'_>,
         amount: f64,
     ) -> Option<Duration> {
@@ -94,7 +94,7 @@ impl QuotaUsage {
 
     fn with_balance<T>(
         &self,
-        owner: &Owner,
+        owner: &BudgetOwner,
         quota: Quota<'_>,
         action: impl FnOnce(&mut f64) -> T,
     ) -> T {
@@ -146,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    const OWNER: &Owner = &Owner::Process;
+    const OWNER: &BudgetOwner = &BudgetOwner::Process;
     const SECOND: Duration = Duration::from_secs(1);
 
     fn usage() -> QuotaUsage {
@@ -182,7 +182,7 @@ mod tests {
             usage.spend(OWNER, quota(&number.to_string(), 1.0), 1.0);
         }
         assert_eq!(usage.buckets.lock().by_group.len(), BUCKETS_MAX + 1);
-        assert_eq!(usage.balance(&Owner::Principal("other".into()), quota("own", 1.0)), 1.0);
+        assert_eq!(usage.balance(&BudgetOwner::Principal("other".into()), quota("own", 1.0)), 1.0);
         advance(SECOND * 9).await;
         assert_eq!(usage.balance(OWNER, quota("new", 1.0)), 1.0);
         assert_eq!(usage.balance(OWNER, quota("debtor", 1.0)), -90.0);

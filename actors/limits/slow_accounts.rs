@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use net::{FairSemaphore, OnlyPermit, Owner};
+use net::{BudgetOwner, FairSemaphore, OnlyPermit};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ const SLOW_PERIOD_MAX: Duration = Duration::from_secs(60);
 /// The accounts whose commands have been slow, for all coordinator shards of a node.
 #[derive(Debug)]
 pub(crate) struct SlowAccounts {
-    slow_until: Mutex<BTreeMap<Owner, Instant>>,
+    slow_until: Mutex<BTreeMap<BudgetOwner, Instant>>,
     turns: FairSemaphore,
 }
 
@@ -33,12 +33,12 @@ impl Default for SlowAccounts {
 }
 
 impl SlowAccounts {
-    pub(crate) fn contains(&self, owner: &Owner) -> bool {
+    pub(crate) fn contains(&self, owner: &BudgetOwner) -> bool {
         self.slow_until.lock().get(owner).is_some_and(|until| *until > Instant::now())
     }
 
     /// Notes a slow command of the account.
-    pub(crate) fn add(&self, owner: Owner, took: Duration) {
+    pub(crate) fn add(&self, owner: BudgetOwner, took: Duration) {
         let mut slow_until = self.slow_until.lock();
         let now = Instant::now();
         slow_until.retain(|_, until| *until > now);
@@ -47,7 +47,7 @@ impl SlowAccounts {
     }
 
     /// Waits until a thread is free, and no other command of the account has a turn.
-    pub(crate) async fn wait_for_turn(&self, owner: Owner) -> OnlyPermit {
+    pub(crate) async fn wait_for_turn(&self, owner: BudgetOwner) -> OnlyPermit {
         self.turns.acquire_only(owner).await
     }
 }

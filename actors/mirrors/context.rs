@@ -10,7 +10,7 @@ use super::error::{Error, expect};
 use super::shared::MirrorShared;
 use crate::controller::requests::ForController;
 use crate::host::Host;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 
 /// Timeout for one request within the cluster.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,6 +39,6 @@ pub(super) async fn send_to_controller<R: TryFrom<Response, Error = protocol::Er
     context: &MirrorContext,
     request: impl ForController,
 ) -> Result<R, Error> {
-    let forwarding = Forwarding { for_mirror: true, ..Forwarding::default() };
+    let forwarding = ForwardingInfo { for_mirror: true, ..ForwardingInfo::default() };
     expect(controller_client::forward(&context.host, forwarding, &request.into()).await)
 }

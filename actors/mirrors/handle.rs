@@ -15,7 +15,7 @@ use raft::MetadataImage;
 use storage::ReadView;
 
 use super::error::Error as SyncError;
-use super::mirror::{EpochQuery, MirrorMsg, Query, UnfetchedPartition};
+use super::mirror::{EpochQuery, MirrorMsg, ScanQuery, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
@@ -65,7 +65,7 @@ impl MirrorHandle {
         partition: SourcePartition,
         timeout: Duration,
     ) -> Result<SourceFacts, SourceError> {
-        self.call(timeout, |reply| MirrorMsg::Query(Query::Facts { partition, reply })).await
+        self.call(timeout, |reply| MirrorMsg::Query(ScanQuery::Facts { partition, reply })).await
     }
 
     /// Compares `log` with that of the partition's leader on the source, from `epoch` down.
@@ -80,7 +80,7 @@ impl MirrorHandle {
         timeout: Duration,
     ) -> Result<CommonPrefix, SourceError> {
         let query = |reply| EpochQuery { partition, epoch, log, reply };
-        self.call(timeout, |reply| MirrorMsg::Query(Query::EpochEnd(query(reply)))).await
+        self.call(timeout, |reply| MirrorMsg::Query(ScanQuery::EpochEnd(query(reply)))).await
     }
 
     /// Fetches the source's batches at offsets that are damaged here, and the batch behind each
@@ -94,7 +94,7 @@ impl MirrorHandle {
         damaged: &[Range<Offset>],
         timeout: Duration,
     ) -> Result<Copies, SourceError> {
-        let query = |reply| MirrorMsg::Query(Query::Log { partition, reply });
+        let query = |reply| MirrorMsg::Query(ScanQuery::Log { partition, reply });
         let source = self.call(timeout, query).await?;
         let mut collector = CopyCollector::new(damaged);
         while let Some(offset) = collector.next_offset() {
@@ -113,7 +113,7 @@ impl MirrorHandle {
     /// # Errors
     /// As [`MirrorHandle::source_facts`].
     pub(crate) async fn probe_source(&self, timeout: Duration) -> Result<(), SourceError> {
-        self.call(timeout, |reply| MirrorMsg::Query(Query::Probe { reply })).await
+        self.call(timeout, |reply| MirrorMsg::Query(ScanQuery::Probe { reply })).await
     }
 
     /// Fetches the partition from its log end on, in this leader epoch; restarts if it is already

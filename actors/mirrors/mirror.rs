@@ -26,8 +26,8 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use self::fetching::Fetching;
 use self::scans::Scans;
-pub use self::scans::{EpochQuery, Query};
-use self::standby::{MirrorStandby, StandbyMsg};
+pub use self::scans::{EpochQuery, ScanQuery};
+use self::standby::{MirrorStandby, MirrorStandbyMsg};
 use super::context::MirrorContext;
 use super::error::Error;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
@@ -38,11 +38,11 @@ use super::source::{self, CallError, TopicSettings};
 use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
-use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 pub use source_ends::UnfetchedPartition;
 pub(super) use upkeep::notify_partitions;
@@ -67,7 +67,7 @@ pub enum MirrorMsg {
     /// The image changed for this mirror.
     ImageChanged,
     /// Answer a query once the source has been scanned.
-    Query(Query),
+    Query(ScanQuery),
     /// See [`super::handle::MirrorHandle::start_fetching`].
     StartFetching {
         partition: SourcePartition,
@@ -128,7 +128,7 @@ pub enum MirrorMsg {
     /// A fetcher reported something that its mirror has to handle.
     FetcherReported(FetcherReport),
     /// Something that only concerns a standby.
-    Standby(StandbyMsg),
+    Standby(MirrorStandbyMsg),
 }
 
 impl From<FetcherReport> for MirrorMsg {
@@ -152,7 +152,7 @@ impl TryFrom<MirrorMsg> for FetcherReport {
 pub struct MirrorArgs {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The memory budget of all mirrors' fetchers.
     pub node_bytes: Arc<SharedBudget>,
     /// The rate of all mirrors' throttled fetchers.
@@ -168,7 +168,7 @@ pub type Mirror = SupervisorActor<MirrorState>;
 #[derive(Debug)]
 pub struct MirrorState {
     host: Arc<Host>,
-    partitions: Partitions,
+    partitions: RunningPartitions,
     node_bytes: Arc<SharedBudget>,
     rate: Arc<ThrottledRate>,
     shared: Arc<MirrorShared>,
@@ -293,7 +293,7 @@ impl Supervisor for MirrorState {
         self.on_fetcher_running(id, cell);
     }
 
-    fn on_child_ended(&mut self, ended: &Ended<FetcherId>) -> ActorResult {
+    fn on_child_ended(&mut self, ended: &EndedChild<FetcherId>) -> ActorResult {
         self.fetching.fetchers.remove(&ended.key);
         Ok(())
     }
@@ -313,7 +313,7 @@ fn desired_states(image: &MetadataImage, mirror: &str) -> BTreeMap<TopicId, Mirr
 
 fn new_client(host: &Host, shared: &MirrorShared) -> Result<Client, raft::Error> {
     let config = host.image().mirror_config(&shared.name)?;
-    let owner = net::Owner::Mirror(shared.name.as_str().into());
+    let owner = net::BudgetOwner::Mirror(shared.name.as_str().into());
     let mut options = source::client_options(host, &config, &shared.name, owner);
     options.connection.responses.has_response = Some(Arc::clone(&shared.standby.has_response));
     Ok(Client::new(options))

@@ -47,7 +47,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::mirror::services::SourcePartition;
-use crate::partition::{FollowerPosition, Partitions};
+use crate::partition::{FollowerPosition, RunningPartitions};
 use crate::replicas::fetch_session::FetchSession;
 use crate::runtime::clock::SharedMoment;
 use crate::runtime::mailbox::respond;
@@ -64,7 +64,7 @@ use parallel::plan::Backlogs;
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
-use standby::{FetcherStandby, PartitionStandby, StandbyMsg};
+use standby::{FetchedPartitionStandby, FetcherStandby, FetcherStandbyMsg};
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
@@ -150,7 +150,7 @@ pub enum MirrorFetcherMsg {
     /// A partition's pause is over.
     PartitionTimeout(TopicIdPartition, u64),
     /// Something that only concerns a standby.
-    Standby(StandbyMsg),
+    Standby(FetcherStandbyMsg),
 }
 
 /// A fetcher's start arguments.
@@ -158,7 +158,7 @@ pub enum MirrorFetcherMsg {
 pub struct MirrorFetcherArgs {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub running: Partitions,
+    pub running: RunningPartitions,
     /// The memory budget of all mirrors' fetchers.
     pub node_bytes: Arc<SharedBudget>,
     /// The rate of all throttled fetchers of the node.
@@ -207,7 +207,7 @@ impl MirrorFetcherHandle {
 #[derive(Debug)]
 pub struct MirrorFetcherState {
     host: Arc<Host>,
-    running: Partitions,
+    running: RunningPartitions,
     shared: Arc<MirrorShared>,
     mirror: DerivedActorRef<FetcherReport>,
     myself: ActorRef<MirrorFetcherMsg>,
@@ -293,7 +293,7 @@ struct AssignedPartition {
     reported_epoch: LeaderEpoch,
     /// Consecutive failed appends.
     retries: Retries,
-    standby: PartitionStandby,
+    standby: FetchedPartitionStandby,
 }
 
 /// What the fetcher is doing.
@@ -406,7 +406,7 @@ impl MirrorFetcherState {
             success_reported: false,
             reported_epoch: LeaderEpoch::NONE,
             retries: APPEND_RETRIES,
-            standby: PartitionStandby::default(),
+            standby: FetchedPartitionStandby::default(),
         };
         self.partitions.insert(id, assigned);
         if self.link.failing {

@@ -23,7 +23,7 @@ use storage::ReadView;
 use uuid::Uuid;
 
 use super::mirror::MirrorMsg;
-use super::mirror::standby::StandbyMsg;
+use super::mirror::standby::MirrorStandbyMsg;
 use super::standby::transaction_checks::TransactionChecks;
 use super::{MirrorHandle, RunningMirrors};
 use crate::coordinators::{Shards, mirror_states};
@@ -31,7 +31,7 @@ use crate::error::Error;
 use crate::host::{Host, controller_client};
 use crate::partition::mirror::services::{MirrorServices, SourcePartition, StoreError};
 use crate::partition::standby::forwarded_batch::ForwardedBatch;
-use crate::runtime::batcher::{Batch, Batcher};
+use crate::runtime::batcher::{Batcher, RequestBatch};
 
 /// Timeout for finding and calling a coordinator; the state machine retries after a failure.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -169,7 +169,7 @@ impl MirrorServices for NodeMirrorServices {
 
     fn forward(&self, mirror: &MirrorName, batch: ForwardedBatch) {
         if let Some(mirror) = self.mirrors.get(mirror) {
-            mirror.send(MirrorMsg::Standby(StandbyMsg::Forward(batch)));
+            mirror.send(MirrorMsg::Standby(MirrorStandbyMsg::Forward(batch)));
         }
     }
 
@@ -253,7 +253,7 @@ impl MirrorServices for NodeMirrorServices {
 }
 
 /// What several partitions request from the controller.
-type ControllerBatch<T> = Batch<T, Result<(), Error>>;
+type ControllerBatch<T> = RequestBatch<T, Result<(), Error>>;
 
 async fn send_bumps(host: Arc<Host>, batch: ControllerBatch<BumpPartition>) {
     send_to_controller(&host, batch, |topics| {

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
-use super::standby::shared::StandbyShared;
+use super::standby::shared::MirrorStandbyShared;
 use super::sync_status::SyncStatus;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::Host;
@@ -41,7 +41,7 @@ pub struct MirrorShared {
     pub(super) offset_copies: Semaphore,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
-    pub(crate) standby: StandbyShared,
+    pub(crate) standby: MirrorStandbyShared,
 }
 
 impl MirrorShared {
@@ -58,7 +58,7 @@ impl MirrorShared {
             syncs: SyncStatus::default(),
             offset_copies: Semaphore::new(1),
             refusal: ArcSwapOption::empty(),
-            standby: StandbyShared::new(),
+            standby: MirrorStandbyShared::new(),
         }
     }
 

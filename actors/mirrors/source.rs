@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::SourceError;
 use net::{
-    Client, ClientOptions, Owner, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
+    BudgetOwner, Client, ClientOptions, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
 };
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;
@@ -95,7 +95,7 @@ pub fn unreachable_leader(why: &str) -> String {
 
 /// A client for the source in the settings of the mirror `mirror`. Does not connect yet.
 pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Client {
-    Client::new(client_options(host, config, mirror, Owner::Mirror(mirror.into())))
+    Client::new(client_options(host, config, mirror, BudgetOwner::Mirror(mirror.into())))
 }
 
 /// A client for the source of a mirror that `creator` is about to create. Its responses count as
@@ -104,7 +104,7 @@ pub(crate) fn client_of_creator(
     host: &Host,
     config: &config::MirrorConfig,
     mirror: &str,
-    creator: Owner,
+    creator: BudgetOwner,
 ) -> Client {
     let mut options = client_options(host, config, mirror, creator);
     options.connection.responses.frame_bytes_max =
@@ -117,7 +117,7 @@ pub(super) fn client_options(
     host: &Host,
     config: &config::MirrorConfig,
     mirror: &str,
-    owner: Owner,
+    owner: BudgetOwner,
 ) -> ClientOptions {
     let client_id = format!("broker-{}-mirror-{mirror}", host.node_id());
     let servers = config.bootstrap_servers.iter().map(ToString::to_string).collect();

@@ -21,7 +21,7 @@ use super::context::MirrorContext;
 use super::error::Error;
 use super::offsets::copy::copy_offsets;
 use super::offsets::expiry;
-use super::offsets::group_settings::{self, Report};
+use super::offsets::group_settings::{self, ErrorReporting};
 use super::source::scan::{MetadataScan, metadata_request};
 use super::source::{self, SOURCE_TIMEOUT, check_cluster};
 use super::standby::loss;
@@ -59,7 +59,7 @@ pub async fn run(context: MirrorContext) {
         partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
     let result = settings::sync(&context, &config, &copied).await;
-    let result = Box::pin(group_settings::sync(&context, result, Report::Failures)).await;
+    let result = Box::pin(group_settings::sync(&context, result, ErrorReporting::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
         record(SyncStep::Settings, result);
@@ -89,7 +89,8 @@ pub async fn before_stop(
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;
     let _permit = context.shared.offset_copies.acquire().await;
-    let result = Box::pin(group_settings::sync(context, result, Report::Differences)).await;
+    let result =
+        Box::pin(group_settings::sync(context, result, ErrorReporting::Differences)).await;
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), SyncStep::Settings, now, result);
     uncopied
@@ -125,7 +126,7 @@ pub(super) async fn list_source(
             source::read_metadata(&context.client, metadata_request(None), SOURCE_TIMEOUT).await?
         }
     };
-    loss::update(context, Some(loss::Listing { image_before: &image, scan: &scan })).await?;
+    loss::update(context, Some(loss::TopicScan { image_before: &image, scan: &scan })).await?;
     check_cluster(&context.host, context.mirror(), scan.cluster_id.as_deref())?;
     Ok((config, scan))
 }

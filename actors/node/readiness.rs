@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::api::cluster::await_topics::is_ready;
 use crate::host::Host;
-use crate::host::controller_client::{self, Forwarding, retry_pauses};
+use crate::host::controller_client::{self, ForwardingInfo, retry_pauses};
 use crate::request::broker::Broker;
 
 /// The wait ends after this long without progress: one damaged log must not hold back the rest.
@@ -72,7 +72,8 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
         if !pending.elections.is_empty() {
             let topic_partitions = Some(pending.elections);
             let request = ElectLeadersRequest { topic_partitions, ..Default::default() }.into();
-            let elect = controller_client::forward(&broker.host, Forwarding::default(), &request);
+            let elect =
+                controller_client::forward(&broker.host, ForwardingInfo::default(), &request);
             // The next scan shows the outcome.
             drop(tokio::time::timeout_at(give_up, elect).await);
         }

@@ -30,7 +30,7 @@ use crate::request::broker::Broker;
 use crate::shares::{Shares, SharesArgs};
 use crate::supervision::children::Spawner;
 use crate::supervision::part::Part;
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 
 /// Everything that connects the parts and survives their restarts.
 #[derive(Debug, Clone)]
@@ -39,10 +39,10 @@ pub struct Wiring {
     pub broker: Arc<Broker>,
     /// Its ports.
     pub sockets: Arc<SocketSlot>,
-    partitions: Registry<TopicIdPartition, PartitionHandle>,
-    waiters: Registry<TopicIdPartition, Arc<Waiters>>,
-    shards: Registry<ShardId, ShardHandle>,
-    mirrors: Registry<MirrorName, MirrorHandle>,
+    partitions: ActorRegistry<TopicIdPartition, PartitionHandle>,
+    waiters: ActorRegistry<TopicIdPartition, Arc<Waiters>>,
+    shards: ActorRegistry<ShardId, ShardHandle>,
+    mirrors: ActorRegistry<MirrorName, MirrorHandle>,
     isr_changes: IsrChanges,
     isr_queue: SharedQueue,
 }
@@ -50,9 +50,10 @@ pub struct Wiring {
 impl Wiring {
     /// The connections between parts that have yet to start.
     pub fn new(host: &Arc<Host>) -> Wiring {
-        let partitions: Registry<TopicIdPartition, PartitionHandle> = Registry::default();
-        let shards: Registry<ShardId, ShardHandle> = Registry::default();
-        let mirrors: Registry<MirrorName, MirrorHandle> = Registry::default();
+        let partitions: ActorRegistry<TopicIdPartition, PartitionHandle> =
+            ActorRegistry::default();
+        let shards: ActorRegistry<ShardId, ShardHandle> = ActorRegistry::default();
+        let mirrors: ActorRegistry<MirrorName, MirrorHandle> = ActorRegistry::default();
         let (isr_changes, isr_queue) = IsrChanges::new();
         let broker = Broker::new(
             ControllerHandle::new(Arc::clone(host)),
@@ -64,7 +65,7 @@ impl Wiring {
             broker: Arc::new(broker),
             sockets: Arc::default(),
             partitions,
-            waiters: Registry::default(),
+            waiters: ActorRegistry::default(),
             shards,
             mirrors,
             isr_changes,

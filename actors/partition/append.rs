@@ -107,7 +107,7 @@ impl PartitionState {
         let header = BatchHeader::parse(&batches).ok().filter(|_| origin == Origin::Client);
         let now = self.host.clock.wall_time();
         let myself = self.myself.clone();
-        let command = storage::Append {
+        let command = storage::LogAppend {
             batches,
             leader_epoch,
             origin,

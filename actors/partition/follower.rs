@@ -17,7 +17,7 @@ use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
 use raft::{PartitionImage, ReplicaFault, TruncationCause};
 use storage::epochs::EpochStart;
-use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
+use storage::{Follows, LogDir, LogReply, Origin, ReadView, Truncated};
 use tokio::time::Instant;
 
 use super::set_aside_backoff::SetAsideBackoff;
@@ -200,7 +200,7 @@ impl PartitionState {
                 respond_once(&reply, Ok(position))
             };
         }
-        let command = storage::Append {
+        let command = storage::LogAppend {
             batches: append.batches,
             leader_epoch: append.leader_epoch,
             origin: Origin::Replica,
@@ -451,7 +451,7 @@ impl PartitionState {
 
     /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the
     /// truncation may leave it without a record.
-    fn after_truncation(&self, reply: PositionCallback) -> Reply<Truncated> {
+    fn after_truncation(&self, reply: PositionCallback) -> LogReply<Truncated> {
         assert!(self.leading_epoch().is_none(), "a leader never truncates to match a replica");
         let view = Arc::clone(&self.lease.view);
         let myself = self.myself.clone();

@@ -26,8 +26,8 @@ use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
 use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
-use super::standby::message::StandbyMsg;
-use super::standby::shared::StandbyShared;
+use super::standby::message::PartitionStandbyMsg;
+use super::standby::shared::PartitionStandbyShared;
 use super::waiters::Waiters;
 use super::{
     AppendRequest, AppendResult, Deletion, Divergence, FollowerPosition, PartitionMsg,
@@ -36,14 +36,14 @@ use super::{
 use crate::error::Error;
 use crate::host::Host;
 use crate::runtime::mailbox;
-use crate::supervision::registry::Running;
+use crate::supervision::registry::RunningActors;
 
 const WHAT: &str = "the partition";
 
 /// The partitions that run on a node.
-pub type Partitions = Running<TopicIdPartition, PartitionHandle>;
+pub type RunningPartitions = RunningActors<TopicIdPartition, PartitionHandle>;
 
-impl Partitions {
+impl RunningPartitions {
     /// Passes an event of one leader epoch to a partition's mirror state machine, if it runs here.
     pub fn notify(&self, id: TopicIdPartition, epoch: LeaderEpoch, event: impl Into<MirrorEvent>) {
         if let Some(partition) = self.get(&id) {
@@ -72,7 +72,7 @@ pub struct PartitionShared {
     /// How far it may be copied, if it belongs to `mirror.offset.topics`.
     pub copy_limit: CopyLimit,
     pub(super) stop_report: StopReport,
-    pub(crate) standby: StandbyShared,
+    pub(crate) standby: PartitionStandbyShared,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
     view: RwLock<Option<Arc<ReadView>>>,
@@ -98,7 +98,7 @@ impl PartitionShared {
             delays_deletion: AtomicBool::new(false),
             copy_limit: CopyLimit::default(),
             stop_report: StopReport::default(),
-            standby: StandbyShared::default(),
+            standby: PartitionStandbyShared::default(),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),
             truncating: Arc::default(),
@@ -462,7 +462,7 @@ impl PartitionHandle {
     }
 
     /// Sends a message that only a standby needs.
-    pub(crate) fn standby(&self, message: StandbyMsg) {
+    pub(crate) fn standby(&self, message: PartitionStandbyMsg) {
         self.send(PartitionMsg::Standby(message));
     }
 

@@ -55,7 +55,7 @@ use self::demands::Demands;
 use self::log_start::SourceStart;
 use self::services::{MirrorServices, SourcePartition};
 use self::timer::Timer;
-use super::standby::report::StandbyReport;
+use super::standby::report::PartitionStandbyReport;
 use super::{PartitionMsg, PartitionShared, PartitionState};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
@@ -75,7 +75,7 @@ pub enum MirrorInput {
     Outcome {
         /// The number of the leadership.
         generation: u64,
-        outcome: Outcome,
+        outcome: LeadershipOutcome,
     },
     /// A follower fetched, or the high watermark may have moved.
     ReplicationProgressed,
@@ -95,7 +95,7 @@ pub enum MirrorInput {
 
 /// The result of something that a leadership has started. Later leaderships ignore it.
 #[derive(Debug)]
-pub enum Outcome {
+pub enum LeadershipOutcome {
     /// The result of an effect.
     Event(MirrorEvent),
     /// The result of an effect, to be processed once the whole log is committed.
@@ -151,7 +151,7 @@ pub struct MirrorReport {
     pub delayed_deletion: DelayedDeletion,
     /// What the log spanned when this leader last stopped copying it.
     pub offsets_at_stop: Option<Range<Offset>>,
-    pub standby: StandbyReport,
+    pub standby: PartitionStandbyReport,
 }
 
 /// The machine and what it needs to act.
@@ -408,22 +408,22 @@ impl MirrorRunner {
         }
     }
 
-    fn on_outcome(&mut self, partition: &mut PartitionState, outcome: Outcome) {
+    fn on_outcome(&mut self, partition: &mut PartitionState, outcome: LeadershipOutcome) {
         match outcome {
-            Outcome::Event(event) => self.feed(partition, event),
-            Outcome::OnceCommitted(event) => {
+            LeadershipOutcome::Event(event) => self.feed(partition, event),
+            LeadershipOutcome::OnceCommitted(event) => {
                 self.awaited.committed = Some(event);
                 self.check_awaited(partition);
             }
-            Outcome::Timer(timer) => {
+            LeadershipOutcome::Timer(timer) => {
                 if self.timer.is_current(timer) {
                     self.feed(partition, MirrorEvent::TimerFired);
                 }
             }
-            Outcome::LogStartRefused { wanted, high_watermark } => {
+            LeadershipOutcome::LogStartRefused { wanted, high_watermark } => {
                 self.on_log_start_refused(wanted, high_watermark);
             }
-            Outcome::DeletionTimeout => self.on_deletion_timeout(),
+            LeadershipOutcome::DeletionTimeout => self.on_deletion_timeout(),
         }
     }
 

@@ -23,21 +23,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mirror::problem::Problem;
 use mirror::standby::backfill::BackfillPhase;
-use mirror::standby::forwarding::events::{CopyEvent, Event};
+use mirror::standby::forwarding::events::{CopyEvent, ForwardingEvent};
 use protocol::ids::{Offset, TopicName};
 use raft::{MetadataImage, MirrorName, MirrorRole};
 
 use self::forwarding::ForwardingRunner;
-use self::message::StandbyMsg;
+use self::message::PartitionStandbyMsg;
 use super::mirror::standby::{append_commit, on_coordinators_checked};
 use super::{AppendReply, AppendRequest, PartitionState};
 use crate::error::{ActorRefusal, Error};
 
-pub use self::forwarding::caller::{Caller, ConnectionWrites, OriginalBatch};
+pub use self::forwarding::caller::{ConnectionWrites, OriginalBatch, ProduceCaller};
 
 /// What a partition's actor keeps only for a standby.
 #[derive(Debug, Default)]
-pub(super) struct StandbyState {
+pub(super) struct PartitionStandby {
     /// `None` unless this replica leads, and its mirror is set to forward writes.
     forwarding: Option<Box<ForwardingRunner>>,
     /// Where the source's log ended when this leader began to copy it, or last truncated its own.
@@ -47,7 +47,7 @@ pub(super) struct StandbyState {
     pub(super) backfill_phase: Option<BackfillPhase>,
 }
 
-impl StandbyState {
+impl PartitionStandby {
     pub(super) fn needs_tick(&self) -> bool {
         self.forwarding.as_deref().is_some_and(ForwardingRunner::needs_tick)
     }
@@ -97,17 +97,19 @@ impl StandbyState {
     }
 }
 
-pub(super) fn on_message(partition: &mut PartitionState, message: StandbyMsg) {
+pub(super) fn on_message(partition: &mut PartitionState, message: PartitionStandbyMsg) {
     match message {
-        StandbyMsg::Forwarded { id, outcome } => {
-            partition.on_forwarding(Event::Responded { id, outcome })
+        PartitionStandbyMsg::Forwarded { id, outcome } => {
+            partition.on_forwarding(ForwardingEvent::Responded { id, outcome })
         }
-        StandbyMsg::RepeatTimeout(sender) => partition.on_forwarding(Event::PauseEnded(sender)),
-        StandbyMsg::SourceEnd(end) => on_source_end(partition, end),
-        StandbyMsg::CommitForwarded(producer) => {
+        PartitionStandbyMsg::RepeatTimeout(sender) => {
+            partition.on_forwarding(ForwardingEvent::PauseEnded(sender))
+        }
+        PartitionStandbyMsg::SourceEnd(end) => on_source_end(partition, end),
+        PartitionStandbyMsg::CommitForwarded(producer) => {
             partition.with_mirror(|runner, partition| append_commit(runner, partition, producer));
         }
-        StandbyMsg::CoordinatorsChecked { generation, leader_epoch, awaited } => {
+        PartitionStandbyMsg::CoordinatorsChecked { generation, leader_epoch, awaited } => {
             partition.with_mirror(|runner, partition| {
                 on_coordinators_checked(runner, partition, generation, leader_epoch, awaited);
             });
@@ -125,11 +127,11 @@ fn on_source_end(partition: &mut PartitionState, end: Offset) {
 
 /// Any message may have changed what forwarded writes wait for.
 pub(super) fn after_message(partition: &mut PartitionState) {
-    partition.on_forwarding(Event::FactsChanged);
+    partition.on_forwarding(ForwardingEvent::FactsChanged);
 }
 
 pub(super) fn on_tick(partition: &mut PartitionState) {
-    partition.on_forwarding(Event::Tick);
+    partition.on_forwarding(ForwardingEvent::Tick);
 }
 
 /// Follows the image while this replica leads. `is_handover` says that it has just taken over from

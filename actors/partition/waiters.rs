@@ -55,7 +55,7 @@ pub struct MovedPartitions {
 
 impl MovedPartitions {
     /// Returns those that moved since the last call. Each is reported again only after
-    /// [`Subscription::wait_from`].
+    /// [`PartitionSubscription::wait_from`].
     pub fn take(&self) -> Vec<u64> {
         std::mem::take(&mut self.numbers.lock())
     }
@@ -75,19 +75,19 @@ impl Waiter {
 }
 
 impl Waiters {
-    /// Subscribes to the partition: see [`Subscription::wait_from`]. Moves are reported to `moved`
-    /// as `number`.
+    /// Subscribes to the partition: see [`PartitionSubscription::wait_from`]. Moves are reported
+    /// to `moved` as `number`.
     pub fn subscribe(
         self: &Arc<Self>,
         up_to: ReadUpTo,
         moved: &Arc<MovedPartitions>,
         number: u64,
-    ) -> Subscription {
+    ) -> PartitionSubscription {
         let mut waiting = self.waiting.lock();
         let ticket = waiting.next_ticket;
         waiting.next_ticket += 1;
         let target = Arc::new(Target { up_to, number, moved: Arc::clone(moved) });
-        Subscription { waiters: Arc::clone(self), ticket, target }
+        PartitionSubscription { waiters: Arc::clone(self), ticket, target }
     }
 
     /// Notifies waiters after the log's bounds have changed.
@@ -124,13 +124,13 @@ impl Waiters {
 
 /// A subscription to the moves of a partition, which ends on drop.
 #[derive(Debug)]
-pub struct Subscription {
+pub struct PartitionSubscription {
     waiters: Arc<Waiters>,
     ticket: u64,
     target: Arc<Target>,
 }
 
-impl Subscription {
+impl PartitionSubscription {
     /// Whether it belongs to `waiters`.
     pub(crate) fn is_among(&self, waiters: &Arc<Waiters>) -> bool {
         Arc::ptr_eq(&self.waiters, waiters)
@@ -144,7 +144,7 @@ impl Subscription {
     }
 }
 
-impl Drop for Subscription {
+impl Drop for PartitionSubscription {
     fn drop(&mut self) {
         self.waiters.waiting.lock().by_ticket.remove(&self.ticket);
     }

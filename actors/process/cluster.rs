@@ -111,7 +111,7 @@ pub(crate) struct ClusterState {
 pub struct ClusterHandle {
     actor: ActorRef<ClusterMsg>,
     neighbours: Arc<Neighbours>,
-    members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
+    members: Arc<Mutex<BTreeMap<NodeId, ClusterMember>>>,
     failures_expected: Arc<AtomicBool>,
     services: Arc<OnceLock<Arc<ActorTree>>>,
     /// The memory of the whole process.
@@ -120,7 +120,7 @@ pub struct ClusterHandle {
 
 /// A node of this process, whether or not it runs.
 #[derive(Debug, Clone)]
-pub struct Member {
+pub struct ClusterMember {
     /// The settings that it starts with.
     pub config: Arc<BrokerConfig>,
     /// Its first address for clients, once it has run as a broker.
@@ -130,7 +130,7 @@ pub struct Member {
     broker: Weak<Broker>,
 }
 
-impl Member {
+impl ClusterMember {
     /// The node, unless it is down.
     pub fn broker(&self) -> Option<Arc<Broker>> {
         self.broker.upgrade().filter(|broker| !broker.host.stopped.is_cancelled())
@@ -174,7 +174,7 @@ impl ClusterHandle {
     }
 
     /// All described nodes.
-    pub fn members(&self) -> BTreeMap<NodeId, Member> {
+    pub fn members(&self) -> BTreeMap<NodeId, ClusterMember> {
         self.members.lock().clone()
     }
 
@@ -242,7 +242,7 @@ impl ClusterHandle {
         if config.chaos.enable {
             self.neighbours.keep_journal();
         }
-        let member = Member { config, address: None, starts: 0, broker: Weak::new() };
+        let member = ClusterMember { config, address: None, starts: 0, broker: Weak::new() };
         self.members.lock().insert(id, member);
         if self.actor.cast(ClusterMsg::Describe(Box::new(args))).is_err() {
             tracing::debug!("the cluster has ended");

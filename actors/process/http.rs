@@ -28,7 +28,7 @@ use crate::process::chaos::Chaos;
 use crate::process::cluster;
 use crate::runtime::clock::Clock;
 use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
-use access::Caller;
+use access::HttpCaller;
 pub use api::ErrorResponse;
 
 /// Connections per port at a time; further ones wait.
@@ -178,7 +178,7 @@ impl Port {
         let name = Arc::from("HTTP");
         let clock = Clock::System;
         let evicted = self.pending.until_evicted(&name, address, &clock);
-        let caller = Caller { address, admitted: admitted.clone() };
+        let caller = HttpCaller { address, admitted: admitted.clone() };
         tokio::select! {
             biased;
             () = Box::pin(self.respond(stream, router, caller)) => {}
@@ -186,7 +186,7 @@ impl Port {
         }
     }
 
-    async fn respond(&self, stream: impl Stream + 'static, router: Router, caller: Caller) {
+    async fn respond(&self, stream: impl Stream + 'static, router: Router, caller: HttpCaller) {
         let limits = self.limits;
         let Some(tls) = self.tls.clone() else {
             return net::serve_http(stream, router, caller, limits).await;

@@ -19,14 +19,14 @@ use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::api;
-use crate::connection::observation::{self, Observation};
+use crate::connection::observation::{self, ObservedRequest};
 use crate::host::peers::Plane;
 use crate::process::cluster::ClusterHandle;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
-use crate::request::started::Reply;
+use crate::request::started::ClientReply;
 
 /// The address of [`best_broker`].
 const BOOTSTRAP: &str = "This process";
@@ -160,11 +160,11 @@ impl Target {
         context.session = Arc::new(Session::internal());
         // The journal is about applications, but it has to know who wrote each record.
         let is_write = request.api_key() == ApiKey::Produce;
-        let observation = is_write.then(|| Observation::begin(&context, &request)).flatten();
+        let observation = is_write.then(|| ObservedRequest::begin(&context, &request)).flatten();
         let started = Box::pin(api::begin(context, request)).await;
         match observation::wrap(observation, started).finish().await {
-            Reply::Response(response) => Ok(response),
-            Reply::Nothing | Reply::Close => Err("the request is not served".into()),
+            ClientReply::Response(response) => Ok(response),
+            ClientReply::Nothing | ClientReply::Close => Err("the request is not served".into()),
         }
     }
 }

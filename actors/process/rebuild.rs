@@ -11,7 +11,7 @@ use config::{BrokerConfig, HostPort, Voter};
 use futures_util::future::join_all;
 use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition, TopicPartition};
 pub use raft::Recovery;
-use raft::consensus::{self, OfflineStore, ProgressPath, QuorumMember, RaftId, Store};
+use raft::consensus::{self, OfflineStore, ProgressPath, QuorumMember, RaftId, StoreLocation};
 use raft::{MetadataImage, RebuildArgs, generation};
 use storage::LogId;
 use storage::checkpoint::{LOST_RECORDS_FILE, read_offsets, read_partition_metadata};
@@ -95,14 +95,14 @@ pub struct Survivor {
     /// The disk of its logs.
     pub disk: Disk,
     /// Where Raft keeps its log and vote.
-    pub store: Store,
+    pub store: StoreLocation,
     /// The source of its new ids.
     pub entropy: Entropy,
 }
 
 /// What a rebuild does, for the operator.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct RebuildPlan {
     pub cluster_id: String,
     /// The generation that the cluster gets.
     pub generation: u8,
@@ -120,7 +120,7 @@ pub struct Plan {
 
 /// A rebuild that has changed nothing yet. The node cannot start while this exists.
 pub struct Rebuild {
-    pub plan: Plan,
+    pub plan: RebuildPlan,
     survivor: Survivor,
     meta: MetaProperties,
     store: OfflineStore,
@@ -134,7 +134,8 @@ pub struct Rebuild {
 impl Survivor {
     /// The node that `heliograph server` runs with these settings.
     pub fn of_server(config: BrokerConfig) -> Survivor {
-        let store = Store::Sled { dir: config.metadata_log_dir.join(STORE_DIRECTORY), sync: true };
+        let store =
+            StoreLocation::Sled { dir: config.metadata_log_dir.join(STORE_DIRECTORY), sync: true };
         Survivor { config: Arc::new(config), disk: Disk::os(), store, entropy: Entropy::System }
     }
 
@@ -170,11 +171,11 @@ impl Survivor {
             return Err(Error::GenerationUsed(used));
         }
         let steps = next.saturating_sub(generation::of(former));
-        let mut plan = Plan {
+        let mut plan = RebuildPlan {
             cluster_id: cluster_id.to_owned(),
             generation: generation::of(former) + steps,
             is_resumed: steps == 0,
-            ..Plan::default()
+            ..RebuildPlan::default()
         };
         if !plan.is_resumed {
             let voters = store.members.iter().map(|member| member.node_id);
@@ -206,7 +207,7 @@ impl Survivor {
             return Err(Error::OnlyBroker);
         }
         // Opening a store would create it.
-        let lacks_store = matches!(&self.store, Store::Sled { dir, .. } if !dir.exists());
+        let lacks_store = matches!(&self.store, StoreLocation::Sled { dir, .. } if !dir.exists());
         let meta = MetaProperties::of_node(&self.disk, &self.config, None)?;
         if meta.is_none() {
             // Says what to do if only the disk of the logs is lost.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use config::BrokerConfig;
 use protocol::ids::NodeId;
-use raft::consensus::Store;
+use raft::consensus::StoreLocation;
 use storage::Driver;
 use storage::disk::Disk;
 use tokio::time::Instant;
@@ -72,7 +72,7 @@ impl Server {
                 config: Arc::clone(config),
                 disk: Disk::os(),
                 driver: Driver::Thread,
-                store: Store::Sled { dir, sync: true },
+                store: StoreLocation::Sled { dir, sync: true },
                 links: LinkMode::Local,
                 neighbours: Arc::clone(cluster.neighbours()),
                 clock: Clock::System,

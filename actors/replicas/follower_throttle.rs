@@ -10,7 +10,7 @@ use protocol::messages::FetchResponse;
 use raft::MetadataImage;
 
 use crate::host::Host;
-use crate::host::replication_throttle::{Throttle, limits_followers};
+use crate::host::replication_throttle::{ReplicaThrottle, limits_followers};
 use crate::replicas::fetch_session::FetchSession;
 use crate::runtime::runtimes::AbortOnDrop;
 
@@ -54,7 +54,8 @@ impl FollowerThrottle {
             std::mem::take(&mut self.throttled).into_iter().for_each(|id| session.hold(id, false));
             if limits_followers(host) {
                 let waits = |id: &TopicIdPartition| {
-                    Throttle::of_follower(host, *id).is_some_and(|throttle| throttle.may_delay())
+                    ReplicaThrottle::of_follower(host, *id)
+                        .is_some_and(|throttle| throttle.may_delay())
                 };
                 self.throttled = followers().into_iter().filter(waits).collect();
             }
@@ -95,7 +96,7 @@ pub(super) fn count(host: &Host, response: &FetchResponse) {
 
 /// Counts bytes that a partition has received, if its replica is throttled.
 pub(super) fn count_bytes(host: &Host, id: TopicIdPartition, bytes: usize) {
-    if let Some(throttle) = Throttle::of_follower(host, id) {
+    if let Some(throttle) = ReplicaThrottle::of_follower(host, id) {
         throttle.spend(bytes);
     }
 }

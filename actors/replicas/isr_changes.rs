@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::host::peers::typed;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::partition::isr_change::{IsrChange, IsrUnchanged};
 use crate::runtime::runtimes::AbortOnDrop;
 
@@ -32,13 +32,17 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub type SharedQueue = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<(u64, IsrChange)>>>;
 
 /// Starts the task that sends changes until the node ends or the returned guard is dropped.
-pub(super) fn spawn(host: Arc<Host>, partitions: Partitions, changes: SharedQueue) -> AbortOnDrop {
+pub(super) fn spawn(
+    host: Arc<Host>,
+    partitions: RunningPartitions,
+    changes: SharedQueue,
+) -> AbortOnDrop {
     let runtimes = host.runtimes.clone();
     AbortOnDrop::new(runtimes.spawn_data(run(host, partitions, changes)))
 }
 
 /// One request is in flight at a time; the changes that arrive meanwhile go into the next.
-async fn run(host: Arc<Host>, partitions: Partitions, changes: SharedQueue) {
+async fn run(host: Arc<Host>, partitions: RunningPartitions, changes: SharedQueue) {
     let mut changes = changes.lock().await;
     let mut batch = Vec::new();
     loop {

@@ -40,7 +40,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::host::leader_client;
-use crate::partition::{FollowerPosition, PartitionShared, Partitions, same_epochs};
+use crate::partition::{FollowerPosition, PartitionShared, RunningPartitions, same_epochs};
 use crate::replicas::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
@@ -117,7 +117,7 @@ pub enum Applied {
 pub struct ReplicaFetcherArgs {
     pub host: Arc<Host>,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The broker it copies from.
     pub leader: NodeId,
     /// Which of the fetchers for that broker it is.
@@ -160,7 +160,7 @@ impl ReplicaFetcherHandle {
 #[derive(Debug)]
 pub struct ReplicaFetcherState {
     host: Arc<Host>,
-    partitions: Partitions,
+    partitions: RunningPartitions,
     leader: NodeId,
     number: FetcherNumber,
     myself: ActorRef<ReplicaFetcherMsg>,

@@ -21,13 +21,13 @@ use crate::runtime::runtimes::AbortOnDrop;
 
 /// What the supervisor of the replicas keeps only for a standby.
 #[derive(Debug, Default)]
-pub(super) struct StandbyState {
+pub(super) struct ReplicasStandby {
     /// Whether a staging log may have lost its purpose since the last check.
     has_removed_replicas: bool,
     _lost_tail_queries: Option<AbortOnDrop>,
 }
 
-impl StandbyState {
+impl ReplicasStandby {
     pub(super) fn on_replica_removed(&mut self) {
         self.has_removed_replicas = true;
     }

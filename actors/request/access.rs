@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
 use raft::MetadataImage;
-use raft::acl::{AclsImage, CLUSTER_NAME, Caller, Operation, Operations, ResourceType};
+use raft::acl::{AclCaller, AclsImage, CLUSTER_NAME, Operation, Operations, ResourceType};
 
 use super::context::RequestContext;
 use super::listener_purpose::ListenerPurpose;
@@ -64,7 +64,7 @@ pub struct AccessCache {
 
 /// The permissions of one caller at one moment.
 #[derive(Debug)]
-pub struct Access<'a> {
+pub struct CallerAccess<'a> {
     context: &'a RequestContext,
     policy: Policy,
 }
@@ -83,8 +83,8 @@ enum Policy {
 
 impl RequestContext {
     /// The caller's permissions as of now.
-    pub fn access(&self) -> Access<'_> {
-        Access { context: self, policy: self.policy() }
+    pub fn access(&self) -> CallerAccess<'_> {
+        CallerAccess { context: self, policy: self.policy() }
     }
 
     /// Whether the caller claims to be a node of this cluster, and has the permission to act as
@@ -116,7 +116,7 @@ impl RequestContext {
     }
 }
 
-impl Access<'_> {
+impl CallerAccess<'_> {
     /// Whether the caller may do everything.
     pub fn is_unrestricted(&self) -> bool {
         matches!(self.policy, Policy::Unrestricted)
@@ -146,7 +146,7 @@ impl Access<'_> {
         self.operations(resource_type, name).contains(operation)
     }
 
-    /// [`Access::allows`] for the cluster.
+    /// [`CallerAccess::allows`] for the cluster.
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
         self.allows(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
@@ -192,7 +192,7 @@ impl Access<'_> {
             return Ok(());
         }
         let host = &self.context.broker.host;
-        let Caller { principal, address } = self.caller();
+        let AclCaller { principal, address } = self.caller();
         let now = host.clock.now();
         let start = &name[..name.floor_char_boundary(HASHED_BYTES_MAX)];
         let cause = (principal, operation, resource_type, start, now.0 / LOG_PERIOD_MS);
@@ -210,7 +210,7 @@ impl Access<'_> {
         Err(Denial { operation, resource_type })
     }
 
-    /// [`Access::check`] for the cluster.
+    /// [`CallerAccess::check`] for the cluster.
     ///
     /// # Errors
     /// The caller lacks the permission.
@@ -218,7 +218,7 @@ impl Access<'_> {
         self.check(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// [`Access::check`] through the connection's cache, for a topic that exists.
+    /// [`CallerAccess::check`] through the connection's cache, for a topic that exists.
     ///
     /// # Errors
     /// The caller lacks the permission.
@@ -275,9 +275,9 @@ impl Access<'_> {
         }
     }
 
-    fn caller(&self) -> Caller<'_> {
+    fn caller(&self) -> AclCaller<'_> {
         let session = &self.context.session;
-        Caller { principal: &session.principal, address: session.address }
+        AclCaller { principal: &session.principal, address: session.address }
     }
 }
 

@@ -20,7 +20,7 @@ use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::limits::budgets::Budgets;
 use crate::mirrors::RunningMirrors;
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 
 /// A node as request handlers see it.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ pub struct Broker {
     /// Its part in the metadata quorum.
     pub controller: ControllerHandle,
     /// The partitions that run here.
-    pub partitions: Partitions,
+    pub partitions: RunningPartitions,
     /// The coordinators that run here.
     pub shards: Shards,
     /// The mirrors that run here.
@@ -61,7 +61,7 @@ impl Broker {
     /// Creates the view of the node whose coordinators are `shards`.
     pub fn new(
         controller: ControllerHandle,
-        partitions: Partitions,
+        partitions: RunningPartitions,
         shards: Shards,
         mirrors: RunningMirrors,
     ) -> Broker {

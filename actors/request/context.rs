@@ -16,7 +16,7 @@ use super::held_requests::HeldRequests;
 use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
-use crate::host::controller_client::Forwarding;
+use crate::host::controller_client::ForwardingInfo;
 use crate::host::kafka_release::KafkaRelease;
 use crate::partition::standby::ConnectionWrites;
 
@@ -151,13 +151,13 @@ impl RequestContext {
     }
 
     /// What the controller learns of the caller when its request is forwarded.
-    pub fn forwarding(&self) -> Forwarding {
-        Forwarding {
+    pub fn forwarding(&self) -> ForwardingInfo {
+        ForwardingInfo {
             principal: (!self.session.internal).then(|| self.session.principal.to_string()),
             client_host: self.session.address.to_string(),
             client_id: self.client_id.clone().unwrap_or_default(),
             sent_version: self.version,
-            ..Forwarding::default()
+            ..ForwardingInfo::default()
         }
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use net::{Budget, Grant, Owner};
+use net::{Budget, BudgetOwner, Grant};
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{
@@ -13,7 +13,7 @@ use protocol::ids::{
 use storage::ReadUpTo;
 
 use crate::host::fetcher_number::FetcherNumber;
-use crate::partition::waiters::{MovedPartitions, Subscription, Waiters};
+use crate::partition::waiters::{MovedPartitions, PartitionSubscription, Waiters};
 use crate::partition::{ComparedLog, FollowerSession};
 use crate::runtime::clock::SharedMoment;
 
@@ -108,7 +108,7 @@ struct Entry {
     /// Partitions are read in the order of their turns.
     turn: u64,
     /// Reports changes of the partition; `None` while it does not run here.
-    subscription: Option<Subscription>,
+    subscription: Option<PartitionSubscription>,
     /// Dropped with the entry: leaders learn from it that a follower stopped fetching.
     membership: Arc<()>,
     /// `None` until a follower's current position has been sent to the leader.
@@ -146,7 +146,7 @@ pub struct ReadOutcome {
 /// A fetch only reads partitions that changed since the last one, that the fetcher changed, or
 /// that had more data than fitted. So its cost does not grow with idle partitions.
 #[derive(Debug, Default)]
-pub struct Session {
+pub struct CachedSession {
     entries: BTreeMap<u64, Entry>,
     numbers: BTreeMap<PartitionRef, u64>,
     /// Partitions to read: their numbers by turn.
@@ -167,10 +167,13 @@ pub struct Session {
     pub wakes_at_any_move: bool,
 }
 
-impl Session {
+impl CachedSession {
     /// A session for a full request. If a partition is named twice, the last one counts.
-    pub fn new(by_id: bool, partitions: impl IntoIterator<Item = SessionPartition>) -> Session {
-        let mut session = Session { next_epoch: 1, by_id, ..Session::default() };
+    pub fn new(
+        by_id: bool,
+        partitions: impl IntoIterator<Item = SessionPartition>,
+    ) -> CachedSession {
+        let mut session = CachedSession { next_epoch: 1, by_id, ..CachedSession::default() };
         partitions.into_iter().for_each(|partition| session.set(partition));
         session
     }
@@ -218,7 +221,8 @@ impl Session {
         self.due.values().filter_map(|number| self.due_partition(*number)).collect()
     }
 
-    /// The partitions that changed since the last call of this or [`Session::due`], in read order.
+    /// The partitions that changed since the last call of this or [`CachedSession::due`], in read
+    /// order.
     pub fn moved(&mut self) -> Vec<DuePartition> {
         let moved = self.moved.take();
         let mut moved: Vec<_> =
@@ -337,7 +341,7 @@ struct Cache {
 
 #[derive(Debug)]
 struct Cached {
-    session: Arc<Mutex<Session>>,
+    session: Arc<Mutex<CachedSession>>,
     created_at: TimestampMs,
     used_at: TimestampMs,
     /// `None` for a client's session.
@@ -360,10 +364,10 @@ impl FetchSessions {
     pub fn open(
         &self,
         mut random: impl FnMut() -> u64,
-        owner: Owner,
+        owner: BudgetOwner,
         follower: Option<FollowerFetcher>,
         now: TimestampMs,
-        session: Arc<Mutex<Session>>,
+        session: Arc<Mutex<CachedSession>>,
     ) -> Option<i32> {
         let size = session.lock().weight;
         let mut cache = self.cache.lock();
@@ -401,7 +405,7 @@ impl FetchSessions {
         &self,
         request: Continuation,
         now: TimestampMs,
-    ) -> Result<Option<Arc<Mutex<Session>>>, ErrorCode> {
+    ) -> Result<Option<Arc<Mutex<CachedSession>>>, ErrorCode> {
         let Continuation { id, epoch, by_id, changed, forgotten } = request;
         let session = {
             let mut cache = self.cache.lock();
@@ -504,7 +508,13 @@ impl Cache {
     /// then larger sessions above smaller ones. Replicas may replace any client's session; every
     /// other session is safe until it is old. Unlike in Kafka, a client takes the slot of another
     /// account only if that has more, and then at any age.
-    fn evict(&mut self, now: TimestampMs, owner: &Owner, for_replica: bool, size: usize) -> bool {
+    fn evict(
+        &mut self,
+        now: TimestampMs,
+        owner: &BudgetOwner,
+        for_replica: bool,
+        size: usize,
+    ) -> bool {
         let idle_longest = self.sessions.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
         let stale = idle_longest
             .filter(|(_, cached)| now.0 - cached.used_at.0 > EVICT_AFTER_MS)
@@ -528,7 +538,7 @@ impl Cache {
     }
 
     /// The smallest session of the account with the most, if that has two more than `owner`.
-    fn above_share(&self, owner: &Owner) -> Option<i32> {
+    fn above_share(&self, owner: &BudgetOwner) -> Option<i32> {
         let mut accounts = BTreeMap::new();
         for (id, cached) in self.sessions.iter().filter(|(_, entry)| entry.follower.is_none()) {
             let session = (cached.size, *id);

@@ -63,7 +63,7 @@ pub(crate) enum LoginFailure {
 
 /// Where a login stands.
 #[derive(Debug, Clone)]
-pub(crate) enum Stage {
+pub(crate) enum LoginStage {
     Start,
     Exchange {
         /// An index into the listener's mechanisms.
@@ -82,7 +82,7 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 pub struct Login {
     pub(crate) listener: Arc<SaslListener>,
-    stage: Mutex<Stage>,
+    stage: Mutex<LoginStage>,
     /// The user and mechanism of the first login.
     identity: OnceLock<(String, usize)>,
     /// Notified when a login succeeds.
@@ -91,11 +91,11 @@ pub struct Login {
 
 impl Login {
     pub(crate) fn new(listener: Arc<SaslListener>) -> Login {
-        let stage = Mutex::new(Stage::Start);
+        let stage = Mutex::new(LoginStage::Start);
         Login { listener, stage, identity: OnceLock::new(), succeeded: Notify::new() }
     }
 
-    pub(crate) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> LoginStage {
         self.stage.lock().clone()
     }
 
@@ -106,13 +106,13 @@ impl Login {
 
     /// Whether this is an ordinary request of a valid session.
     pub(crate) fn admits(&self, key: Option<ApiKey>) -> bool {
-        let Stage::LoggedIn { expires_at } = *self.stage.lock() else { return false };
+        let LoginStage::LoggedIn { expires_at } = *self.stage.lock() else { return false };
         expires_at.is_none_or(|end| Instant::now() < end)
             && !matches!(key, Some(ApiKey::SaslHandshake | ApiKey::SaslAuthenticate))
     }
 
     pub(crate) fn fail(&self, failure: LoginFailure) {
-        *self.stage.lock() = Stage::Failed(failure);
+        *self.stage.lock() = LoginStage::Failed(failure);
     }
 
     /// Begins an exchange.
@@ -121,18 +121,20 @@ impl Login {
         let mechanisms: Vec<String> = enabled.map(|mechanism| mechanism.name.clone()).collect();
         let (next, code) =
             match (self.stage(), mechanisms.iter().position(|offered| offered == name)) {
-                (same @ (Stage::LoggedIn { expires_at: None } | Stage::Failed(_)), _) => {
-                    (same, ErrorCode::IllegalSaslState)
+                (
+                    same @ (LoginStage::LoggedIn { expires_at: None } | LoginStage::Failed(_)),
+                    _,
+                ) => (same, ErrorCode::IllegalSaslState),
+                (LoginStage::Exchange { .. }, _) => {
+                    (LoginStage::Failed(LoginFailure::OutOfOrder), ErrorCode::IllegalSaslState)
                 }
-                (Stage::Exchange { .. }, _) => {
-                    (Stage::Failed(LoginFailure::OutOfOrder), ErrorCode::IllegalSaslState)
-                }
-                (Stage::Start | Stage::LoggedIn { .. }, None) => {
-                    (Stage::Failed(LoginFailure::Mechanism), ErrorCode::UnsupportedSaslMechanism)
-                }
-                (Stage::Start | Stage::LoggedIn { .. }, Some(mechanism)) => {
+                (LoginStage::Start | LoginStage::LoggedIn { .. }, None) => (
+                    LoginStage::Failed(LoginFailure::Mechanism),
+                    ErrorCode::UnsupportedSaslMechanism,
+                ),
+                (LoginStage::Start | LoginStage::LoggedIn { .. }, Some(mechanism)) => {
                     let server = self.listener.servers[mechanism].clone();
-                    (Stage::Exchange { mechanism, server, is_bare }, ErrorCode::None)
+                    (LoginStage::Exchange { mechanism, server, is_bare }, ErrorCode::None)
                 }
             };
         *self.stage.lock() = next;
@@ -145,7 +147,7 @@ impl Login {
         message: &[u8],
         credential_of: impl FnOnce(&str, ScramMechanism) -> ScramCredential,
     ) -> SaslAuthenticateResponse {
-        let Stage::Exchange { mechanism, server, is_bare } = self.stage() else {
+        let LoginStage::Exchange { mechanism, server, is_bare } = self.stage() else {
             return refusal(ErrorCode::IllegalSaslState, "no SASL exchange is in progress");
         };
         let enabled = &self.listener.config.mechanisms[mechanism];
@@ -159,7 +161,9 @@ impl Login {
             Err(error) => return refuse(error.into()),
         };
         let (next, lifetime) = match progress {
-            LoginProgress::Next(server) => (Stage::Exchange { mechanism, server, is_bare }, None),
+            LoginProgress::Next(server) => {
+                (LoginStage::Exchange { mechanism, server, is_bare }, None)
+            }
             LoginProgress::Complete { user, lifetime } => {
                 if *self.identity.get_or_init(|| (user.clone(), mechanism)) != (user, mechanism) {
                     return refuse(LoginFailure::Changed);
@@ -170,7 +174,7 @@ impl Login {
                 let lifetime = lifetime
                     .map(|lifetime| lifetime.clamp(Duration::from_millis(1), LIFETIME_MAX));
                 (
-                    Stage::LoggedIn {
+                    LoginStage::LoggedIn {
                         expires_at: lifetime.map(|lifetime| Instant::now() + lifetime),
                     },
                     lifetime,

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use net::Owner;
+use net::BudgetOwner;
 
 /// The principal of a caller that has not authenticated.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -38,11 +38,11 @@ impl Session {
     }
 
     /// Whose accounts pay for the caller's memory and connections.
-    pub(crate) fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> BudgetOwner {
         match &*self.principal {
-            _ if self.internal => Owner::Process,
-            ANONYMOUS => Owner::Address(self.address),
-            _ => Owner::Principal(Arc::clone(&self.principal)),
+            _ if self.internal => BudgetOwner::Process,
+            ANONYMOUS => BudgetOwner::Address(self.address),
+            _ => BudgetOwner::Principal(Arc::clone(&self.principal)),
         }
     }
 

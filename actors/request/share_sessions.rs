@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator::shares::ShareKey;
-use net::{Budget, Grant, Owner};
+use net::{Budget, BudgetOwner, Grant};
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ShareFetchRequest;
@@ -24,19 +24,19 @@ const PARTITION_BYTES: usize = 512;
 
 /// A member of a share group. It has at most one session on a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Member {
+pub(crate) struct SessionMember {
     pub group: Arc<str>,
     pub id: Arc<str>,
 }
 
-pub(crate) fn member_of(request: &ShareFetchRequest) -> Member {
-    Member {
+pub(crate) fn member_of(request: &ShareFetchRequest) -> SessionMember {
+    SessionMember {
         group: request.group_id.as_deref().unwrap_or_default().into(),
         id: request.member_id.as_deref().unwrap_or_default().into(),
     }
 }
 
-impl Member {
+impl SessionMember {
     fn share_key(&self, SessionPartition { topic_id, index }: SessionPartition) -> ShareKey {
         ShareKey { group: Arc::clone(&self.group), topic_id, partition: index }
     }
@@ -94,7 +94,7 @@ impl ShareSession {
 /// The share sessions of a node. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct ShareSessions {
-    sessions: Arc<Mutex<BTreeMap<Member, ShareSession>>>,
+    sessions: Arc<Mutex<BTreeMap<SessionMember, ShareSession>>>,
     /// The budget of sessions. An account that holds the maximum does not lock out other accounts.
     slots: Budget,
     memory: Budget,
@@ -118,8 +118,8 @@ impl ShareSessions {
     /// Opens a session. It replaces the member's previous session, and takes over its locks.
     pub(crate) fn open(
         &self,
-        member: &Member,
-        owner: Owner,
+        member: &SessionMember,
+        owner: BudgetOwner,
         disconnected: Arc<CancellationToken>,
     ) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
@@ -160,7 +160,7 @@ impl ShareSessions {
     /// to the session. Returns a token that is cancelled when the session ends.
     pub(crate) fn resume(
         &self,
-        member: &Member,
+        member: &SessionMember,
         request: &ShareFetchRequest,
         is_fetch: bool,
     ) -> Result<CancellationToken, ErrorCode> {
@@ -194,7 +194,7 @@ impl ShareSessions {
     }
 
     /// The partitions that a member fetches.
-    pub(crate) fn fetched(&self, member: &Member) -> Vec<ShareKey> {
+    pub(crate) fn fetched(&self, member: &SessionMember) -> Vec<ShareKey> {
         let sessions = self.sessions.lock();
         let partitions = sessions.get(member).into_iter().flat_map(|session| &session.partitions);
         partitions
@@ -204,7 +204,7 @@ impl ShareSessions {
     }
 
     /// Ends the session that `ended` belongs to, and releases the member's records.
-    pub(crate) fn close(&self, member: &Member, ended: &CancellationToken) {
+    pub(crate) fn close(&self, member: &SessionMember, ended: &CancellationToken) {
         let mut sessions = self.sessions.lock();
         if !ended.is_cancelled()
             && let Some(session) = sessions.remove(member)
@@ -214,7 +214,7 @@ impl ShareSessions {
         }
     }
 
-    fn close_when_disconnected(&self, member: Member, session: &ShareSession) {
+    fn close_when_disconnected(&self, member: SessionMember, session: &ShareSession) {
         let sessions = self.clone();
         let ended = session.ended.clone();
         let disconnected = Arc::clone(&session.disconnected);
@@ -224,7 +224,11 @@ impl ShareSessions {
         });
     }
 
-    fn release_locks(&self, member: &Member, partitions: &BTreeMap<SessionPartition, Interest>) {
+    fn release_locks(
+        &self,
+        member: &SessionMember,
+        partitions: &BTreeMap<SessionPartition, Interest>,
+    ) {
         for partition in partitions.keys() {
             self.partitions.release(&member.share_key(*partition), &member.id);
         }
@@ -242,9 +246,9 @@ mod tests {
         let sessions = ShareSessions::new(Budget::new(21), Budget::new(usize::MAX));
         let open_all = |group: &str, user: &str| {
             let connection = Arc::default();
-            let owner = Owner::Principal(user.into());
+            let owner = BudgetOwner::Principal(user.into());
             let members =
-                (0..99).map(|id| Member { group: group.into(), id: id.to_string().into() });
+                (0..99).map(|id| SessionMember { group: group.into(), id: id.to_string().into() });
             members
                 .filter(|member| {
                     sessions.open(member, owner.clone(), Arc::clone(&connection)).is_ok()
@@ -263,7 +267,7 @@ mod tests {
         let member = member_of(&empty);
         for topics in [vec![topic], Vec::new()] {
             let request = ShareFetchRequest { topics, ..empty.clone() };
-            sessions.open(&member, Owner::Process, Arc::default()).unwrap();
+            sessions.open(&member, BudgetOwner::Process, Arc::default()).unwrap();
             sessions.resume(&member, &request, true).unwrap();
             assert_eq!(sessions.implied_entries(&empty), 1);
             assert_eq!(sessions.fetched(&member).len(), request.topics.len());

@@ -14,8 +14,8 @@ use raft::{Quota, QuotaKey};
 use tokio::time::Instant;
 
 use super::context::RequestContext;
-use super::started::{Reply, StartedRequest};
-use crate::coordinators::sender::{Sender, TimeMeter};
+use super::started::{ClientReply, StartedRequest};
+use crate::coordinators::sender::{CommandSender, TimeMeter};
 
 /// The longest wait of a write: below the default request timeout of clients, so that none is
 /// stored after its producer has sent it again.
@@ -31,7 +31,7 @@ pub struct InDebt;
 
 /// The throttle of one connection. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Throttle(Arc<Mutex<State>>);
+pub(crate) struct ConnectionThrottle(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -60,11 +60,11 @@ impl Drop for BusyTime {
 
 /// A request that quotas may apply to.
 pub(crate) struct MeteredRequest {
-    throttle: Throttle,
+    throttle: ConnectionThrottle,
     context: RequestContext,
 }
 
-impl Throttle {
+impl ConnectionThrottle {
     /// Runs the connection and measures how long it occupies its thread, for `request_percentage`.
     pub(crate) async fn timed<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
         poll_fn(|waker| {
@@ -192,7 +192,7 @@ impl MeteredRequest {
         }
         StartedRequest::later(async move {
             let mut reply = started.finish().await;
-            if let Reply::Response(response) = &mut reply {
+            if let ClientReply::Response(response) = &mut reply {
                 self.on_response(response);
             }
             reply
@@ -262,7 +262,7 @@ impl<'a> FetchQuota<'a> {
 impl RequestContext {
     /// Who pays for the time that a coordinator spends on a command of this request. The cluster's
     /// own nodes pay nothing.
-    pub(crate) fn sender(&self) -> Option<Sender> {
+    pub(crate) fn sender(&self) -> Option<CommandSender> {
         if self.session.internal || self.is_from_node() {
             return None;
         }
@@ -273,7 +273,7 @@ impl RequestContext {
             }) as TimeMeter
         });
         let accounts = Arc::clone(&self.broker.budgets.slow_accounts);
-        let sender = Sender::new(accounts, self.session.owner(), meter);
+        let sender = CommandSender::new(accounts, self.session.owner(), meter);
         Some(sender.with_delivered(self.delivered.clone()))
     }
 }

@@ -33,7 +33,7 @@ type Queues<K, T, R, I> = BTreeMap<K, VecDeque<(I, T, oneshot::Sender<R>)>>;
 
 /// The items for one request, each under an id of its own.
 #[derive(Debug)]
-pub struct Batch<T, R, I = TopicIdPartition> {
+pub struct RequestBatch<T, R, I = TopicIdPartition> {
     items: BTreeMap<I, (T, oneshot::Sender<R>)>,
 }
 
@@ -64,7 +64,7 @@ where
         destination: K,
         id: I,
         item: T,
-        send: impl Fn(K, Batch<T, R, I>) -> F + Send + 'static,
+        send: impl Fn(K, RequestBatch<T, R, I>) -> F + Send + 'static,
     ) -> Option<R> {
         let (reply, result) = oneshot::channel();
         let is_first = {
@@ -88,7 +88,7 @@ where
     }
 
     /// Takes the next batch, or removes the queue if it is empty.
-    fn next_batch(&self, destination: &K) -> Option<Batch<T, R, I>> {
+    fn next_batch(&self, destination: &K) -> Option<RequestBatch<T, R, I>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(destination)?;
         let mut items = BTreeMap::new();
@@ -109,11 +109,11 @@ where
             queues.remove(destination);
             return None;
         }
-        Some(Batch { items })
+        Some(RequestBatch { items })
     }
 }
 
-impl<T: Clone, R, I: Ord + Clone> Batch<T, R, I> {
+impl<T: Clone, R, I: Ord + Clone> RequestBatch<T, R, I> {
     /// The items whose callers still wait, sorted by id.
     pub fn items(&self) -> Vec<(I, T)> {
         let awaited = self.items.iter().filter(|(_, (_, reply))| !reply.is_closed());
@@ -162,7 +162,7 @@ mod tests {
         partition: i32,
         item: &'static str,
     ) -> usize {
-        let send = |_, batch: Batch<&'static str, usize>| async move {
+        let send = |_, batch: RequestBatch<&'static str, usize>| async move {
             let items = batch.items();
             if items.iter().any(|(_, item)| *item == STUCK) {
                 std::future::pending::<()>().await;

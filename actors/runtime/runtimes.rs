@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use mirror::patterns::SLOW_WORK_HOOK;
-use net::{FairSemaphore, Owner};
+use net::{BudgetOwner, FairSemaphore};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::{JoinError, JoinHandle, block_in_place};
@@ -73,7 +73,7 @@ impl RuntimeHandles {
     /// they occupy at most one core, and leave the other threads to the disk.
     pub(crate) async fn run_pattern_search<T: Send + 'static>(
         &self,
-        owner: Owner,
+        owner: BudgetOwner,
         search: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         let permit = self.searches.acquire(owner).await;

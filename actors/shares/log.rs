@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::{ShareSettings, StartPosition};
 use coordinator::shares::{
-    Demand, EpochStart, LogBatch, Operation, ShareKey, SharePartition, ShareResult,
+    Demand, EpochStart, LogBatch, ShareKey, ShareOperation, SharePartition, ShareResult,
 };
 use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
@@ -19,7 +19,7 @@ use storage::{ReadBatches, ReadUpTo, ReadView, Serving, ServingRole};
 use crate::coordinators::{Shards, share_states};
 use crate::host::Host;
 use crate::partition::reads::{FetchRead, read_cached_first};
-use crate::partition::{PartitionShared, Partitions};
+use crate::partition::{PartitionShared, RunningPartitions};
 
 /// How many of the log's latest epochs the coordinator compares with the stored one.
 const EPOCHS_MAX: usize = 1_000;
@@ -73,26 +73,26 @@ pub(super) struct Acquisition {
 
 /// A log that this node leads.
 #[derive(Clone)]
-pub(super) struct Log {
+pub(super) struct LeaderLog {
     pub(super) shared: Arc<PartitionShared>,
     pub(super) view: Arc<ReadView>,
     pub(super) serving: Serving,
     pub(super) up_to: ReadUpTo,
 }
 
-impl Log {
+impl LeaderLog {
     /// Returns `None` unless this node leads the partition and can serve reads.
     pub(super) fn find(
-        partitions: &Partitions,
+        partitions: &RunningPartitions,
         key: &ShareKey,
         settings: &ShareSettings,
-    ) -> Option<Log> {
+    ) -> Option<LeaderLog> {
         let shared = Arc::clone(partitions.get(&key.id())?.shared());
         let view = shared.view().filter(|_| !shared.is_truncating())?;
         let serving = view.serving();
         let up_to =
             if settings.reads_committed { ReadUpTo::LastStable } else { ReadUpTo::HighWatermark };
-        (serving.role == ServingRole::Leader).then_some(Log { shared, view, serving, up_to })
+        (serving.role == ServingRole::Leader).then_some(LeaderLog { shared, view, serving, up_to })
     }
 
     /// The first offset that the group may not read yet.
@@ -108,12 +108,12 @@ impl Log {
         if self.view.serving() != self.serving {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        let read = Operation::Read { leader_epoch, epoch_starts };
+        let read = ShareOperation::Read { leader_epoch, epoch_starts };
         let mut state = share_states::call(&shards, &key, read).await?;
         state.leader_epoch = leader_epoch;
         if state.start_offset < 0 {
             state.start_offset = self.first_offset(&shards.host, &key.group, latest).await?.0;
-            share_states::call(&shards, &key, Operation::Write(state.clone())).await?;
+            share_states::call(&shards, &key, ShareOperation::Write(state.clone())).await?;
         }
         Ok(state)
     }

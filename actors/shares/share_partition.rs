@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::shares::{
-    NO_STATE, Operation, ShareKey, ShareLimits, SharePartition, ShareResult, ShareTotals,
+    NO_STATE, ShareKey, ShareLimits, ShareOperation, SharePartition, ShareResult, ShareTotals,
 };
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset};
@@ -22,10 +22,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::SharesArgs;
-use super::log::{Log, ReadLimits, settings_of};
+use super::log::{LeaderLog, ReadLimits, settings_of};
 use crate::coordinators::share_states;
 use crate::limits::log_limit::Shortened;
-use crate::partition::waiters::{MovedPartitions, Subscription};
+use crate::partition::waiters::{MovedPartitions, PartitionSubscription};
 use crate::runtime::clock::millis;
 use crate::runtime::mailbox::{respond, send_interval};
 use crate::runtime::runtimes::AbortOnDrop;
@@ -48,7 +48,7 @@ pub(crate) const NO_STATE_ADVICE: &str = "The share group has no state in this p
     is assigned, the state was lost: stop the members, and reset the group's offsets.";
 
 /// The part of a member's request that concerns one share partition.
-pub(crate) struct Exchange {
+pub(crate) struct ShareExchange {
     pub member: Arc<str>,
     /// Whether this is the member's first fetch from the partition. The state is then verified,
     /// because the offsets may have been reset while the group was empty.
@@ -57,7 +57,7 @@ pub(crate) struct Exchange {
     pub fetch: Option<ReadLimits>,
 }
 
-/// The result of an [`Exchange`].
+/// The result of a [`ShareExchange`].
 #[derive(Default)]
 pub(crate) struct Exchanged {
     pub acknowledge_error: Option<ErrorCode>,
@@ -73,7 +73,7 @@ pub(crate) struct Exchanged {
 }
 
 pub(super) enum SharePartitionMsg {
-    Exchange(Exchange, RpcReplyPort<Result<Exchanged, ErrorCode>>),
+    Exchange(ShareExchange, RpcReplyPort<Result<Exchanged, ErrorCode>>),
     /// A member's session has ended.
     Release(Arc<str>),
     Totals(RpcReplyPort<Option<ShareTotals>>),
@@ -133,7 +133,7 @@ pub(super) struct SharePartitionState {
     record_bytes: usize,
     last_used: Instant,
     moves: Arc<MovedPartitions>,
-    subscription: Option<Subscription>,
+    subscription: Option<PartitionSubscription>,
     _watch: AbortOnDrop,
 }
 
@@ -203,12 +203,12 @@ impl Worker for SharePartitionState {
 impl SharePartitionState {
     /// Brings the state machine up to date with the clock, the group's settings and the leader
     /// epoch. Returns the log if this node leads the partition, and its topic is not sealed.
-    fn catch_up(&mut self) -> Option<Log> {
+    fn catch_up(&mut self) -> Option<LeaderLog> {
         if self.args.shards.host.image().is_sealed(self.key.id().topic_id) {
             return None;
         }
         let settings = settings_of(&self.args.shards.host, &self.key.group);
-        let log = Log::find(&self.args.partitions, &self.key, &settings)?;
+        let log = LeaderLog::find(&self.args.partitions, &self.key, &settings)?;
         if log.serving.leader_epoch != self.leader_epoch {
             self.leader_epoch = log.serving.leader_epoch;
             self.machine = None;
@@ -226,8 +226,8 @@ impl SharePartitionState {
         Some(log)
     }
 
-    async fn exchange(&mut self, log: &Log, exchange: Exchange) -> Exchanged {
-        let Exchange { member, is_first_fetch, acknowledgements, fetch } = exchange;
+    async fn exchange(&mut self, log: &LeaderLog, exchange: ShareExchange) -> Exchanged {
+        let ShareExchange { member, is_first_fetch, acknowledgements, fetch } = exchange;
         let mut result = Exchanged::default();
         self.last_used = Instant::now();
         self.must_verify |= is_first_fetch && self.machine.is_some();
@@ -256,7 +256,7 @@ impl SharePartitionState {
     /// Acquires records into `result`, or else registers the fetch as waiting.
     async fn fetch(
         &mut self,
-        log: &Log,
+        log: &LeaderLog,
         member: &Arc<str>,
         limits: ReadLimits,
         result: &mut Exchanged,
@@ -299,7 +299,7 @@ impl SharePartitionState {
 
     /// Unless a call is running or has just failed, starts loading the state from the share
     /// coordinator, or starts the next write if one is needed.
-    fn call_coordinator(&mut self, log: Option<&Log>) {
+    fn call_coordinator(&mut self, log: Option<&LeaderLog>) {
         let Call::Idle = self.call else { return };
         let shards = self.args.shards.clone();
         let key = self.key.clone();
@@ -314,7 +314,7 @@ impl SharePartitionState {
                 self.must_verify = false;
                 let whole_state = machine.state();
                 Box::pin(async move {
-                    share_states::call(&shards, &key, Operation::Write(change.state)).await?;
+                    share_states::call(&shards, &key, ShareOperation::Write(change.state)).await?;
                     Ok(whole_state)
                 })
             }
@@ -382,7 +382,7 @@ impl SharePartitionState {
     }
 
     /// The offsets from the next one to acquire up to the log's end, if any can be acquired now.
-    fn available(&self, log: &Log) -> Option<Range<i64>> {
+    fn available(&self, log: &LeaderLog) -> Option<Range<i64>> {
         if self.call_error.is_some() {
             return None;
         }
@@ -392,7 +392,7 @@ impl SharePartitionState {
 
     /// Wakes the waiting fetches if the available offsets have changed since their last attempt,
     /// and subscribes to new records in the log for those that keep waiting.
-    fn wake_fetches(&mut self, log: &Log) {
+    fn wake_fetches(&mut self, log: &LeaderLog) {
         if self.waiting.is_empty() {
             return;
         }

@@ -2,7 +2,7 @@
 //! that [`crate::supervision`] decides. It lists them in the node's [`crate::supervision::tree`].
 //!
 //! [`crate::supervision::supervisor`] passes it every supervision event and every [`ChildMsg`].
-//! Each may result in a [`Change`], to which the supervisor reacts.
+//! Each may result in a [`ChildChange`], to which the supervisor reacts.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -19,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 use crate::runtime::runtimes;
 use crate::supervision::tree::supervised::Supervised;
 use crate::supervision::tree::{Branch, Incarnation};
-use crate::supervision::{self, Ending, OFFLINE_PAUSE, RestartHistory, RestartPolicy, Verdict};
+use crate::supervision::{
+    self, Ending, OFFLINE_PAUSE, RestartHistory, RestartPolicy, SupervisorAction,
+};
 
 /// Pause before retrying a child whose start failed with [`NotReady`].
 const NOT_NOW_PAUSE: Duration = Duration::from_millis(50);
@@ -41,37 +43,39 @@ enum ChildEvent {
 
 /// What happened to a child.
 #[derive(Debug)]
-pub enum Change<K> {
+pub enum ChildChange<K> {
     /// The child is running, for the first time or again.
     Running(K, ActorCell),
-    /// The child ended or failed to start. If it is to be restarted, [`Change::Due`] follows.
-    Ended(Ended<K>),
+    /// The child ended or failed to start. If it is to be restarted, [`ChildChange::Due`] follows.
+    Ended(EndedChild<K>),
     /// Time to restart the child, with up-to-date arguments.
     Due(K),
 }
 
 /// A child that ended.
 #[derive(Debug)]
-pub struct Ended<K> {
+pub struct EndedChild<K> {
     pub key: K,
     pub ending: Ending,
     /// What the supervision policy decided.
-    pub verdict: Verdict,
+    pub verdict: SupervisorAction,
 }
 
-impl<K: Debug> Ended<K> {
+impl<K: Debug> EndedChild<K> {
     /// Returns an error if the supervisor has to fail with its child.
     ///
     /// # Errors
-    /// The verdict is [`Verdict::Escalate`].
+    /// The verdict is [`SupervisorAction::Escalate`].
     pub fn escalate(&self) -> Result<(), ActorProcessingErr> {
         match self.verdict {
-            Verdict::Escalate => {
+            SupervisorAction::Escalate => {
                 let child = &self.key;
                 let why = self.ending.why();
                 Err(format!("{child:?} ended too often, most recently because {why}").into())
             }
-            Verdict::Restart(_) | Verdict::Stop | Verdict::GiveUp => Ok(()),
+            SupervisorAction::Restart(_) | SupervisorAction::Stop | SupervisorAction::GiveUp => {
+                Ok(())
+            }
         }
     }
 }
@@ -173,7 +177,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         name: &str,
         actor: A,
         args: A::Arguments,
-    ) -> Option<Change<K>> {
+    ) -> Option<ChildChange<K>> {
         let (number, spawner) = self.begin(&key, name);
         let event = ChildEvent::Started(spawner.spawn(actor, args).await);
         self.on_message(ChildMsg { key, start: number, event })
@@ -246,7 +250,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
 
     /// Handles the result of a start or the end of a pause. Ignores it if the child was forgotten
     /// or restarted meanwhile.
-    pub fn on_message(&mut self, message: ChildMsg<K>) -> Option<Change<K>> {
+    pub fn on_message(&mut self, message: ChildMsg<K>) -> Option<ChildChange<K>> {
         let ChildMsg { key, start, event } = message;
         let current = self.entries.get_mut(&key).filter(|entry| entry.start == start);
         match (current, event) {
@@ -265,13 +269,13 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
                     tracing::debug!(child = ?key, why, "the child cannot start yet");
                     self.pause(key.clone(), start, NOT_NOW_PAUSE);
                     let ending = Ending::StartFailed(why);
-                    let verdict = Verdict::Restart(NOT_NOW_PAUSE);
-                    Some(Change::Ended(Ended { key, ending, verdict }))
+                    let verdict = SupervisorAction::Restart(NOT_NOW_PAUSE);
+                    Some(ChildChange::Ended(EndedChild { key, ending, verdict }))
                 }
                 None => self.on_ended(key, Ending::StartFailed(why_not_started(&error))),
             },
             (Some(entry), ChildEvent::PauseEnded) if entry.cell.is_none() => {
-                (!self.is_stopped()).then_some(Change::Due(key))
+                (!self.is_stopped()).then_some(ChildChange::Due(key))
             }
             (_, ChildEvent::Started(Err(_)) | ChildEvent::PauseEnded) => None,
         }
@@ -279,22 +283,22 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
 
     /// Handles a supervision event. Returns a change only if a current child ended: forgotten and
     /// replaced children are ignored.
-    pub fn on_event(&mut self, event: &SupervisionEvent) -> Option<Change<K>> {
+    pub fn on_event(&mut self, event: &SupervisionEvent) -> Option<ChildChange<K>> {
         let (child, ending) = ending_of(event)?;
         let key = self.keys.remove(&child)?;
         self.on_ended(key, ending)
     }
 
-    fn on_running(&mut self, key: K, cell: ActorCell) -> Option<Change<K>> {
+    fn on_running(&mut self, key: K, cell: ActorCell) -> Option<ChildChange<K>> {
         let entry = self.entries.get_mut(&key)?;
         self.keys.insert(cell.get_id(), key.clone());
         entry.cell = Some(cell.clone());
         entry.incarnation.on_started(cell.clone());
         entry.offline = false;
-        Some(Change::Running(key, cell))
+        Some(ChildChange::Running(key, cell))
     }
 
-    fn on_ended(&mut self, key: K, ending: Ending) -> Option<Change<K>> {
+    fn on_ended(&mut self, key: K, ending: Ending) -> Option<ChildChange<K>> {
         let now = self.began.elapsed();
         let entry = self.entries.get_mut(&key)?;
         entry.cell = None;
@@ -304,23 +308,23 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         }
         let mut verdict =
             supervision::on_child_ended((self.policy_of)(&key), &ending, &mut entry.history, now);
-        if entry.offline && matches!(verdict, Verdict::Restart(_)) {
-            verdict = Verdict::GiveUp;
+        if entry.offline && matches!(verdict, SupervisorAction::Restart(_)) {
+            verdict = SupervisorAction::GiveUp;
         }
-        entry.offline = verdict == Verdict::GiveUp;
+        entry.offline = verdict == SupervisorAction::GiveUp;
         let child = self.branch.path_of(&entry.incarnation);
         log_ending(&child, &ending, &verdict, self.stopped.is_cancelled());
-        if verdict != Verdict::Stop && !self.stopped.is_cancelled() {
+        if verdict != SupervisorAction::Stop && !self.stopped.is_cancelled() {
             self.branch.report_restart(&entry.incarnation, ending.why());
         }
         let start = entry.start;
         match verdict {
-            Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
-            Verdict::GiveUp => self.pause(key.clone(), start, OFFLINE_PAUSE),
-            Verdict::Stop => drop(self.forget(&key)),
-            Verdict::Escalate => {}
+            SupervisorAction::Restart(pause) => self.pause(key.clone(), start, pause),
+            SupervisorAction::GiveUp => self.pause(key.clone(), start, OFFLINE_PAUSE),
+            SupervisorAction::Stop => drop(self.forget(&key)),
+            SupervisorAction::Escalate => {}
         }
-        Some(Change::Ended(Ended { key, ending, verdict }))
+        Some(ChildChange::Ended(EndedChild { key, ending, verdict }))
     }
 
     fn pause(&self, key: K, start: u64, pause: Duration) {
@@ -429,7 +433,7 @@ pub fn why_not_started(error: &SpawnErr) -> String {
     }
 }
 
-fn log_ending(child: &str, ending: &Ending, verdict: &Verdict, node_is_ending: bool) {
+fn log_ending(child: &str, ending: &Ending, verdict: &SupervisorAction, node_is_ending: bool) {
     match ending {
         Ending::Stopped => tracing::debug!(%child, "child stopped on request"),
         // Actors then fail because others have gone first.
@@ -481,7 +485,7 @@ mod tests {
 
     struct ParentState {
         children: Children<&'static str>,
-        changes: mpsc::UnboundedSender<Change<&'static str>>,
+        changes: mpsc::UnboundedSender<ChildChange<&'static str>>,
     }
 
     struct Child;
@@ -507,7 +511,7 @@ mod tests {
     impl Actor for Parent {
         type Msg = ParentMsg;
         type State = ParentState;
-        type Arguments = mpsc::UnboundedSender<Change<&'static str>>;
+        type Arguments = mpsc::UnboundedSender<ChildChange<&'static str>>;
 
         async fn pre_start(
             &self,
@@ -576,14 +580,14 @@ mod tests {
         }
     }
 
-    type Changes = mpsc::UnboundedReceiver<Change<&'static str>>;
+    type Changes = mpsc::UnboundedReceiver<ChildChange<&'static str>>;
 
     async fn parent() -> (ActorRef<ParentMsg>, Changes) {
         let (sender, changes) = mpsc::unbounded_channel();
         (Actor::spawn(None, Parent, sender).await.unwrap().0, changes)
     }
 
-    async fn next(changes: &mut Changes) -> Change<&'static str> {
+    async fn next(changes: &mut Changes) -> ChildChange<&'static str> {
         tokio::time::timeout(RESTARTED, changes.recv()).await.expect("a change").unwrap()
     }
 
@@ -593,22 +597,22 @@ mod tests {
         for start in [Start::Failing, Start::NotReady, Start::EndingAtOnce] {
             parent.cast(ParentMsg::Start(start)).unwrap();
             let ended = next(&mut changes).await;
-            assert!(matches!(ended, Change::Ended(_)), "{start:?}: {ended:?}");
+            assert!(matches!(ended, ChildChange::Ended(_)), "{start:?}: {ended:?}");
             let due = next(&mut changes).await;
-            assert!(matches!(due, Change::Due("child")), "{start:?}: {due:?}");
+            assert!(matches!(due, ChildChange::Due("child")), "{start:?}: {due:?}");
         }
         parent.cast(ParentMsg::Start(Start::Well)).unwrap();
-        let Change::Running(_, cell) = next(&mut changes).await else { panic!("it runs") };
+        let ChildChange::Running(_, cell) = next(&mut changes).await else { panic!("it runs") };
         cell.kill();
-        assert!(matches!(next(&mut changes).await, Change::Ended(_)));
-        assert!(matches!(next(&mut changes).await, Change::Due("child")));
+        assert!(matches!(next(&mut changes).await, ChildChange::Ended(_)));
+        assert!(matches!(next(&mut changes).await, ChildChange::Due("child")));
     }
 
     #[tokio::test]
     async fn a_required_child_that_ends_at_once_is_reported_with_its_reason() {
         let (parent, mut changes) = parent().await;
         parent.cast(ParentMsg::StartRequired).unwrap();
-        let Change::Ended(ended) = next(&mut changes).await else { panic!("it ended") };
+        let ChildChange::Ended(ended) = next(&mut changes).await else { panic!("it ended") };
         assert_eq!(ended.ending.why(), "its reason");
     }
 
@@ -618,7 +622,9 @@ mod tests {
         parent.cast(ParentMsg::Start(Start::EndingAtOnce)).unwrap();
         parent.cast(ParentMsg::Forget).unwrap();
         parent.cast(ParentMsg::Start(Start::Well)).unwrap();
-        let Change::Running(_, cell) = next(&mut changes).await else { panic!("the second runs") };
+        let ChildChange::Running(_, cell) = next(&mut changes).await else {
+            panic!("the second runs")
+        };
         assert!(tokio::time::timeout(Duration::from_millis(200), changes.recv()).await.is_err());
         assert!(!has_ended(&cell));
     }

@@ -10,17 +10,17 @@ use parking_lot::RwLock;
 
 /// Read access to the running actors of one kind, for their callers.
 #[derive(Debug)]
-pub struct Running<K, H> {
+pub struct RunningActors<K, H> {
     handles: Arc<RwLock<BTreeMap<K, H>>>,
 }
 
-impl<K, H> Clone for Running<K, H> {
+impl<K, H> Clone for RunningActors<K, H> {
     fn clone(&self) -> Self {
-        Running { handles: Arc::clone(&self.handles) }
+        RunningActors { handles: Arc::clone(&self.handles) }
     }
 }
 
-impl<K: Ord + Clone, H: Clone> Running<K, H> {
+impl<K: Ord + Clone, H: Clone> RunningActors<K, H> {
     /// The actor that serves `key`, if it runs.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<H>
     where
@@ -42,33 +42,33 @@ impl<K: Ord + Clone, H: Clone> Running<K, H> {
 
 /// Write access to the same, for their supervisor.
 #[derive(Debug)]
-pub struct Registry<K, H> {
-    running: Running<K, H>,
+pub struct ActorRegistry<K, H> {
+    running: RunningActors<K, H>,
 }
 
-impl<K: Ord, H> Default for Registry<K, H> {
+impl<K: Ord, H> Default for ActorRegistry<K, H> {
     fn default() -> Self {
-        Registry { running: Running { handles: Arc::default() } }
+        ActorRegistry { running: RunningActors { handles: Arc::default() } }
     }
 }
 
-impl<K, H> Clone for Registry<K, H> {
+impl<K, H> Clone for ActorRegistry<K, H> {
     fn clone(&self) -> Self {
-        Registry { running: self.running.clone() }
+        ActorRegistry { running: self.running.clone() }
     }
 }
 
-impl<K, H> Deref for Registry<K, H> {
-    type Target = Running<K, H>;
+impl<K, H> Deref for ActorRegistry<K, H> {
+    type Target = RunningActors<K, H>;
 
-    fn deref(&self) -> &Running<K, H> {
+    fn deref(&self) -> &RunningActors<K, H> {
         &self.running
     }
 }
 
-impl<K: Ord, H> Registry<K, H> {
+impl<K: Ord, H> ActorRegistry<K, H> {
     /// Read access, for everyone else.
-    pub fn running(&self) -> Running<K, H> {
+    pub fn running(&self) -> RunningActors<K, H> {
         self.running.clone()
     }
 

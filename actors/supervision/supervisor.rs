@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, Message, SupervisionEvent};
 
-use super::children::{Change, ChildMsg, Children, Ended};
+use super::children::{ChildChange, ChildMsg, Children, EndedChild};
 
 /// An error ends the actor, and its own supervisor decides what follows.
 pub type ActorResult<T = ()> = Result<T, ActorProcessingErr>;
@@ -35,7 +35,7 @@ pub trait Supervisor: Sized + Send + 'static {
     fn on_child_running(&mut self, _child: Self::Child, _cell: ActorCell) {}
 
     /// A child has ended or failed to start. Restart limits are enforced after this.
-    fn on_child_ended(&mut self, _ended: &Ended<Self::Child>) -> ActorResult {
+    fn on_child_ended(&mut self, _ended: &EndedChild<Self::Child>) -> ActorResult {
         Ok(())
     }
 
@@ -56,24 +56,24 @@ pub trait Supervisor: Sized + Send + 'static {
     ) -> impl Future<Output = ActorResult> + Send {
         async move {
             match self.children().on_message(message) {
-                Some(Change::Due(child)) => self.restart(child).await,
+                Some(ChildChange::Due(child)) => self.restart(child).await,
                 change => self.on_start_or_end(change),
             }
         }
     }
 
     /// Calls the hook for a child that has started or ended.
-    fn on_start_or_end(&mut self, change: Option<Change<Self::Child>>) -> ActorResult {
+    fn on_start_or_end(&mut self, change: Option<ChildChange<Self::Child>>) -> ActorResult {
         match change {
-            Some(Change::Running(child, cell)) => self.on_child_running(child, cell),
-            Some(Change::Ended(ended)) => {
+            Some(ChildChange::Running(child, cell)) => self.on_child_running(child, cell),
+            Some(ChildChange::Ended(ended)) => {
                 self.on_child_ended(&ended)?;
                 if !self.children().is_stopped() {
                     ended.escalate()?;
                 }
             }
             // A restart becomes due only by a `ChildMsg`.
-            Some(Change::Due(_)) | None => {}
+            Some(ChildChange::Due(_)) | None => {}
         }
         Ok(())
     }

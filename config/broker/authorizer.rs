@@ -2,29 +2,29 @@
 
 use std::collections::BTreeSet;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::{Key, Kind};
+use crate::schema::{SettingKey, SettingKind};
 
 /// The value of `authorizer.class.name` that turns ACLs on.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "allow.everyone.if.no.acl.found",
-        Kind::Boolean,
+        SettingKind::Boolean,
         Some("false"),
         "With an authorizer, whether a resource without any ACL is open to everyone.",
     ),
-    Key::new(
+    SettingKey::new(
         "authorizer.class.name",
-        Kind::String,
+        SettingKind::String,
         Some(""),
         "The class name of Kafka's StandardAuthorizer turns ACLs on. Set it on every node.",
     ),
-    Key::new(
+    SettingKey::new(
         "super.users",
-        Kind::String,
+        SettingKind::String,
         None,
         "Principals that ACLs do not restrict, separated by semicolons: User:admin;User:node.",
     ),
@@ -39,18 +39,18 @@ pub struct AuthorizerConfig {
     pub allow_everyone_if_no_acl_found: bool,
 }
 
-pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> Option<AuthorizerConfig> {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> Option<AuthorizerConfig> {
     let class = values.text("authorizer.class.name").filter(|class| !class.is_empty())?;
     if class != STANDARD_AUTHORIZER {
         let reason = format!("the only authorizer is {STANDARD_AUTHORIZER}");
-        faults.push(Fault::invalid("authorizer.class.name", &class, reason));
+        faults.push(ConfigFault::invalid("authorizer.class.name", &class, reason));
     }
     let listed = values.text("super.users").unwrap_or_default();
     let super_users = listed.split(';').map(str::trim).filter(|user| !user.is_empty());
     let super_users: BTreeSet<String> = super_users.map(str::to_owned).collect();
     if let Some(user) = super_users.iter().find(|user| !user.contains(':')) {
         let reason = format!("a principal needs a type, so write User:{user}");
-        faults.push(Fault::invalid("super.users", &listed, reason));
+        faults.push(ConfigFault::invalid("super.users", &listed, reason));
     }
     let allow_everyone_if_no_acl_found = values.boolean("allow.everyone.if.no.acl.found");
     Some(AuthorizerConfig { super_users, allow_everyone_if_no_acl_found })

@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Key;
+use crate::schema::SettingKey;
 use crate::syntax::properties::Properties;
 
 /// The timing in force for one consumer group, share group or streams group.
@@ -41,7 +41,7 @@ impl Bounded {
         own.get(self.name)?.trim().parse().ok()
     }
 
-    fn check(&self, own: &Properties) -> Result<(), Fault> {
+    fn check(&self, own: &Properties) -> Result<(), ConfigFault> {
         let Bounded { name, default, min, max } = *self;
         let own_value = self.own_value(own);
         if self.allows(own_value.unwrap_or(default)) {
@@ -56,7 +56,7 @@ impl Bounded {
         } else {
             format!("in the range {min} to {max} inclusive")
         };
-        Err(Fault::conflict(format!("{prefix}{name} must be {range}")))
+        Err(ConfigFault::conflict(format!("{prefix}{name} must be {range}")))
     }
 }
 
@@ -67,7 +67,11 @@ pub(super) struct BoundedSettings(Vec<Bounded>);
 impl BoundedSettings {
     /// Reads the default and the bounds for each of `group_keys`. A bound that is not among
     /// `broker_keys` does not restrict the setting.
-    pub fn read(values: &Resolved, group_keys: &[Key], broker_keys: &[Key]) -> BoundedSettings {
+    pub fn read(
+        values: &Resolved,
+        group_keys: &[SettingKey],
+        broker_keys: &[SettingKey],
+    ) -> BoundedSettings {
         let bound = |name: String| {
             let exists = broker_keys.iter().any(|key| key.name == name);
             exists.then(|| values.number(&name))
@@ -85,32 +89,32 @@ impl BoundedSettings {
         self.0.iter()
     }
 
-    pub fn get(&self, key: &Key) -> &Bounded {
+    pub fn get(&self, key: &SettingKey) -> &Bounded {
         self.iter().find(|setting| setting.name == key.name).expect("the key is a bounded one")
     }
 
     /// The value in force for a group that has set `own`. A value that was stored under other
     /// bounds is capped.
-    pub fn number(&self, key: &Key, own: &Properties) -> i64 {
+    pub fn number(&self, key: &SettingKey, own: &Properties) -> i64 {
         let setting = self.get(key);
         setting.own_value(own).unwrap_or(setting.default).max(setting.min).min(setting.max)
     }
 
     /// Like [`BoundedSettings::number`], for a setting in milliseconds.
-    pub fn millis(&self, key: &Key, own: &Properties) -> Duration {
+    pub fn millis(&self, key: &SettingKey, own: &Properties) -> Duration {
         Duration::from_millis(self.number(key, own).unsigned_abs())
     }
 
     /// Refuses the first value that lies outside its bounds, whether it is the group's own or the
     /// broker's default.
-    pub fn check(&self, own: &Properties) -> Result<(), Fault> {
+    pub fn check(&self, own: &Properties) -> Result<(), ConfigFault> {
         self.iter().try_for_each(|setting| setting.check(own))
     }
 }
 
 /// The broker setting that supplies the default for a setting of groups.
-pub(super) const fn broker_default(group_key: &Key) -> Key {
-    Key { name: group_key.synonyms[0], synonyms: &[], ..*group_key }
+pub(super) const fn broker_default(group_key: &SettingKey) -> SettingKey {
+    SettingKey { name: group_key.synonyms[0], synonyms: &[], ..*group_key }
 }
 
 /// The name of the broker setting that bounds a setting of groups. `end` is `min` or `max`.

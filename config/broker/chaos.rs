@@ -1,15 +1,25 @@
 //! Who may inject faults through the HTTP API.
 
 use super::timing::Profile;
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::{Boolean, Password};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Boolean, Password};
 use crate::security::secret::Secret;
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new("chaos.enable", Boolean, Some("false"), "Whether the HTTP API may inject faults."),
-    Key::new("chaos.token", Password, None, "The bearer token that the chaos API requires."),
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
+        "chaos.enable",
+        Boolean,
+        Some("false"),
+        "Whether the HTTP API may inject faults.",
+    ),
+    SettingKey::new(
+        "chaos.token",
+        Password,
+        None,
+        "The bearer token that the chaos API requires.",
+    ),
 ];
 
 /// Attempts are not limited, so a token must be too long to guess.
@@ -24,12 +34,16 @@ pub struct ChaosConfig {
     pub token: Option<Secret>,
 }
 
-pub(super) fn read(values: &Resolved, profile: Profile, faults: &mut Vec<Fault>) -> ChaosConfig {
+pub(super) fn read(
+    values: &Resolved,
+    profile: Profile,
+    faults: &mut Vec<ConfigFault>,
+) -> ChaosConfig {
     let enable = values.boolean("chaos.enable");
     let token = read_token(values, "chaos.token", faults);
     if token.is_none() && enable && profile == Profile::Server {
         let why = "with 'chaos.enable' alone, anyone could crash this node";
-        faults.push(Fault::missing("chaos.token", why));
+        faults.push(ConfigFault::missing("chaos.token", why));
     }
     ChaosConfig { enable, token }
 }
@@ -38,7 +52,7 @@ pub(super) fn read(values: &Resolved, profile: Profile, faults: &mut Vec<Fault>)
 pub(super) fn read_token(
     values: &Resolved,
     name: &str,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> Option<Secret> {
     let token = values.text(name)?;
     if token.len() < TOKEN_CHARS_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -46,7 +60,7 @@ pub(super) fn read_token(
             "'{name}' must be at least {TOKEN_CHARS_MIN} visible ASCII characters, without \
              spaces: generate it with 'openssl rand -hex 24'"
         );
-        faults.push(Fault::conflict(rule));
+        faults.push(ConfigFault::conflict(rule));
     }
     Some(Secret::new(token))
 }

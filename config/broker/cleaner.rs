@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Boolean, Double, Int, List, Long};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Boolean, Double, Int, List, Long};
+use crate::schema::{SettingKey, Valid};
 use crate::topic::keys::CLEANUP_POLICIES;
 
 /// The least memory for the keys of a log being compacted.
 const KEY_BYTES_MIN: usize = 1 << 20;
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "log.cleaner.backoff.ms",
         Long,
         Some("15000"),
         "How often to look for a log to compact.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.dedupe.buffer.size",
         Long,
         Some("134217728"),
@@ -27,7 +27,7 @@ pub(super) const KEYS: &[Key] = &[
          log with more keys needs several passes.",
     )
     .at_least(1 << 20),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.delete.retention.ms",
         Long,
         Some("86400000"),
@@ -36,29 +36,34 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new("log.cleaner.enable", Boolean, Some("true"), "Whether logs are compacted at all."),
-    Key::new(
+    SettingKey::new(
+        "log.cleaner.enable",
+        Boolean,
+        Some("true"),
+        "Whether logs are compacted at all.",
+    ),
+    SettingKey::new(
         "log.cleaner.io.buffer.load.factor",
         Double,
         Some("0.9"),
         "How full log.cleaner.dedupe.buffer.size may get.",
     )
     .valid(Valid::Fraction),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.io.buffer.size",
         Int,
         Some("524288"),
         "Memory for reading and writing during compaction, for all threads together.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.io.max.bytes.per.second",
         Double,
         Some("1.7976931348623157e308"),
         "Maximum bytes that compaction reads and writes per second, for all threads together.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.max.compaction.lag.ms",
         Long,
         Some("9223372036854775807"),
@@ -67,7 +72,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.min.cleanable.ratio",
         Double,
         Some("0.5"),
@@ -75,7 +80,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(Valid::Fraction)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.min.compaction.lag.ms",
         Long,
         Some("0"),
@@ -83,14 +88,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.cleaner.threads",
         Int,
         Some("1"),
         "The number of logs that can be compacted at the same time.",
     )
     .valid(Valid::Between(1, 64)),
-    Key::new(
+    SettingKey::new(
         "log.cleanup.policy",
         List,
         Some("delete"),
@@ -98,7 +103,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(CLEANUP_POLICIES)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.retention.bytes",
         Long,
         Some("-1"),
@@ -106,14 +111,14 @@ pub(super) const KEYS: &[Key] = &[
          means no limit.",
     )
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.retention.check.interval.ms",
         Long,
         Some("300000"),
         "How often to look for segments past their retention.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "log.retention.hours",
         Int,
         Some("168"),
@@ -121,14 +126,14 @@ pub(super) const KEYS: &[Key] = &[
          set; -1 keeps all.",
     )
     .valid(Valid::EitherOr(-1, 1, i32::MAX as i64)),
-    Key::new(
+    SettingKey::new(
         "log.retention.minutes",
         Int,
         None,
         "Minutes for which records are kept, unless log.retention.ms is set; -1 keeps all.",
     )
     .valid(Valid::EitherOr(-1, 1, i32::MAX as i64)),
-    Key::new(
+    SettingKey::new(
         "log.retention.ms",
         Long,
         None,
@@ -136,7 +141,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(Valid::EitherOr(-1, 1, i64::MAX))
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.segment.delete.delay.ms",
         Long,
         Some("60000"),
@@ -144,7 +149,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "producer.id.expiration.check.interval.ms",
         Int,
         Some("60000"),
@@ -190,8 +195,8 @@ pub(super) fn read(values: &Resolved) -> CleanerConfig {
     }
 }
 
-pub(super) fn check(cleaner: &CleanerConfig, faults: &mut Vec<Fault>) {
-    let mut conflict = |text: &str| faults.push(Fault::conflict(text));
+pub(super) fn check(cleaner: &CleanerConfig, faults: &mut Vec<ConfigFault>) {
+    let mut conflict = |text: &str| faults.push(ConfigFault::conflict(text));
     if cleaner.dedupe_buffer_size / cleaner.threads < KEY_BYTES_MIN {
         conflict(
             "'log.cleaner.dedupe.buffer.size' must be at least 1 MiB for each of the \

@@ -2,23 +2,23 @@
 
 use super::chaos::{ChaosConfig, read_token};
 use super::timing::Profile;
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::Password;
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::Password;
 use crate::security::secret::Secret;
 
 const READONLY_TOKEN: &str = "console.readonly.token";
 
 /// The settings that only the console reads.
-pub const KEYS: &[Key] = &[
-    Key::new(
+pub const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "console.token",
         Password,
         None,
         "Turns a server's console on. With this token, one can read all topics and stop mirrors.",
     ),
-    Key::new(
+    SettingKey::new(
         READONLY_TOKEN,
         Password,
         None,
@@ -42,7 +42,7 @@ pub(super) fn read(
     values: &Resolved,
     profile: Profile,
     chaos: &ChaosConfig,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> ConsoleConfig {
     let own = read_token(values, "console.token", faults);
     let is_dev = profile != Profile::Server;
@@ -50,13 +50,13 @@ pub(super) fn read(
     let readonly_token = read_token(values, READONLY_TOKEN, faults);
     if readonly_token.is_some() {
         if readonly_token == own || readonly_token == chaos.token {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "'{READONLY_TOKEN}' must differ from 'console.token' and 'chaos.token'"
             )));
         }
         if is_dev && chaos.enable && chaos.token.is_none() {
             let why = "without it, the users of 'console.readonly.token' could crash nodes";
-            faults.push(Fault::missing("chaos.token", why));
+            faults.push(ConfigFault::missing("chaos.token", why));
         }
     }
     ConsoleConfig {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::bounded::{Bounded, BoundedSettings, GroupTimingSettings, bound_name};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Int, List, String as Text};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Int, List, String as Text};
+use crate::schema::{SettingKey, Valid};
 use crate::syntax::properties::Properties;
 
 pub(super) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
@@ -19,7 +19,7 @@ const BUILT_IN: [(&str, &str); 2] = [
     ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
 ];
 
-const ASSIGNMENT_INTERVAL: Key = Key::new(
+const ASSIGNMENT_INTERVAL: SettingKey = SettingKey::new(
     "consumer.assignment.interval.ms",
     Int,
     Some("1000"),
@@ -28,7 +28,7 @@ const ASSIGNMENT_INTERVAL: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.consumer.assignment.interval.ms"]);
 
-const HEARTBEAT_INTERVAL: Key = Key::new(
+const HEARTBEAT_INTERVAL: SettingKey = SettingKey::new(
     "consumer.heartbeat.interval.ms",
     Int,
     Some("5000"),
@@ -37,7 +37,7 @@ const HEARTBEAT_INTERVAL: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.consumer.heartbeat.interval.ms"]);
 
-const SESSION_TIMEOUT: Key = Key::new(
+const SESSION_TIMEOUT: SettingKey = SettingKey::new(
     "consumer.session.timeout.ms",
     Int,
     Some("45000"),
@@ -47,90 +47,91 @@ const SESSION_TIMEOUT: Key = Key::new(
 .from_broker(&["group.consumer.session.timeout.ms"]);
 
 /// The settings of a single group.
-pub(crate) const GROUP_KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+pub(crate) const GROUP_KEYS: &[SettingKey] =
+    &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
 
-const BOUNDED_KEYS: &[Key] = &[SESSION_TIMEOUT, HEARTBEAT_INTERVAL, ASSIGNMENT_INTERVAL];
+const BOUNDED_KEYS: &[SettingKey] = &[SESSION_TIMEOUT, HEARTBEAT_INTERVAL, ASSIGNMENT_INTERVAL];
 
 /// The settings of a broker.
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "group.consumer.assignment.interval.ms",
         Int,
         Some("1000"),
         "Minimum time between two assignments of a group, unless it has its own setting.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         ASSIGNORS,
         List,
         Some("uniform,range"),
         "The assignors that members may choose from; the first is the default.",
     )
     .valid(Valid::NotEmpty),
-    Key::new(
+    SettingKey::new(
         "group.consumer.heartbeat.interval.ms",
         Int,
         Some("5000"),
         "Time between two heartbeats of a member, unless its group has its own setting.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.consumer.max.assignment.interval.ms",
         Int,
         Some("15000"),
         "The longest assignment interval a group may have.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "group.consumer.max.heartbeat.interval.ms",
         Int,
         Some("15000"),
         "The longest heartbeat interval a group may have.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.consumer.max.session.timeout.ms",
         Int,
         Some("60000"),
         "The longest session timeout a group may have.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.consumer.max.size",
         Int,
         Some("2147483647"),
         "Maximum number of members in a group with group.protocol=consumer.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         MIGRATION_POLICY,
         Text,
         Some("bidirectional"),
         "Whether a group with members may change from the classic protocol (upgrade), back to it \
          (downgrade), both ways (bidirectional) or not at all (disabled).",
     ),
-    Key::new(
+    SettingKey::new(
         "group.consumer.min.assignment.interval.ms",
         Int,
         Some("0"),
         "The shortest assignment interval a group may have.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "group.consumer.min.heartbeat.interval.ms",
         Int,
         Some("5000"),
         "The shortest heartbeat interval a group may have.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.consumer.min.session.timeout.ms",
         Int,
         Some("45000"),
         "The shortest session timeout a group may have.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.consumer.regex.refresh.interval.ms",
         Int,
         Some("600000"),
@@ -138,7 +139,7 @@ pub(super) const KEYS: &[Key] = &[
          changed.",
     )
     .at_least(10_000),
-    Key::new(
+    SettingKey::new(
         "group.consumer.session.timeout.ms",
         Int,
         Some("45000"),
@@ -146,7 +147,7 @@ pub(super) const KEYS: &[Key] = &[
          setting.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         PROTOCOLS,
         List,
         Some("classic,consumer,streams"),
@@ -183,7 +184,7 @@ impl ConsumerGroupConfig {
     }
 
     /// Checks a group's settings against this broker's bounds, and against each other.
-    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+    pub fn check_group(&self, own: &Properties) -> Result<(), ConfigFault> {
         // The controller reports the values that are invalid under any bounds.
         let mut valid = own.clone();
         valid.retain(|name, raw| {
@@ -194,7 +195,7 @@ impl ConsumerGroupConfig {
         if timing.heartbeat_interval >= timing.session_timeout {
             let text =
                 format!("'{}' must be below '{}'", HEARTBEAT_INTERVAL.name, SESSION_TIMEOUT.name);
-            return Err(Fault::conflict(text));
+            return Err(ConfigFault::conflict(text));
         }
         Ok(())
     }
@@ -225,15 +226,15 @@ impl MigrationPolicy {
     }
 }
 
-pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ConsumerGroupConfig {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> ConsumerGroupConfig {
     let protocols = values.entries(PROTOCOLS);
     if !protocols.iter().any(|name| name == "classic") {
-        faults.push(Fault::invalid(PROTOCOLS, &protocols.join(","), "it must name classic"));
+        faults.push(ConfigFault::invalid(PROTOCOLS, &protocols.join(","), "it must name classic"));
     }
     let bounded = BoundedSettings::read(values, BOUNDED_KEYS, KEYS);
     faults.extend(bounded.iter().filter_map(|setting| check_default(setting).err()));
     if bounded.get(&HEARTBEAT_INTERVAL).default >= bounded.get(&SESSION_TIMEOUT).default {
-        faults.push(Fault::conflict(
+        faults.push(ConfigFault::conflict(
             "'group.consumer.heartbeat.interval.ms' must be below \
              'group.consumer.session.timeout.ms'",
         ));
@@ -248,31 +249,31 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ConsumerGroupC
     }
 }
 
-fn check_default(setting: &Bounded) -> Result<(), Fault> {
+fn check_default(setting: &Bounded) -> Result<(), ConfigFault> {
     let Bounded { name, default, min, max } = *setting;
     if setting.allows(default) {
         return Ok(());
     }
-    Err(Fault::conflict(format!(
+    Err(ConfigFault::conflict(format!(
         "'group.{name}' ({default}) must be between '{}' ({min}) and '{}' ({max})",
         bound_name(name, "min"),
         bound_name(name, "max")
     )))
 }
 
-fn assignors(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<String> {
+fn assignors(values: &Resolved, faults: &mut Vec<ConfigFault>) -> Vec<String> {
     let short_name = |given: &String| {
         let found = BUILT_IN.iter().find(|(name, class)| given == name || given == class);
         if found.is_none() {
             let reason = "only uniform and range exist here, and no Java class can be loaded";
-            faults.push(Fault::invalid(ASSIGNORS, given, reason));
+            faults.push(ConfigFault::invalid(ASSIGNORS, given, reason));
         }
         found.map(|(name, _)| (*name).to_owned())
     };
     values.entries(ASSIGNORS).iter().filter_map(short_name).collect()
 }
 
-fn migration_policy(values: &Resolved, faults: &mut Vec<Fault>) -> MigrationPolicy {
+fn migration_policy(values: &Resolved, faults: &mut Vec<ConfigFault>) -> MigrationPolicy {
     let given = values.text(MIGRATION_POLICY).unwrap_or_default();
     match given.to_ascii_lowercase().as_str() {
         "bidirectional" => MigrationPolicy::Bidirectional,
@@ -281,7 +282,7 @@ fn migration_policy(values: &Resolved, faults: &mut Vec<Fault>) -> MigrationPoli
         "disabled" => MigrationPolicy::Disabled,
         _ => {
             let reason = "it must be one of bidirectional, upgrade, downgrade, disabled";
-            faults.push(Fault::invalid(MIGRATION_POLICY, &given, reason));
+            faults.push(ConfigFault::invalid(MIGRATION_POLICY, &given, reason));
             MigrationPolicy::Disabled
         }
     }

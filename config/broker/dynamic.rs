@@ -9,9 +9,9 @@ use super::not_built::BROKER_NOT_BUILT;
 use super::quotas::AddressLimits;
 use super::table;
 use super::{BrokerConfig, ChangeScope, replication, validate_broker_change};
-use crate::describe::{Described, Source, synonym};
-use crate::error::{Error, Fault};
-use crate::schema::{Key, Scope};
+use crate::describe::{Described, SettingSource, synonym};
+use crate::error::{ConfigFault, Error};
+use crate::schema::{SettingKey, SettingScope};
 use crate::syntax::properties::Properties;
 use crate::topic::{self, TopicConfig, TopicValues};
 
@@ -68,7 +68,7 @@ impl DynamicConfig {
         broker: &BrokerConfig,
         mut cluster: Properties,
         mut own: Properties,
-    ) -> (DynamicConfig, Vec<Fault>) {
+    ) -> (DynamicConfig, Vec<ConfigFault>) {
         let mut faults = Vec::new();
         let mut keeps_records = false;
         let mut is_readable = |scope, name: &String, raw: &mut String| {
@@ -131,11 +131,11 @@ impl DynamicConfig {
         self.layers.fixed.iter().filter_map(warning).collect()
     }
 
-    pub(super) fn check_compaction_lags(&self) -> Result<(), Fault> {
+    pub(super) fn check_compaction_lags(&self) -> Result<(), ConfigFault> {
         if self.topic_defaults.min_compaction_lag_ms <= self.topic_defaults.max_compaction_lag_ms {
             return Ok(());
         }
-        Err(Fault::conflict(
+        Err(ConfigFault::conflict(
             "'log.cleaner.min.compaction.lag.ms' must not be above \
              'log.cleaner.max.compaction.lag.ms'",
         ))
@@ -149,15 +149,15 @@ impl DynamicConfig {
 /// Every built broker setting with its value and source. As in Kafka, the rates of the replication
 /// throttles are listed only while they are set, and so are settings without effect.
 pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
-    let is_set = |key: &&Key| config.layers().given(key.name).is_some();
+    let is_set = |key: &&SettingKey| config.layers().given(key.name).is_some();
     table::described()
         .chain(BROKER_NOT_BUILT.iter().filter(is_set))
         .map(|key| {
-            let read_only = key.scope == Scope::ReadOnly;
+            let read_only = key.scope == SettingScope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))
         })
         .filter(|entry| {
-            entry.source != Source::Default || !replication::RATES.contains(&&*entry.name)
+            entry.source != SettingSource::Default || !replication::RATES.contains(&&*entry.name)
         })
         .chain(describe_listeners(config.layers()))
         .collect()

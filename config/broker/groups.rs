@@ -5,57 +5,62 @@ use std::time::Duration;
 use super::consumer_groups::{self, ConsumerGroupConfig};
 use super::share_groups::{self, ShareGroupConfig};
 use super::streams_groups::{self, StreamsGroupConfig};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::{Int, Long, Short};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Int, Long, Short};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "group.initial.rebalance.delay.ms",
         Int,
         Some("3000"),
         "How long an empty group waits for more members before its first rebalance.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "group.max.session.timeout.ms",
         Int,
         Some("1800000"),
         "The longest session timeout a member may request.",
     )
     .at_least(1),
-    Key::new("group.max.size", Int, Some("2147483647"), "Maximum number of members in a group.")
-        .at_least(1),
-    Key::new(
+    SettingKey::new(
+        "group.max.size",
+        Int,
+        Some("2147483647"),
+        "Maximum number of members in a group.",
+    )
+    .at_least(1),
+    SettingKey::new(
         "group.min.session.timeout.ms",
         Int,
         Some("6000"),
         "The shortest session timeout a member may request.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "offset.metadata.max.bytes",
         Int,
         Some("4096"),
         "Maximum size of the metadata text of a committed offset, in bytes.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "offsets.commit.timeout.ms",
         Int,
         Some("5000"),
         "How long a commit may take to be written to the offsets topic.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "offsets.retention.check.interval.ms",
         Long,
         Some("600000"),
         "How often to look for committed offsets past their retention.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "offsets.retention.minutes",
         Int,
         Some("10080"),
@@ -63,14 +68,14 @@ pub(super) const KEYS: &[Key] = &[
          commit if the group no longer reads the topic or never had members.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "offsets.topic.num.partitions",
         Int,
         Some("50"),
         "Partitions of __consumer_offsets. Do not change it once the topic exists.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "offsets.topic.replication.factor",
         Short,
         Some("3"),
@@ -78,7 +83,7 @@ pub(super) const KEYS: &[Key] = &[
          three nodes, each both broker and controller, every node gets a replica.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "offsets.topic.segment.bytes",
         Int,
         Some("104857600"),
@@ -120,7 +125,7 @@ pub struct GroupConfig {
     pub offsets_topic_segment_bytes: u32,
 }
 
-pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> GroupConfig {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> GroupConfig {
     GroupConfig {
         min_session_timeout: values.millis("group.min.session.timeout.ms"),
         max_session_timeout: values.millis("group.max.session.timeout.ms"),

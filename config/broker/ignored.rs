@@ -6,8 +6,8 @@
 use super::listener_prefix::ListenerKey;
 use super::listeners::{HTTP_LISTENER, Listeners};
 use super::table;
-use crate::error::{Fault, nearest};
-use crate::schema::{Function, Key};
+use crate::error::{ConfigFault, nearest};
+use crate::schema::{Function, SettingKey};
 use crate::security::protocol::SecurityProtocol;
 use crate::syntax::properties::Properties;
 
@@ -49,15 +49,17 @@ enum Reason {
 
 impl IgnoredSetting {
     /// The refusal in strict mode.
-    pub(super) fn fault(&self) -> Fault {
+    pub(super) fn fault(&self) -> ConfigFault {
         let name = self.name.clone();
         match self.reason {
-            Reason::NotBuilt | Reason::NoDelay => Fault::NotBuilt { name, default: None },
-            Reason::NoListener => Fault::conflict(format!("No listener uses '{name}': remove it")),
-            Reason::Needs(what) => {
-                Fault::conflict(format!("'{name}' has no effect without {what}"))
+            Reason::NotBuilt | Reason::NoDelay => ConfigFault::NotBuilt { name, default: None },
+            Reason::NoListener => {
+                ConfigFault::conflict(format!("No listener uses '{name}': remove it"))
             }
-            Reason::Unknown => Fault::unknown(&name, table::names()),
+            Reason::Needs(what) => {
+                ConfigFault::conflict(format!("'{name}' has no effect without {what}"))
+            }
+            Reason::Unknown => ConfigFault::unknown(&name, table::names()),
         }
     }
 
@@ -87,7 +89,7 @@ pub(super) fn warning(ignored: &[IgnoredSetting]) -> Option<String> {
 pub(super) fn remove(
     settings: &mut Properties,
     listeners: &Listeners,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> Vec<IgnoredSetting> {
     let mut ignored = Vec::new();
     settings.retain(|name, raw| {
@@ -95,14 +97,14 @@ pub(super) fn remove(
         if reason == Reason::Unknown
             && let Some(meant) = misspelt_restriction(name)
         {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "Unknown setting '{name}' looks like '{meant}', which restricts access: correct \
                  or remove it"
             )));
             return false;
         }
         match key_in_use(name, listeners).and_then(|key| risk(key, raw)) {
-            Some(risk) => faults.push(Fault::UnsafeToIgnore { name: name.clone(), risk }),
+            Some(risk) => faults.push(ConfigFault::UnsafeToIgnore { name: name.clone(), risk }),
             None => ignored.push(IgnoredSetting { name: name.clone(), reason }),
         }
         false
@@ -155,7 +157,7 @@ fn reason_to_ignore(name: &str, listeners: &Listeners) -> Option<Reason> {
 }
 
 /// Whether the setting applies to any listener of the node, or needs none.
-fn has_listener(name: &str, key: &Key, listeners: &Listeners) -> bool {
+fn has_listener(name: &str, key: &SettingKey, listeners: &Listeners) -> bool {
     let only = ListenerKey::parse(name).map(|parts| parts.listener.to_uppercase());
     let all = listeners.protocols.iter();
     let mut named = all.filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
@@ -171,19 +173,19 @@ fn has_listener(name: &str, key: &Key, listeners: &Listeners) -> bool {
 }
 
 /// The listener and the key in a name with a listener's prefix.
-fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
+fn listener_key(name: &str) -> Option<(&str, &'static SettingKey)> {
     let parts = ListenerKey::parse(name)?;
     Some((parts.listener, table::find(parts.key)?))
 }
 
 /// The key that `name` sets for the whole node or for one of its listeners.
-fn key_in_use(name: &str, listeners: &Listeners) -> Option<&'static Key> {
+fn key_in_use(name: &str, listeners: &Listeners) -> Option<&'static SettingKey> {
     let Some((listener, key)) = listener_key(name) else { return table::find(name) };
     listeners.bound.iter().any(|bound| bound.name.eq_ignore_ascii_case(listener)).then_some(key)
 }
 
 /// What would go wrong if the setting were ignored.
-fn risk(key: &Key, raw: &str) -> Option<&'static str> {
+fn risk(key: &SettingKey, raw: &str) -> Option<&'static str> {
     if raw.trim().is_empty() || key.is_default(raw) {
         return None;
     }

@@ -5,11 +5,11 @@
 use super::listener_prefix::{ListenerKey, is_store_key, listener_of_store_key};
 use super::table;
 use super::timing::Profile;
-use crate::describe::{Source, Synonym, synonym};
-use crate::error::Fault;
+use crate::describe::{SettingSource, Synonym, synonym};
+use crate::error::ConfigFault;
 use crate::mirror::client_files;
 use crate::resolved::Resolved;
-use crate::schema::{Key, Scope};
+use crate::schema::{SettingKey, SettingScope};
 use crate::syntax::properties::Properties;
 
 /// Raw broker settings by source.
@@ -62,13 +62,13 @@ impl Layers {
     }
 
     /// Every layer's value for a setting, highest precedence first.
-    pub(crate) fn set(&self, name: &str) -> impl Iterator<Item = (Source, &str)> {
+    pub(crate) fn set(&self, name: &str) -> impl Iterator<Item = (SettingSource, &str)> {
         let layers = [
-            (Source::DynamicBroker, &self.broker),
-            (Source::DynamicDefaultBroker, &self.cluster),
-            (Source::StaticBroker, &self.fixed),
+            (SettingSource::DynamicBroker, &self.broker),
+            (SettingSource::DynamicDefaultBroker, &self.cluster),
+            (SettingSource::StaticBroker, &self.fixed),
         ];
-        let found: Vec<(Source, &str)> = layers
+        let found: Vec<(SettingSource, &str)> = layers
             .into_iter()
             .filter_map(|(source, layer)| Some((source, layer.get(name)?.as_str())))
             .collect();
@@ -81,7 +81,7 @@ impl Layers {
     }
 
     /// Validates every given value.
-    pub(crate) fn faults(&self) -> Vec<Fault> {
+    pub(crate) fn faults(&self) -> Vec<ConfigFault> {
         let mut faults = Vec::new();
         for (name, raw) in &self.fixed {
             faults.extend(check(name, raw).err());
@@ -124,29 +124,31 @@ impl std::fmt::Debug for Layers {
 }
 
 fn is_fixed(name: &str) -> bool {
-    table::find(name).is_some_and(|key| key.scope == Scope::ReadOnly)
+    table::find(name).is_some_and(|key| key.scope == SettingScope::ReadOnly)
 }
 
 /// Checks one broker setting's name and value.
-pub(crate) fn check(name: &str, raw: &str) -> Result<(), Fault> {
-    let key = table::find(name).ok_or_else(|| Fault::unknown(name, table::names()))?;
+pub(crate) fn check(name: &str, raw: &str) -> Result<(), ConfigFault> {
+    let key = table::find(name).ok_or_else(|| ConfigFault::unknown(name, table::names()))?;
     key.refuse_if_not_built(raw)?;
     key.parse(&client_files::canonical(key.name, raw)).map(|_| ())
 }
 
 /// Checks that the setting may change at run time, for one broker or for all.
-pub(crate) fn check_scope(name: &str, one_broker: bool) -> Result<(), Fault> {
-    let key = table::find(name).ok_or_else(|| Fault::unknown(name, table::names()))?;
+pub(crate) fn check_scope(name: &str, one_broker: bool) -> Result<(), ConfigFault> {
+    let key = table::find(name).ok_or_else(|| ConfigFault::unknown(name, table::names()))?;
     match key.scope {
-        Scope::ClusterWide => Ok(()),
-        Scope::ClusterDefault if !one_broker => Ok(()),
-        Scope::ClusterDefault => Err(Fault::ClusterDefaultOnly { name: name.to_owned() }),
-        Scope::ReadOnly if one_broker && listener_of_store_key(name).is_some() => Ok(()),
-        Scope::ReadOnly if is_store_key(key.name) => Err(Fault::conflict(format!(
+        SettingScope::ClusterWide => Ok(()),
+        SettingScope::ClusterDefault if !one_broker => Ok(()),
+        SettingScope::ClusterDefault => {
+            Err(ConfigFault::ClusterDefaultOnly { name: name.to_owned() })
+        }
+        SettingScope::ReadOnly if one_broker && listener_of_store_key(name).is_some() => Ok(()),
+        SettingScope::ReadOnly if is_store_key(key.name) => Err(ConfigFault::conflict(format!(
             "Change '{0}' for one broker and one listener, as listener.name.NAME.{0}",
             key.name
         ))),
-        Scope::ReadOnly => Err(Fault::ReadOnly { name: name.to_owned() }),
+        SettingScope::ReadOnly => Err(ConfigFault::ReadOnly { name: name.to_owned() }),
     }
 }
 
@@ -167,11 +169,11 @@ fn canonical(mut properties: Properties) -> Properties {
 }
 
 /// Every value of a broker setting, highest precedence first.
-pub(crate) fn broker_synonyms(key: &Key, layers: &Layers) -> Vec<Synonym> {
+pub(crate) fn broker_synonyms(key: &SettingKey, layers: &Layers) -> Vec<Synonym> {
     let mut synonyms: Vec<Synonym> =
         layers.set(key.name).map(|(source, raw)| synonym(key.name, raw, source)).collect();
     if let Some(raw) = layers.profile.default_of(key.name).or(key.default) {
-        synonyms.push(synonym(key.name, raw, Source::Default));
+        synonyms.push(synonym(key.name, raw, SettingSource::Default));
     }
     synonyms
 }

@@ -5,49 +5,49 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::quorum::Roles;
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::List;
-use crate::schema::{Key, Kind, Valid};
+use crate::schema::SettingKind::List;
+use crate::schema::{SettingKey, SettingKind, Valid};
 use crate::security::protocol::SecurityProtocol;
 use crate::syntax::host_port::HostPort;
 
 /// The name of `http.listener` in the prefix of a setting.
 pub(super) const HTTP_LISTENER: &str = "HTTP";
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "advertised.listeners",
         List,
         None,
         "Addresses given to clients, NAME://host:port each; by default the bound addresses.",
     ),
-    Key::new(
+    SettingKey::new(
         "controller.listener.names",
         List,
         None,
         "Names of the listeners the quorum uses. They never serve clients.",
     ),
-    Key::new(
+    SettingKey::new(
         "http.listener",
-        Kind::String,
+        SettingKind::String,
         None,
         "Where to serve /metrics, /healthz, /readyz and /api, as host:port or https://host:port; \
          by default nowhere.",
     ),
-    Key::new(
+    SettingKey::new(
         "inter.broker.listener.name",
-        Kind::String,
+        SettingKind::String,
         None,
         "The listener for traffic between brokers; by default the one named PLAINTEXT.",
     ),
-    Key::new(
+    SettingKey::new(
         "listener.security.protocol.map",
         List,
         None,
         "Security protocol of each listener name, NAME:PROTOCOL each.",
     ),
-    Key::new(
+    SettingKey::new(
         "listeners",
         List,
         Some("PLAINTEXT://:9092"),
@@ -55,9 +55,9 @@ pub(super) const KEYS: &[Key] = &[
          port.",
     )
     .valid(Valid::NotEmpty),
-    Key::new(
+    SettingKey::new(
         "security.inter.broker.protocol",
-        Kind::String,
+        SettingKind::String,
         Some("PLAINTEXT"),
         "Security protocol between brokers, and the name of their listener.",
     ),
@@ -101,7 +101,7 @@ pub(crate) struct Listeners {
 
 impl Listeners {
     /// Reads and validates the listeners; adds every problem to `faults`.
-    pub fn read(values: &Resolved, roles: Roles, faults: &mut Vec<Fault>) -> Listeners {
+    pub fn read(values: &Resolved, roles: Roles, faults: &mut Vec<ConfigFault>) -> Listeners {
         let controllers = listener_names(values, "controller.listener.names");
         let advertised: BTreeMap<_, _> =
             named_addresses(values, "advertised.listeners", faults).into_iter().collect();
@@ -135,7 +135,7 @@ pub(crate) fn listener_names(values: &Resolved, setting: &str) -> Vec<String> {
 }
 
 /// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
-fn check_ports(bound: &[ListenerConfig], faults: &mut Vec<Fault>) {
+fn check_ports(bound: &[ListenerConfig], faults: &mut Vec<ConfigFault>) {
     let is_v4 = |at: &ListenerConfig| at.bind.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
     for (index, one) in bound.iter().enumerate().filter(|(_, at)| at.bind.port != 0) {
         let port = one.bind.port;
@@ -143,7 +143,7 @@ fn check_ports(bound: &[ListenerConfig], faults: &mut Vec<Fault>) {
             other.bind.port == port && is_v4(one).zip(is_v4(other)).is_none_or(|(a, b)| a == b)
         };
         if bound[..index].iter().any(clashes) {
-            faults.push(Fault::conflict(format!("'listeners' uses port {port} twice")));
+            faults.push(ConfigFault::conflict(format!("'listeners' uses port {port} twice")));
         }
     }
 }
@@ -152,30 +152,30 @@ fn check_roles(
     bound: &[ListenerConfig],
     controllers: &[String],
     roles: Roles,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) {
     if controllers.is_empty() {
         let reason = "name the listener on which controllers are reached";
-        faults.push(Fault::missing("controller.listener.names", reason));
+        faults.push(ConfigFault::missing("controller.listener.names", reason));
         return;
     }
     for name in controllers {
         let is_bound = bound.iter().any(|at| at.name == *name);
         if roles.broker && !roles.controller && is_bound {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "A node that is only a broker has no controller listener: remove {name} from \
                  'listeners'"
             )));
         }
         if roles.controller && !is_bound {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "'controller.listener.names' names {name}, which is not in 'listeners'"
             )));
         }
     }
     if roles.controller && !roles.broker {
         faults.extend(bound.iter().filter(|at| at.kind == ListenerKind::Broker).map(|at| {
-            Fault::conflict(format!(
+            ConfigFault::conflict(format!(
                 "A node that is only a controller serves no clients: remove {} from 'listeners'",
                 at.name
             ))
@@ -187,7 +187,7 @@ fn protocols_in_use(
     values: &Resolved,
     names: BTreeSet<&String>,
     controllers: &[String],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> BTreeMap<String, SecurityProtocol> {
     let map = protocols(values.entries("listener.security.protocol.map"), faults);
     // As in Kafka, controllers are left open by default only where everything is.
@@ -198,7 +198,7 @@ fn protocols_in_use(
         let default = (is_open && controllers.contains(name)).then(SecurityProtocol::default);
         match SecurityProtocol::from_name(map.get(name).unwrap_or(name)).or(default) {
             Some(protocol) => found.extend([(name.clone(), protocol)]),
-            None => faults.push(Fault::conflict(format!(
+            None => faults.push(ConfigFault::conflict(format!(
                 "Listener {name} has no security protocol: add {name}:PLAINTEXT to \
                  'listener.security.protocol.map', or the same with SSL, SASL_PLAINTEXT or \
                  SASL_SSL"
@@ -212,7 +212,7 @@ fn protocols_in_use(
 fn inter_broker_name(
     values: &Resolved,
     protocols: &BTreeMap<String, SecurityProtocol>,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> String {
     let setting = "security.inter.broker.protocol";
     let protocol = values.text(setting).unwrap_or_default().to_uppercase();
@@ -220,7 +220,7 @@ fn inter_broker_name(
         values.text("inter.broker.listener.name").unwrap_or(protocol.clone()).to_uppercase();
     if protocol != "PLAINTEXT" && protocols.get(&name).is_none_or(|one| one.name() != protocol) {
         let reason = format!("there is no listener {name} with that protocol");
-        faults.push(Fault::invalid(setting, &protocol, reason));
+        faults.push(ConfigFault::invalid(setting, &protocol, reason));
     }
     name
 }
@@ -229,20 +229,22 @@ fn check_inter_broker(
     name: &str,
     bound: &[ListenerConfig],
     advertised: &BTreeMap<String, HostPort>,
-) -> Result<(), Fault> {
+) -> Result<(), ConfigFault> {
     let for_brokers = bound.iter().filter(|at| at.kind == ListenerKind::Broker);
     let names: Vec<&str> = for_brokers.map(|at| at.name.as_str()).collect();
     if names.is_empty() {
-        return Err(Fault::conflict("A broker needs a listener that is not the controller's"));
+        return Err(ConfigFault::conflict(
+            "A broker needs a listener that is not the controller's",
+        ));
     }
     if !names.contains(&name) {
-        return Err(Fault::conflict(format!(
+        return Err(ConfigFault::conflict(format!(
             "{name} is no listener for brokers: set 'inter.broker.listener.name' to {}",
             names.join(" or ")
         )));
     }
     if !advertised.is_empty() && !advertised.contains_key(name) {
-        return Err(Fault::conflict(format!(
+        return Err(ConfigFault::conflict(format!(
             "Brokers reach each other on listener {name}: add it to 'advertised.listeners'"
         )));
     }
@@ -253,7 +255,7 @@ fn check_advertised(
     bound: &[ListenerConfig],
     advertised: &BTreeMap<String, HostPort>,
     controllers: &[String],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) {
     let addresses: Vec<(&String, &HostPort)> = if advertised.is_empty() {
         bound.iter().map(|at| (&at.name, &at.bind)).collect()
@@ -262,11 +264,11 @@ fn check_advertised(
     };
     for (name, address) in addresses.into_iter().filter(|(name, _)| !controllers.contains(name)) {
         if !bound.iter().any(|at| at.name == *name) {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "'advertised.listeners' names {name}, which is not in 'listeners'"
             )));
         } else if address.host == "0.0.0.0" {
-            faults.push(Fault::conflict(format!(
+            faults.push(ConfigFault::conflict(format!(
                 "Clients cannot connect to 0.0.0.0: give {name} this machine's name or address in \
                  'advertised.listeners'"
             )));
@@ -277,33 +279,37 @@ fn check_advertised(
 fn named_addresses(
     values: &Resolved,
     setting: &str,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> Vec<(String, HostPort)> {
     let mut named: Vec<(String, HostPort)> = Vec::new();
     for entry in values.entries(setting) {
         let Some((name, address)) = entry.split_once("://") else {
-            faults.push(Fault::invalid(setting, entry, "a listener is written NAME://host:port"));
+            faults.push(ConfigFault::invalid(
+                setting,
+                entry,
+                "a listener is written NAME://host:port",
+            ));
             continue;
         };
         if named.iter().any(|(earlier, _)| earlier.eq_ignore_ascii_case(name)) {
-            faults.push(Fault::conflict(format!("'{setting}' uses the name {name} twice")));
+            faults.push(ConfigFault::conflict(format!("'{setting}' uses the name {name} twice")));
         }
         match address.parse() {
             Ok(address) => named.push((name.to_uppercase(), address)),
-            Err(reason) => faults.push(Fault::invalid(setting, entry, reason)),
+            Err(reason) => faults.push(ConfigFault::invalid(setting, entry, reason)),
         }
     }
     named
 }
 
-fn protocols(entries: &[String], faults: &mut Vec<Fault>) -> BTreeMap<String, String> {
+fn protocols(entries: &[String], faults: &mut Vec<ConfigFault>) -> BTreeMap<String, String> {
     let mut protocols = BTreeMap::new();
     for entry in entries {
         match entry.split_once(':') {
             Some((name, protocol)) => {
                 protocols.insert(name.trim().to_uppercase(), protocol.trim().to_uppercase());
             }
-            None => faults.push(Fault::invalid(
+            None => faults.push(ConfigFault::invalid(
                 "listener.security.protocol.map",
                 entry,
                 "an entry is written NAME:PROTOCOL",
@@ -317,18 +323,19 @@ fn protocols(entries: &[String], faults: &mut Vec<Fault>) -> BTreeMap<String, St
 pub(super) fn http_listener(
     values: &Resolved,
     listeners: &mut Listeners,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> Option<HostPort> {
     let raw = values.text("http.listener").filter(|raw| !raw.is_empty())?;
     let secure = raw.strip_prefix("https://");
     if secure.is_some()
         && listeners.protocols.insert(HTTP_LISTENER.to_owned(), SecurityProtocol::Ssl).is_some()
     {
-        faults.push(Fault::conflict("The name HTTP stands for 'http.listener': rename yours"));
+        faults
+            .push(ConfigFault::conflict("The name HTTP stands for 'http.listener': rename yours"));
     }
     let address = secure.or(raw.strip_prefix("http://")).unwrap_or(&raw);
     address
         .parse()
-        .map_err(|reason| faults.push(Fault::invalid("http.listener", &raw, reason)))
+        .map_err(|reason| faults.push(ConfigFault::invalid("http.listener", &raw, reason)))
         .ok()
 }

@@ -1,11 +1,11 @@
 //! The broker settings for the segments of logs, and the defaults that they give to topics.
 
-use crate::schema::Key;
-use crate::schema::Kind::{Int, Long, String};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Int, Long, String};
 use crate::topic::keys::TIMESTAMP_TYPES;
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "log.flush.interval.messages",
         Long,
         Some("9223372036854775807"),
@@ -14,7 +14,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.flush.interval.ms",
         Long,
         None,
@@ -22,14 +22,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.flush.scheduler.interval.ms",
         Long,
         Some("9223372036854775807"),
         "The longest time a record stays unsynced, if log.flush.interval.ms is unset.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "log.index.interval.bytes",
         Int,
         Some("4096"),
@@ -37,7 +37,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.index.size.max.bytes",
         Int,
         Some("10485760"),
@@ -45,7 +45,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(4)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.message.timestamp.after.max.ms",
         Long,
         Some("3600000"),
@@ -53,7 +53,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.message.timestamp.before.max.ms",
         Long,
         Some("9223372036854775807"),
@@ -61,7 +61,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.message.timestamp.type",
         String,
         Some("CreateTime"),
@@ -69,21 +69,21 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(TIMESTAMP_TYPES)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "log.roll.hours",
         Int,
         Some("168"),
         "Hours after which a segment rolls, if log.roll.ms is unset.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "log.roll.jitter.hours",
         Int,
         Some("0"),
         "Segments roll up to this many hours earlier, if log.roll.jitter.ms is unset.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "log.roll.jitter.ms",
         Long,
         None,
@@ -91,13 +91,18 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new("log.roll.ms", Long, None, "Time after which a segment rolls.")
+    SettingKey::new("log.roll.ms", Long, None, "Time after which a segment rolls.")
         .at_least(1)
         .cluster_wide(),
-    Key::new("log.segment.bytes", Int, Some("1073741824"), "Bytes after which a segment rolls.")
-        .at_least(1_048_576)
-        .cluster_wide(),
-    Key::new(
+    SettingKey::new(
+        "log.segment.bytes",
+        Int,
+        Some("1073741824"),
+        "Bytes after which a segment rolls.",
+    )
+    .at_least(1_048_576)
+    .cluster_wide(),
+    SettingKey::new(
         "producer.id.expiration.ms",
         Int,
         Some("86400000"),

@@ -3,31 +3,31 @@
 use std::time::Duration;
 
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Int, List, Long, Short};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Int, List, Long, Short};
+use crate::schema::{SettingKey, Valid};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "mirror.admin.listeners",
         List,
         Some(""),
         "Listeners that accept mirror administration; if empty, every client listener.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.aws.allowed.hosts",
         List,
         Some(""),
         "Hosts besides those of Amazon MSK at which mirrors may log in with this broker's AWS \
          identity. A name may begin with an asterisk.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.failed.retry.initial.backoff.ms",
         Long,
         Some("1000"),
         "Delay before the first retry of a failed mirror partition; it doubles each time.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "mirror.failed.retry.max.attempts",
         Int,
         Some("100"),
@@ -35,21 +35,21 @@ pub(super) const KEYS: &[Key] = &[
          limit.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "mirror.failed.retry.max.backoff.ms",
         Long,
         Some("300000"),
         "Maximum delay between retries of a failed mirror partition.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "mirror.fetch.backoff.ms",
         Long,
         Some("1000"),
         "Delay after a failed fetch from a source.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "mirror.fetch.max.bytes",
         Int,
         Some("1048576"),
@@ -57,14 +57,14 @@ pub(super) const KEYS: &[Key] = &[
          round-trip time to the source.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "mirror.fetch.min.bytes",
         Int,
         Some("1"),
         "Bytes a source waits for before it answers.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "mirror.fetch.response.max.bytes",
         Int,
         Some("10485760"),
@@ -72,14 +72,14 @@ pub(super) const KEYS: &[Key] = &[
          round-trip time to the source.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "mirror.fetch.wait.max.ms",
         Int,
         Some("1000"),
         "How long a source waits for mirror.fetch.min.bytes.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "mirror.metadata.refresh.interval.ms",
         Long,
         Some("30000"),
@@ -87,7 +87,7 @@ pub(super) const KEYS: &[Key] = &[
          committed offsets from its source.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "mirror.num.replica.fetchers",
         Int,
         Some("1"),
@@ -96,7 +96,7 @@ pub(super) const KEYS: &[Key] = &[
          is too slow.",
     )
     .valid(Valid::Between(1, 64)),
-    Key::new(
+    SettingKey::new(
         "mirror.replication.throttled.rate",
         Long,
         Some("9223372036854775807"),
@@ -105,21 +105,21 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "mirror.secrets.allowed.paths",
         List,
         Some(""),
         "Directories from which mirrors may read passwords, keys and tokens through \
          placeholders; if empty, none.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.topic.num.partitions",
         Int,
         Some("50"),
         "Partitions of __mirror_state. Do not change it once the topic exists.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "mirror.topic.replication.factor",
         Short,
         Some("3"),

@@ -4,25 +4,25 @@ use std::time::Duration;
 
 use super::quotas::{self, QuotaWindows};
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::{Int, Long};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Int, Long};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "connections.max.idle.ms",
         Long,
         Some("600000"),
         "A connection that is idle for this long is closed; -1 keeps it open.",
     )
     .at_least(-1),
-    Key::new(
+    SettingKey::new(
         "fetch.max.bytes",
         Int,
         Some("57671680"),
         "Maximum size of a Fetch response in bytes, whatever the client requests.",
     )
     .at_least(1024),
-    Key::new(
+    SettingKey::new(
         "max.connection.creation.rate",
         Int,
         Some("2147483647"),
@@ -31,7 +31,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "max.connections",
         Int,
         Some("2147483647"),
@@ -41,21 +41,21 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "max.incremental.fetch.session.cache.slots",
         Int,
         Some("1000"),
         "Maximum number of incremental fetch sessions; 0 disables them.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "max.request.partition.size.limit",
         Int,
         Some("2000"),
         "Maximum partitions in a DescribeTopicPartitions response, whatever the client requests.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "num.io.threads",
         Int,
         None,
@@ -63,7 +63,7 @@ pub(super) const KEYS: &[Key] = &[
          default, a node has one for every two processors, up to 8. It never uses more than 64.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "queued.max.request.bytes",
         Long,
         Some("-1"),
@@ -71,28 +71,28 @@ pub(super) const KEYS: &[Key] = &[
          256 MiB. A memory limit may lower the value.",
     )
     .at_least(-1),
-    Key::new(
+    SettingKey::new(
         "request.timeout.ms",
         Int,
         Some("30000"),
         "Timeout for this node's requests to other nodes.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "socket.connection.setup.timeout.ms",
         Long,
         Some("10000"),
         "Timeout for opening a connection to another node.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "socket.listen.backlog.size",
         Int,
         Some("50"),
         "Connections the operating system queues until they are accepted.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "socket.request.max.bytes",
         Int,
         Some("104857600"),

@@ -3,8 +3,10 @@
 //! Listing them distinguishes them from misspelt keys. `broker::ignored` decides what happens to
 //! them at startup; admin requests refuse them, except for those that only tune.
 
-use crate::schema::Kind::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
-use crate::schema::{Key, Kind, Valid};
+use crate::schema::SettingKind::{
+    Boolean, Class, Double, Int, List, Long, Password, Short, String,
+};
+use crate::schema::{SettingKey, SettingKind, Valid};
 
 const NOTE: &str = "An Apache Kafka setting that is not built here.";
 
@@ -14,18 +16,24 @@ const REMOTE_METADATA: &str = concat!(
     "TopicBasedRemoteLogMetadataManager"
 );
 
-const fn key(name: &'static str, kind: Kind, default: Option<&'static str>) -> Key {
-    Key::new(name, kind, default, NOTE).not_built()
+const fn key(name: &'static str, kind: SettingKind, default: Option<&'static str>) -> SettingKey {
+    SettingKey::new(name, kind, default, NOTE).not_built()
 }
 
 /// A setting that Kafka can change at run time, and that is harmless to ignore.
-const fn tuning(name: &'static str, kind: Kind, default: Option<&'static str>) -> Key {
-    Key::new(name, kind, default, "A tuning setting of Apache Kafka.").stored().cluster_wide()
+const fn tuning(
+    name: &'static str,
+    kind: SettingKind,
+    default: Option<&'static str>,
+) -> SettingKey {
+    SettingKey::new(name, kind, default, "A tuning setting of Apache Kafka.")
+        .stored()
+        .cluster_wide()
 }
 
 /// Sorted by name.
 #[rustfmt::skip]
-pub const BROKER_NOT_BUILT: &[Key] = &[
+pub const BROKER_NOT_BUILT: &[SettingKey] = &[
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100")),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Some("20")),
     key("alter.config.policy.class.name", Class, None),

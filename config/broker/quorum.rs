@@ -5,25 +5,25 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::listeners::{ListenerConfig, ListenerKind};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Boolean, List};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Boolean, List};
+use crate::schema::{SettingKey, Valid};
 use crate::syntax::host_port::HostPort;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         AUTO_JOIN,
         Boolean,
         Some("false"),
         "Whether a controller makes itself a voter when it starts. It replaces any earlier voter \
          that has the same node id.",
     ),
-    Key::new(
+    SettingKey::new(
         BOOTSTRAP_SERVERS,
         List,
         Some(""),
@@ -31,14 +31,19 @@ pub(super) const KEYS: &[Key] = &[
          instead of controller.quorum.voters. A controller that lists only itself creates a new \
          cluster.",
     ),
-    Key::new(
+    SettingKey::new(
         VOTERS,
         List,
         Some(""),
         "The controllers that create the cluster and vote, as id@host:port each.",
     ),
-    Key::new("process.roles", List, None, "What this node does: broker, controller, or both.")
-        .valid(Valid::OneOf(&["broker", "controller"])),
+    SettingKey::new(
+        "process.roles",
+        List,
+        None,
+        "What this node does: broker, controller, or both.",
+    )
+    .valid(Valid::OneOf(&["broker", "controller"])),
 ];
 
 /// The roles of a node.
@@ -93,10 +98,10 @@ pub(super) fn roles(values: &Resolved) -> Roles {
 }
 
 /// The voters, checked against this node's id and roles. Adds every problem to `faults`.
-pub(super) fn voters(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<Voter> {
+pub(super) fn voters(values: &Resolved, faults: &mut Vec<ConfigFault>) -> Vec<Voter> {
     let node_id = values.int("node.id");
     let voters = match values.entries(VOTERS) {
-        [] if values.entries(BOOTSTRAP_SERVERS).is_empty() => Err(Fault::missing(
+        [] if values.entries(BOOTSTRAP_SERVERS).is_empty() => Err(ConfigFault::missing(
             VOTERS,
             "list the controllers of the cluster, id@host:port each, or set \
              'controller.quorum.bootstrap.servers'",
@@ -106,15 +111,15 @@ pub(super) fn voters(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<Voter> {
     let voters = voters.map_err(|fault| faults.push(fault)).unwrap_or_default();
     let ids: BTreeSet<i32> = voters.iter().map(|voter| voter.node_id).collect();
     if ids.len() != voters.len() {
-        faults.push(Fault::conflict(format!("'{VOTERS}' lists a node twice")));
+        faults.push(ConfigFault::conflict(format!("'{VOTERS}' lists a node twice")));
     }
     let mut seen = BTreeSet::new();
     let mut addresses = voters.iter().map(|voter| &voter.address).filter(|at| at.port != 0);
     if let Some(shared) = addresses.find(|at| !seen.insert(*at)) {
-        faults.push(Fault::conflict(format!("'{VOTERS}' lists the address {shared} twice")));
+        faults.push(ConfigFault::conflict(format!("'{VOTERS}' lists the address {shared} twice")));
     }
     if !ids.is_empty() && roles(values).controller != ids.contains(&node_id) {
-        faults.push(Fault::conflict(format!(
+        faults.push(ConfigFault::conflict(format!(
             "Node {node_id} must be in '{VOTERS}' exactly if 'process.roles' has controller"
         )));
     }
@@ -124,7 +129,7 @@ pub(super) fn voters(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<Voter> {
 pub(super) fn discovery(
     values: &Resolved,
     listeners: &[ListenerConfig],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> QuorumDiscovery {
     let servers = parse_list::<HostPort>(values, BOOTSTRAP_SERVERS);
     let bootstrap_servers = servers.map_err(|fault| faults.push(fault)).unwrap_or_default();
@@ -136,7 +141,7 @@ pub(super) fn discovery(
     };
     let auto_join = values.boolean(AUTO_JOIN);
     if auto_join && !roles(values).controller {
-        faults.push(Fault::conflict(format!(
+        faults.push(ConfigFault::conflict(format!(
             "'{AUTO_JOIN}' is for controllers: remove it, or add controller to 'process.roles'"
         )));
     }
@@ -146,8 +151,9 @@ pub(super) fn discovery(
 fn parse_list<T: FromStr<Err = String>>(
     values: &Resolved,
     key: &'static str,
-) -> Result<Vec<T>, Fault> {
-    let parse = |entry: &String| entry.parse().map_err(|why| Fault::invalid(key, entry, why));
+) -> Result<Vec<T>, ConfigFault> {
+    let parse =
+        |entry: &String| entry.parse().map_err(|why| ConfigFault::invalid(key, entry, why));
     values.entries(key).iter().map(parse).collect()
 }
 

@@ -3,51 +3,51 @@
 
 use std::time::Duration;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::{Key, Kind, Valid, host_counts};
+use crate::schema::{SettingKey, SettingKind, Valid, host_counts};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "controller.quota.window.num",
-        Kind::Int,
+        SettingKind::Int,
         Some("11"),
         "For how many windows a client can save up its controller_mutation_rate.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "controller.quota.window.size.seconds",
-        Kind::Int,
+        SettingKind::Int,
         Some("1"),
         "The length of a window for controller_mutation_rate.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "max.connections.per.ip",
-        Kind::Int,
+        SettingKind::Int,
         Some("2147483647"),
         "Maximum number of connections from one address. 0 admits only those with an override.",
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "max.connections.per.ip.overrides",
-        Kind::String,
+        SettingKind::String,
         Some(""),
         "Other limits for some hosts or addresses, such as app-1:100,127.0.0.1:200.",
     )
     .valid(Valid::HostCounts)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "quota.window.num",
-        Kind::Int,
+        SettingKind::Int,
         Some("11"),
         "For how many windows a client can save up a quota that it does not use.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "quota.window.size.seconds",
-        Kind::Int,
+        SettingKind::Int,
         Some("1"),
         "The length of a quota window. A new client may use one window's quota at once.",
     )
@@ -87,11 +87,11 @@ impl AddressLimits {
     }
 
     /// Refuses limits under which nobody could connect, not even to change them.
-    pub(crate) fn check(&self) -> Result<(), Fault> {
+    pub(crate) fn check(&self) -> Result<(), ConfigFault> {
         if self.connections_max > 0 || self.overrides.iter().any(|(_, count)| *count > 0) {
             return Ok(());
         }
-        Err(Fault::conflict(
+        Err(ConfigFault::conflict(
             "'max.connections.per.ip' can be 0 only if 'max.connections.per.ip.overrides' admits \
              an address",
         ))

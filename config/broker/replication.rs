@@ -3,8 +3,8 @@
 
 use super::layers::Layers;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Int, Long, String};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Int, Long, String};
+use crate::schema::{SettingKey, Valid};
 
 const FETCHERS: &str = "num.replica.fetchers";
 const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
@@ -22,8 +22,8 @@ const LEADER_SELECTOR: &str = "org.apache.kafka.common.replica.LeaderSelector";
 const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Sorted by name.
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         FOLLOWER_RATE,
         Long,
         UNLIMITED,
@@ -33,7 +33,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         LEADER_RATE,
         Long,
         UNLIMITED,
@@ -43,7 +43,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         FETCHERS,
         Int,
         Some("1"),
@@ -51,7 +51,7 @@ pub(super) const KEYS: &[Key] = &[
          unset, there is one for every four of the broker's cores, and at most 8.",
     )
     .valid(Valid::Between(1, 64)),
-    Key::new(
+    SettingKey::new(
         LOG_DIRS_RATE,
         Long,
         UNLIMITED,
@@ -60,21 +60,21 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "replica.fetch.backoff.ms",
         Int,
         Some("1000"),
         "How long a follower waits after a failed fetch of a partition.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "replica.fetch.max.bytes",
         Int,
         Some("1048576"),
         "Bytes a follower requests per partition; a larger first batch is still returned whole.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "replica.fetch.min.bytes",
         Int,
         Some("1"),
@@ -82,28 +82,28 @@ pub(super) const KEYS: &[Key] = &[
          fetching when they are in sync, and leaders do not stream to them.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "replica.fetch.response.max.bytes",
         Int,
         Some("10485760"),
         "Bytes a follower requests per response.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "replica.fetch.wait.max.ms",
         Int,
         Some("500"),
         "How long a leader waits for replica.fetch.min.bytes.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "replica.lag.time.max.ms",
         Long,
         Some("30000"),
         "A follower that has not caught up for this long leaves the in-sync replicas.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "replica.selector.class",
         String,
         None,
@@ -111,7 +111,7 @@ pub(super) const KEYS: &[Key] = &[
          broker.rack is the consumer's client.rack. Otherwise consumers read from leaders.",
     )
     .valid(Valid::OneOf(&[LEADER_SELECTOR, RACK_AWARE_SELECTOR])),
-    Key::new(
+    SettingKey::new(
         "replica.socket.timeout.ms",
         Int,
         Some("30000"),

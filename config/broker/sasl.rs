@@ -9,11 +9,11 @@ use super::layers::Layers;
 use super::listeners::{ListenerConfig, Listeners};
 use super::quorum;
 use super::timing::Profile;
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Boolean, Class, Int, List, Long};
-use crate::schema::{Key, Kind, Valid};
-use crate::security::connection::Store;
+use crate::schema::SettingKind::{Boolean, Class, Int, List, Long};
+use crate::schema::{SettingKey, SettingKind, Valid};
+use crate::security::connection::TlsStore;
 use crate::security::jaas;
 use crate::security::jaas::file::{MissingLogin, OAUTH_MODULE, PLAIN_MODULE};
 use crate::security::scram::ScramMechanism;
@@ -41,96 +41,96 @@ const CLASSES: [&str; 7] = [
     "oauthbearer.DefaultJwtValidator",
 ];
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "connection.failed.authentication.delay.ms",
         Int,
         Some("100"),
         "How long the response to a failed login is delayed.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "connections.max.reauth.ms",
         Long,
         Some("0"),
         "How long a SASL login lasts before the client must repeat it; 0 for no limit.",
     ),
-    Key::new(
+    SettingKey::new(
         MECHANISMS,
         List,
         Some("GSSAPI"),
         "The mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.allow.unverified.audience",
         Boolean,
         Some("false"),
         "Whether sasl.oauthbearer.expected.audience may be left out.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.allow.unverified.issuer",
         Boolean,
         Some("false"),
         "Whether sasl.oauthbearer.expected.issuer may be left out.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.clock.skew.seconds",
         Int,
         Some("30"),
         "How far the clock of a token's issuer may differ from this node's.",
     )
     .valid(Valid::Between(0, 86_400)),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.expected.audience",
         List,
         Some(""),
         "A token must name one of these audiences.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.expected.issuer",
-        Kind::String,
+        SettingKind::String,
         None,
         "A token must name this issuer.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.jwks.endpoint.refresh.ms",
         Long,
         Some("3600000"),
         "How long the issuer's public keys are cached.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         JWKS_URL,
-        Kind::String,
+        SettingKind::String,
         None,
         "The https, http or file URL of the issuer's public keys.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.jwt.validator.class",
         Class,
         None,
         "Only Kafka's own validator for brokers is accepted.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.sub.claim.name",
-        Kind::String,
+        SettingKind::String,
         Some("sub"),
         "The claim of a token that names the user.",
     )
     .valid(Valid::NotEmpty),
-    Key::new(
+    SettingKey::new(
         ALLOW_UNSIGNED,
         Boolean,
         Some("false"),
         "Whether a listener without a JWKS URL takes unsigned tokens: anyone can be any user.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.server.callback.handler.class",
         Class,
         None,
         "Only Kafka's own handlers are accepted.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.server.max.receive.size",
         Int,
         Some("524288"),
@@ -203,7 +203,7 @@ pub enum JwksLocation {
     /// In a file on every node.
     File(PathBuf),
     /// At an `http` or `https` URL, with certificates to trust besides those of the system.
-    Http(http::Uri, Option<Store>),
+    Http(http::Uri, Option<TlsStore>),
 }
 
 /// The login modules that Kafka would take from a JAAS file: for the mechanisms that a node
@@ -233,16 +233,20 @@ pub fn missing_node_logins(settings: &Properties) -> Vec<MissingLogin> {
 pub(super) fn read(
     layers: &Layers,
     listeners: &[ListenerConfig],
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> BTreeMap<String, SaslListenerConfig> {
     let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
     secured.map(|at| (at.name.clone(), read_listener(layers, &at.name, faults))).collect()
 }
 
-fn read_listener(layers: &Layers, listener: &str, faults: &mut Vec<Fault>) -> SaslListenerConfig {
+fn read_listener(
+    layers: &Layers,
+    listener: &str,
+    faults: &mut Vec<ConfigFault>,
+) -> SaslListenerConfig {
     let values = layers.of_listener(listener, None).fixed_values();
     if values.entries(MECHANISMS).is_empty() {
-        faults.push(Fault::missing(MECHANISMS, &format!("listener {listener} uses SASL")));
+        faults.push(ConfigFault::missing(MECHANISMS, &format!("listener {listener} uses SASL")));
     }
     let mechanisms = values.entries(MECHANISMS).iter().filter_map(|name| {
         read_mechanism(layers, listener, name).map_err(|fault| faults.push(fault)).ok()
@@ -254,14 +258,18 @@ fn read_listener(layers: &Layers, listener: &str, faults: &mut Vec<Fault>) -> Sa
     }
 }
 
-fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<EnabledMechanism, Fault> {
+fn read_mechanism(
+    layers: &Layers,
+    listener: &str,
+    name: &str,
+) -> Result<EnabledMechanism, ConfigFault> {
     let values = layers.of_listener(listener, Some(name)).fixed_values();
     for key in ["sasl.server.callback.handler.class", "sasl.oauthbearer.jwt.validator.class"] {
         if let Some(class) = text(&values, key)
             && !class.strip_prefix(PACKAGE).is_some_and(|class| CLASSES.contains(&class))
         {
             let reason = "Java classes cannot run here, so remove it to use the built-in checks";
-            return Err(Fault::invalid(key, &class, reason));
+            return Err(ConfigFault::invalid(key, &class, reason));
         }
     }
     let jaas_key = format!("listener.name.{listener}.{name}.sasl.jaas.config").to_lowercase();
@@ -271,7 +279,7 @@ fn read_mechanism(layers: &Layers, listener: &str, name: &str) -> Result<Enabled
         ("OAUTHBEARER", None) => LoginCheck::OAuthBearer(Box::new(jwt(&values, &jaas_key)?)),
         _ => {
             let name = if name == "GSSAPI" { "GSSAPI (Kerberos, Kafka's default)" } else { name };
-            return Err(Fault::conflict(format!(
+            return Err(ConfigFault::conflict(format!(
                 "Listener {listener} asks for {name}, which is not supported: set '{MECHANISMS}' \
                  to any of PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"
             )));
@@ -291,9 +299,9 @@ fn module_options(
     values: &Resolved,
     jaas_key: &str,
     class: &str,
-) -> Result<BTreeMap<String, Secret>, Fault> {
+) -> Result<BTreeMap<String, Secret>, ConfigFault> {
     let Some(text) = text(values, "sasl.jaas.config") else { return Ok(BTreeMap::new()) };
-    let invalid = |reason: &str| Fault::invalid(jaas_key, "[hidden]", reason);
+    let invalid = |reason: &str| ConfigFault::invalid(jaas_key, "[hidden]", reason);
     let module = jaas::parse(&text).map_err(invalid)?;
     if module.class != class {
         return Err(invalid(&format!("the mechanism needs the login module {class}")));
@@ -301,7 +309,10 @@ fn module_options(
     Ok(module.options)
 }
 
-fn plain_users(values: &Resolved, jaas_key: &str) -> Result<BTreeMap<String, Secret>, Fault> {
+fn plain_users(
+    values: &Resolved,
+    jaas_key: &str,
+) -> Result<BTreeMap<String, Secret>, ConfigFault> {
     let options = module_options(values, jaas_key, PLAIN_MODULE)?.into_iter();
     let users: BTreeMap<String, Secret> = options
         .filter_map(|(name, password)| Some((name.strip_prefix("user_")?.to_owned(), password)))
@@ -311,12 +322,12 @@ fn plain_users(values: &Resolved, jaas_key: &str) -> Result<BTreeMap<String, Sec
             "list the users there, as in {PLAIN_MODULE} required user_alice=\"secret\"; or in the \
              section KafkaServer of a JAAS file that KAFKA_OPTS names"
         );
-        return Err(Fault::missing(jaas_key, &reason));
+        return Err(ConfigFault::missing(jaas_key, &reason));
     }
     Ok(users)
 }
 
-fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
+fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, ConfigFault> {
     let handler = text(values, "sasl.server.callback.handler.class");
     let expects_keys = text(values, JWKS_URL).is_some()
         || handler.is_some_and(|class| !class.ends_with(UNSIGNED_HANDLER));
@@ -330,7 +341,10 @@ fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
         let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
         if is_unset && !values.boolean(&waiver) {
             let reason = format!("set it, or accept tokens of any {claim} with {waiver}=true");
-            return Err(Fault::missing(&format!("sasl.oauthbearer.expected.{claim}"), &reason));
+            return Err(ConfigFault::missing(
+                &format!("sasl.oauthbearer.expected.{claim}"),
+                &reason,
+            ));
         }
     }
     let skew_seconds = values.number("sasl.oauthbearer.clock.skew.seconds").unsigned_abs();
@@ -345,18 +359,18 @@ fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
 }
 
 /// Kafka's default validator, which takes its settings from the login module.
-fn unsigned_jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
+fn unsigned_jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, ConfigFault> {
     if !values.boolean(ALLOW_UNSIGNED) {
         let reason = format!(
             "OAUTHBEARER accepts only signed tokens. For a test, {ALLOW_UNSIGNED}=true lets \
              anyone log in as any user"
         );
-        return Err(Fault::missing(JWKS_URL, &reason));
+        return Err(ConfigFault::missing(JWKS_URL, &reason));
     }
     let options = module_options(values, jaas_key, OAUTH_MODULE)?;
     let option =
         |name: &str| options.get(&format!("unsecuredValidator{name}")).map(Secret::reveal);
-    let invalid = |reason: &str| Fault::invalid(jaas_key, "[hidden]", reason);
+    let invalid = |reason: &str| ConfigFault::invalid(jaas_key, "[hidden]", reason);
     if option("RequiredScope").is_some() {
         return Err(invalid("scopes are not checked, so remove unsecuredValidatorRequiredScope"));
     }
@@ -372,27 +386,28 @@ fn unsigned_jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
     })
 }
 
-fn jwks_location(values: &Resolved, jaas_key: &str) -> Result<JwksLocation, Fault> {
+fn jwks_location(values: &Resolved, jaas_key: &str) -> Result<JwksLocation, ConfigFault> {
     let mut options = module_options(values, jaas_key, OAUTH_MODULE)?;
-    let url = text(values, JWKS_URL)
-        .ok_or_else(|| Fault::missing(JWKS_URL, "this handler accepts only signed tokens"))?;
+    let url = text(values, JWKS_URL).ok_or_else(|| {
+        ConfigFault::missing(JWKS_URL, "this handler accepts only signed tokens")
+    })?;
     if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
         return Ok(JwksLocation::File(PathBuf::from(path)));
     }
     let url = crate::security::connection::endpoint(&url).map_err(|_| {
-        Fault::invalid(
+        ConfigFault::invalid(
             JWKS_URL,
             "[hidden]",
             "it must be an https, http or file URL without a user",
         )
     })?;
     // As in Kafka, the endpoint's truststore is given in options of the login module.
-    let file = options.remove("ssl.truststore.location").map(|path| Store::File {
+    let file = options.remove("ssl.truststore.location").map(|path| TlsStore::File {
         path: path.reveal().to_owned(),
         format: None,
         password: options.remove("ssl.truststore.password"),
     });
-    let inline = options.remove("ssl.truststore.certificates").map(Store::Pem);
+    let inline = options.remove("ssl.truststore.certificates").map(TlsStore::Pem);
     Ok(JwksLocation::Http(url, file.or(inline)))
 }
 

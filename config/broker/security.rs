@@ -5,127 +5,149 @@ use std::collections::BTreeMap;
 use super::layers::Layers;
 use super::listener_prefix::ListenerKey;
 use super::listeners::{ListenerConfig, Listeners};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::mirror::client_files::canonical;
 use crate::mirror::keys::{CIPHER_SUITES, MECHANISMS, STORE_TYPE, STORE_TYPES};
-use crate::schema::Kind::{Boolean, List, Password};
-use crate::schema::{Key, Kind, Valid, split_list};
+use crate::schema::SettingKind::{Boolean, List, Password};
+use crate::schema::{SettingKey, SettingKind, Valid, split_list};
 use crate::security::connection::{self, SaslConfig, TlsConfig};
 use crate::security::principal_rules::PrincipalRules;
 use crate::syntax::properties::Properties;
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "sasl.jaas.config",
         Password,
         None,
         "The login module of a mechanism, with the login of this node.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.login.callback.handler.class",
-        Kind::String,
+        SettingKind::String,
         None,
         "Not needed: a node logs in as Kafka's OAuthBearerLoginCallbackHandler does.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.mechanism.controller.protocol",
-        Kind::String,
+        SettingKind::String,
         Some("GSSAPI"),
         "How this node logs in to controllers.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.mechanism.inter.broker.protocol",
-        Kind::String,
+        SettingKind::String,
         Some("GSSAPI"),
         "How this broker logs in to other brokers.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.client.credentials.client.id",
-        Kind::String,
+        SettingKind::String,
         None,
         "This node's client id at the token endpoint.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.client.credentials.client.secret",
         Password,
         None,
         "This node's secret at the token endpoint.",
     ),
-    Key::new("sasl.oauthbearer.scope", Kind::String, None, "The scope of this node's tokens."),
-    Key::new(
+    SettingKey::new(
+        "sasl.oauthbearer.scope",
+        SettingKind::String,
+        None,
+        "The scope of this node's tokens.",
+    ),
+    SettingKey::new(
         "sasl.oauthbearer.token.endpoint.url",
-        Kind::String,
+        SettingKind::String,
         None,
         "Where this node requests the tokens to log in to others.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.allow.dn.changes",
         Boolean,
         Some("false"),
         "Whether an admin request may set a certificate with another subject.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.allow.san.changes",
         Boolean,
         Some("false"),
         "Whether an admin request may set a certificate that lacks a host name of the old one.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.cipher.suites",
         List,
         Some(""),
         "Cipher suites to use; all secure ones if empty.",
     )
     .valid(Valid::OneOf(CIPHER_SUITES)),
-    Key::new(
+    SettingKey::new(
         "ssl.client.auth",
-        Kind::String,
+        SettingKind::String,
         Some("none"),
         "Whether clients need a certificate. For SASL_SSL, set it with the listener's prefix.",
     )
     .valid(Valid::OneOf(&["required", "requested", "none"])),
-    Key::new("ssl.enabled.protocols", List, Some("TLSv1.2,TLSv1.3"), "TLS versions to use.")
-        .valid(Valid::OneOf(&["TLSv1.2", "TLSv1.3"])),
-    Key::new(
+    SettingKey::new(
+        "ssl.enabled.protocols",
+        List,
+        Some("TLSv1.2,TLSv1.3"),
+        "TLS versions to use.",
+    )
+    .valid(Valid::OneOf(&["TLSv1.2", "TLSv1.3"])),
+    SettingKey::new(
         "ssl.endpoint.identification.algorithm",
-        Kind::String,
+        SettingKind::String,
         Some("https"),
         "Whether another node's certificate must name its host: https if so, empty if not.",
     ),
-    Key::new("ssl.key.password", Password, None, "The password of a PEM or JKS key."),
-    Key::new(
+    SettingKey::new("ssl.key.password", Password, None, "The password of a PEM or JKS key."),
+    SettingKey::new(
         "ssl.keystore.certificate.chain",
         Password,
         None,
         "The node's certificate and those of its issuers, as PEM text.",
     ),
-    Key::new("ssl.keystore.key", Password, None, "The node's private key, as PEM text."),
-    Key::new(
+    SettingKey::new("ssl.keystore.key", Password, None, "The node's private key, as PEM text."),
+    SettingKey::new(
         "ssl.keystore.location",
-        Kind::String,
+        SettingKind::String,
         None,
         "The file with the node's key and certificate. New connections see its changes.",
     ),
-    Key::new("ssl.keystore.password", Password, None, "The password of the keystore."),
-    Key::new("ssl.keystore.type", Kind::String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
-    Key::new(
+    SettingKey::new("ssl.keystore.password", Password, None, "The password of the keystore."),
+    SettingKey::new("ssl.keystore.type", SettingKind::String, Some("JKS"), STORE_TYPE)
+        .valid(STORE_TYPES),
+    SettingKey::new(
         "ssl.principal.mapping.rules",
-        Kind::String,
+        SettingKind::String,
         Some("DEFAULT"),
         "Rules that map a certificate's subject to a user. Each rule is \
          RULE:pattern/replacement/[LU] or DEFAULT.",
     ),
-    Key::new("ssl.protocol", Kind::String, Some("TLSv1.3"), "The newest TLS version to use.")
-        .valid(Valid::OneOf(&["TLSv1.3", "TLSv1.2", "TLS"])),
-    Key::new("ssl.truststore.certificates", Password, None, "Certificates to trust, as PEM text."),
-    Key::new(
+    SettingKey::new(
+        "ssl.protocol",
+        SettingKind::String,
+        Some("TLSv1.3"),
+        "The newest TLS version to use.",
+    )
+    .valid(Valid::OneOf(&["TLSv1.3", "TLSv1.2", "TLS"])),
+    SettingKey::new(
+        "ssl.truststore.certificates",
+        Password,
+        None,
+        "Certificates to trust, as PEM text.",
+    ),
+    SettingKey::new(
         "ssl.truststore.location",
-        Kind::String,
+        SettingKind::String,
         None,
         "The file with the certificates to trust. New connections see its changes.",
     ),
-    Key::new("ssl.truststore.password", Password, None, "The password of the truststore."),
-    Key::new("ssl.truststore.type", Kind::String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
+    SettingKey::new("ssl.truststore.password", Password, None, "The password of the truststore."),
+    SettingKey::new("ssl.truststore.type", SettingKind::String, Some("JKS"), STORE_TYPE)
+        .valid(STORE_TYPES),
 ];
 
 /// The security of a node's connections, as of its start. By default there is none.
@@ -189,7 +211,10 @@ impl SecurityConfig {
     }
 
     /// [`SecurityConfig::tls`] with the stores that were set for this broker at run time.
-    pub(super) fn tls_in(&self, layers: &Layers) -> Result<BTreeMap<String, ListenerTls>, Fault> {
+    pub(super) fn tls_in(
+        &self,
+        layers: &Layers,
+    ) -> Result<BTreeMap<String, ListenerTls>, ConfigFault> {
         let changed = |(name, old): (&String, &ListenerTls)| {
             let tls = connection::listener_tls(&settings(layers, name, None));
             let new = tls.and_then(|tls| ListenerTls { tls, ..old.clone() }.checked());
@@ -200,14 +225,14 @@ impl SecurityConfig {
 }
 
 impl ListenerTls {
-    fn checked(self) -> Result<ListenerTls, Fault> {
+    fn checked(self) -> Result<ListenerTls, ConfigFault> {
         if self.is_server && self.tls.keystore.is_none() {
-            return Err(Fault::missing("ssl.keystore.location", "TLS needs a certificate"));
+            return Err(ConfigFault::missing("ssl.keystore.location", "TLS needs a certificate"));
         }
         // The system's authorities would vouch for unknown clients.
         if self.client_auth != ClientAuth::None && self.tls.truststore.is_none() {
             let reason = "'ssl.client.auth' needs the issuers of the clients' certificates";
-            return Err(Fault::missing("ssl.truststore.location", reason));
+            return Err(ConfigFault::missing("ssl.truststore.location", reason));
         }
         Ok(self)
     }
@@ -216,7 +241,7 @@ impl ListenerTls {
 pub(super) fn read(
     layers: &Layers,
     listeners: &Listeners,
-    faults: &mut Vec<Fault>,
+    faults: &mut Vec<ConfigFault>,
 ) -> SecurityConfig {
     let mut link = |name: &Option<String>, setting| {
         let listener = name.clone().unwrap_or_default();
@@ -241,7 +266,11 @@ pub(super) fn read(
     config
 }
 
-fn read_tls(layers: &Layers, listeners: &Listeners, name: &str) -> Result<ListenerTls, Fault> {
+fn read_tls(
+    layers: &Layers,
+    listeners: &Listeners,
+    name: &str,
+) -> Result<ListenerTls, ConfigFault> {
     let settings = settings(layers, name, None);
     check_each(&settings, "ssl.")?;
     let text = |key: &str| settings.get(key).map_or("", |raw| raw.trim());
@@ -277,7 +306,7 @@ fn read_login(
     listeners: &Listeners,
     name: &str,
     setting: &str,
-) -> Result<Option<SaslConfig>, Fault> {
+) -> Result<Option<SaslConfig>, ConfigFault> {
     if !listeners.protocols.get(name).is_some_and(|protocol| protocol.has_sasl()) {
         return Ok(None);
     }
@@ -285,12 +314,16 @@ fn read_login(
         layers.of_listener(name, None).fixed_values().text(setting).unwrap_or_default();
     if !MECHANISMS.contains(&mechanism.as_str()) {
         let reason = format!("nodes log in with one of {}", MECHANISMS.join(", "));
-        return Err(Fault::invalid(setting, &mechanism, reason));
+        return Err(ConfigFault::invalid(setting, &mechanism, reason));
     }
     let settings = settings(layers, name, Some(&mechanism));
     let enabled = settings.get("sasl.enabled.mechanisms").map(|raw| split_list(raw));
     if bound(listeners, name).is_some() && enabled.is_some_and(|all| !all.contains(&mechanism)) {
-        return Err(Fault::invalid(setting, &mechanism, "it is not in 'sasl.enabled.mechanisms'"));
+        return Err(ConfigFault::invalid(
+            setting,
+            &mechanism,
+            "it is not in 'sasl.enabled.mechanisms'",
+        ));
     }
     check_each(&settings, "sasl.")?;
     connection::node_login(&settings, &mechanism).map(Some)
@@ -305,13 +338,13 @@ fn settings(layers: &Layers, listener: &str, mechanism: Option<&str>) -> Propert
     given.iter().map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned())).collect()
 }
 
-fn check_each(settings: &Properties, prefix: &str) -> Result<(), Fault> {
+fn check_each(settings: &Properties, prefix: &str) -> Result<(), ConfigFault> {
     let mut chosen = settings.iter().filter(|(name, _)| name.starts_with(prefix));
     chosen.try_for_each(|(name, raw)| connection::check_setting(name, raw))
 }
 
-fn of_listener(name: &str, fault: &Fault) -> Fault {
-    Fault::conflict(format!("Listener {name}: {}", fault.to_string().trim_end_matches('.')))
+fn of_listener(name: &str, fault: &ConfigFault) -> ConfigFault {
+    ConfigFault::conflict(format!("Listener {name}: {}", fault.to_string().trim_end_matches('.')))
 }
 
 #[cfg(test)]

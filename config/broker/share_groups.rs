@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::bounded::{BoundedSettings, GroupTimingSettings, broker_default};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::mirror::start_position::StartPosition;
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::{Boolean, Int, Short, String as Text};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Boolean, Int, Short, String as Text};
 use crate::schema::Valid::{Between, OneOf};
 use crate::syntax::properties::Properties;
 
-const ASSIGNMENT_INTERVAL: Key = Key::new(
+const ASSIGNMENT_INTERVAL: SettingKey = SettingKey::new(
     "share.assignment.interval.ms",
     Int,
     Some("1000"),
@@ -20,14 +20,14 @@ const ASSIGNMENT_INTERVAL: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.share.assignment.interval.ms"]);
 
-const OFFSET_RESET: Key = Key::new(
+const OFFSET_RESET: SettingKey = SettingKey::new(
     "share.auto.offset.reset",
     Text,
     Some("latest"),
     "Where a share group begins: earliest, latest, or an age such as by_duration:PT1H.",
 );
 
-const DELIVERY_LIMIT: Key = Key::new(
+const DELIVERY_LIMIT: SettingKey = SettingKey::new(
     "share.delivery.count.limit",
     Int,
     Some("5"),
@@ -36,7 +36,7 @@ const DELIVERY_LIMIT: Key = Key::new(
 .at_least(2)
 .from_broker(&["group.share.delivery.count.limit"]);
 
-const HEARTBEAT_INTERVAL: Key = Key::new(
+const HEARTBEAT_INTERVAL: SettingKey = SettingKey::new(
     "share.heartbeat.interval.ms",
     Int,
     Some("5000"),
@@ -45,7 +45,7 @@ const HEARTBEAT_INTERVAL: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.share.heartbeat.interval.ms"]);
 
-const ISOLATION_LEVEL: Key = Key::new(
+const ISOLATION_LEVEL: SettingKey = SettingKey::new(
     "share.isolation.level",
     Text,
     Some("read_uncommitted"),
@@ -53,7 +53,7 @@ const ISOLATION_LEVEL: Key = Key::new(
 )
 .valid(OneOf(&["read_committed", "read_uncommitted"]));
 
-const MAX_LOCKS: Key = Key::new(
+const MAX_LOCKS: SettingKey = SettingKey::new(
     "share.partition.max.record.locks",
     Int,
     Some("2000"),
@@ -62,7 +62,7 @@ const MAX_LOCKS: Key = Key::new(
 .at_least(100)
 .from_broker(&["group.share.partition.max.record.locks"]);
 
-const LOCK_DURATION: Key = Key::new(
+const LOCK_DURATION: SettingKey = SettingKey::new(
     "share.record.lock.duration.ms",
     Int,
     Some("30000"),
@@ -71,14 +71,14 @@ const LOCK_DURATION: Key = Key::new(
 .at_least(1000)
 .from_broker(&["group.share.record.lock.duration.ms"]);
 
-const RENEWAL: Key = Key::new(
+const RENEWAL: SettingKey = SettingKey::new(
     "share.renew.acknowledge.enable",
     Boolean,
     Some("true"),
     "Whether members of a share group may renew their locks.",
 );
 
-const SESSION_TIMEOUT: Key = Key::new(
+const SESSION_TIMEOUT: SettingKey = SettingKey::new(
     "share.session.timeout.ms",
     Int,
     Some("45000"),
@@ -88,7 +88,7 @@ const SESSION_TIMEOUT: Key = Key::new(
 .from_broker(&["group.share.session.timeout.ms"]);
 
 /// The settings of a single group.
-pub(crate) const GROUP_KEYS: &[Key] = &[
+pub(crate) const GROUP_KEYS: &[SettingKey] = &[
     ASSIGNMENT_INTERVAL,
     OFFSET_RESET,
     DELIVERY_LIMIT,
@@ -100,7 +100,7 @@ pub(crate) const GROUP_KEYS: &[Key] = &[
     SESSION_TIMEOUT,
 ];
 
-const BOUNDED_KEYS: &[Key] = &[
+const BOUNDED_KEYS: &[SettingKey] = &[
     ASSIGNMENT_INTERVAL,
     DELIVERY_LIMIT,
     HEARTBEAT_INTERVAL,
@@ -110,102 +110,102 @@ const BOUNDED_KEYS: &[Key] = &[
 ];
 
 /// The settings of a broker.
-pub(super) const KEYS: &[Key] = &[
+pub(super) const KEYS: &[SettingKey] = &[
     broker_default(&ASSIGNMENT_INTERVAL),
     broker_default(&DELIVERY_LIMIT).valid(Between(2, 10)),
     broker_default(&HEARTBEAT_INTERVAL),
-    Key::new(
+    SettingKey::new(
         "group.share.max.assignment.interval.ms",
         Int,
         Some("15000"),
         "Upper bound of a group's share.assignment.interval.ms.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "group.share.max.delivery.count.limit",
         Int,
         Some("10"),
         "Upper bound of a group's share.delivery.count.limit.",
     )
     .valid(Between(5, 25)),
-    Key::new(
+    SettingKey::new(
         "group.share.max.heartbeat.interval.ms",
         Int,
         Some("15000"),
         "Upper bound of a group's share.heartbeat.interval.ms.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.share.max.partition.max.record.locks",
         Int,
         Some("4000"),
         "Upper bound of a group's share.partition.max.record.locks.",
     )
     .valid(Between(2_000, 10_000)),
-    Key::new(
+    SettingKey::new(
         "group.share.max.record.lock.duration.ms",
         Int,
         Some("60000"),
         "Upper bound of a group's share.record.lock.duration.ms.",
     )
     .valid(Between(30_000, 3_600_000)),
-    Key::new(
+    SettingKey::new(
         "group.share.max.session.timeout.ms",
         Int,
         Some("60000"),
         "Upper bound of a group's share.session.timeout.ms.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.share.max.share.sessions",
         Int,
         Some("2000"),
         "Maximum number of one user's share sessions on a broker.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.share.max.size",
         Int,
         Some("200"),
         "Maximum number of members in a share group.",
     )
     .valid(Between(1, 1_000)),
-    Key::new(
+    SettingKey::new(
         "group.share.min.assignment.interval.ms",
         Int,
         Some("0"),
         "Lower bound of a group's share.assignment.interval.ms.",
     )
     .at_least(0),
-    Key::new(
+    SettingKey::new(
         "group.share.min.delivery.count.limit",
         Int,
         Some("2"),
         "Lower bound of a group's share.delivery.count.limit.",
     )
     .valid(Between(2, 5)),
-    Key::new(
+    SettingKey::new(
         "group.share.min.heartbeat.interval.ms",
         Int,
         Some("5000"),
         "Lower bound of a group's share.heartbeat.interval.ms.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "group.share.min.partition.max.record.locks",
         Int,
         Some("100"),
         "Lower bound of a group's share.partition.max.record.locks.",
     )
     .valid(Between(100, 2_000)),
-    Key::new(
+    SettingKey::new(
         "group.share.min.record.lock.duration.ms",
         Int,
         Some("15000"),
         "Lower bound of a group's share.record.lock.duration.ms.",
     )
     .valid(Between(1_000, 30_000)),
-    Key::new(
+    SettingKey::new(
         "group.share.min.session.timeout.ms",
         Int,
         Some("45000"),
@@ -215,35 +215,35 @@ pub(super) const KEYS: &[Key] = &[
     broker_default(&MAX_LOCKS).valid(Between(100, 10_000)),
     broker_default(&LOCK_DURATION).valid(Between(1_000, 3_600_000)),
     broker_default(&SESSION_TIMEOUT),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Int,
         Some("500"),
         "Updates between two snapshots of a share partition's state.",
     )
     .valid(Between(0, 500)),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.state.topic.min.isr",
         Short,
         Some("2"),
         "The min.insync.replicas that __share_group_state is created with.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.state.topic.num.partitions",
         Int,
         Some("50"),
         "Partitions of __share_group_state. Do not change it once the topic exists.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.state.topic.prune.interval.ms",
         Int,
         Some("300000"),
         "How often records that snapshots have replaced are deleted.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.state.topic.replication.factor",
         Short,
         Some("3"),
@@ -251,14 +251,14 @@ pub(super) const KEYS: &[Key] = &[
          than three nodes, each both broker and controller, every node gets a replica.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.state.topic.segment.bytes",
         Int,
         Some("104857600"),
         "Segment size of __share_group_state.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "share.coordinator.write.timeout.ms",
         Int,
         Some("5000"),
@@ -313,7 +313,7 @@ pub struct ShareSettings {
 impl ShareGroupConfig {
     /// The settings in force for a group. `own` has those that are set on the group itself.
     pub fn settings_of(&self, own: &Properties) -> ShareSettings {
-        let text = |key: &Key| own.get(key.name).map_or("", |raw| raw.trim());
+        let text = |key: &SettingKey| own.get(key.name).map_or("", |raw| raw.trim());
         let delivery_limit = self.bounded.number(&DELIVERY_LIMIT, own);
         ShareSettings {
             timing: GroupTimingSettings {
@@ -331,18 +331,18 @@ impl ShareGroupConfig {
     }
 
     /// Checks a group's settings against this broker's bounds, and against each other.
-    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+    pub fn check_group(&self, own: &Properties) -> Result<(), ConfigFault> {
         self.bounded.check(own)?;
         if let Some(raw) = own.get(OFFSET_RESET.name)
             && parse_offset_reset(raw.trim()).is_none()
         {
             let reason = "write earliest, latest, or an age such as by_duration:PT1H";
-            return Err(Fault::invalid(OFFSET_RESET.name, raw, reason));
+            return Err(ConfigFault::invalid(OFFSET_RESET.name, raw, reason));
         }
         let timing = self.settings_of(own).timing;
         if timing.heartbeat_interval >= timing.session_timeout {
             let text = "'share.heartbeat.interval.ms' must be below 'share.session.timeout.ms'";
-            return Err(Fault::conflict(text));
+            return Err(ConfigFault::conflict(text));
         }
         Ok(())
     }
@@ -364,7 +364,7 @@ fn parse_offset_reset(text: &str) -> Option<StartPosition> {
     has_only_iso_units.then_some(StartPosition::Age(age))
 }
 
-pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ShareGroupConfig {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> ShareGroupConfig {
     let config = ShareGroupConfig {
         max_size: values.size("group.share.max.size"),
         max_sessions: values.size("group.share.max.share.sessions"),

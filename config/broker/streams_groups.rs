@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::bounded::{BoundedSettings, GroupTimingSettings, broker_default};
 use super::consumer_groups::PROTOCOLS;
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::resolved::Resolved;
-use crate::schema::Kind::{Int, List, Long, String as Text};
-use crate::schema::{Key, split_list};
+use crate::schema::SettingKind::{Int, List, Long, String as Text};
+use crate::schema::{SettingKey, split_list};
 use crate::syntax::properties::Properties;
 
-const RECOVERY_LAG: Key = Key::new(
+const RECOVERY_LAG: SettingKey = SettingKey::new(
     "streams.acceptable.recovery.lag",
     Long,
     Some("10000"),
@@ -20,7 +20,7 @@ const RECOVERY_LAG: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.streams.acceptable.recovery.lag"]);
 
-const ASSIGNMENT_INTERVAL: Key = Key::new(
+const ASSIGNMENT_INTERVAL: SettingKey = SettingKey::new(
     "streams.assignment.interval.ms",
     Int,
     Some("1000"),
@@ -29,7 +29,7 @@ const ASSIGNMENT_INTERVAL: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.streams.assignment.interval.ms"]);
 
-const HEARTBEAT_INTERVAL: Key = Key::new(
+const HEARTBEAT_INTERVAL: SettingKey = SettingKey::new(
     "streams.heartbeat.interval.ms",
     Int,
     Some("5000"),
@@ -38,7 +38,7 @@ const HEARTBEAT_INTERVAL: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.streams.heartbeat.interval.ms"]);
 
-const INITIAL_DELAY: Key = Key::new(
+const INITIAL_DELAY: SettingKey = SettingKey::new(
     "streams.initial.rebalance.delay.ms",
     Int,
     Some("3000"),
@@ -47,7 +47,7 @@ const INITIAL_DELAY: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.streams.initial.rebalance.delay.ms"]);
 
-const STANDBY_REPLICAS: Key = Key::new(
+const STANDBY_REPLICAS: SettingKey = SettingKey::new(
     "streams.num.standby.replicas",
     Int,
     Some("0"),
@@ -56,7 +56,7 @@ const STANDBY_REPLICAS: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.streams.num.standby.replicas"]);
 
-const WARMUP_REPLICAS: Key = Key::new(
+const WARMUP_REPLICAS: SettingKey = SettingKey::new(
     "streams.num.warmup.replicas",
     Int,
     Some("2"),
@@ -65,7 +65,7 @@ const WARMUP_REPLICAS: Key = Key::new(
 .at_least(0)
 .from_broker(&["group.streams.num.warmup.replicas"]);
 
-const SESSION_TIMEOUT: Key = Key::new(
+const SESSION_TIMEOUT: SettingKey = SettingKey::new(
     "streams.session.timeout.ms",
     Int,
     Some("45000"),
@@ -74,7 +74,7 @@ const SESSION_TIMEOUT: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.streams.session.timeout.ms"]);
 
-const TASK_OFFSET_INTERVAL: Key = Key::new(
+const TASK_OFFSET_INTERVAL: SettingKey = SettingKey::new(
     "streams.task.offset.interval.ms",
     Int,
     Some("60000"),
@@ -83,7 +83,7 @@ const TASK_OFFSET_INTERVAL: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.streams.task.offset.interval.ms"]);
 
-const TAGS: Key = Key::new(
+const TAGS: SettingKey = SettingKey::new(
     "streams.rack.aware.assignment.tags",
     List,
     Some(""),
@@ -91,7 +91,7 @@ const TAGS: Key = Key::new(
 )
 .from_broker(&["group.streams.rack.aware.assignment.tags"]);
 
-const ASSIGNOR: Key = Key::new(
+const ASSIGNOR: SettingKey = SettingKey::new(
     "streams.assignor.name",
     Text,
     None,
@@ -100,7 +100,7 @@ const ASSIGNOR: Key = Key::new(
 .from_broker(&["group.streams.assignors"]);
 
 /// The settings of a single group.
-pub(crate) const GROUP_KEYS: &[Key] = &[
+pub(crate) const GROUP_KEYS: &[SettingKey] = &[
     RECOVERY_LAG,
     ASSIGNMENT_INTERVAL,
     HEARTBEAT_INTERVAL,
@@ -113,7 +113,7 @@ pub(crate) const GROUP_KEYS: &[Key] = &[
     ASSIGNOR,
 ];
 
-const BOUNDED_KEYS: &[Key] = &[
+const BOUNDED_KEYS: &[SettingKey] = &[
     RECOVERY_LAG,
     ASSIGNMENT_INTERVAL,
     HEARTBEAT_INTERVAL,
@@ -128,8 +128,8 @@ const BOUNDED_KEYS: &[Key] = &[
 pub(crate) const INTERNAL: [&str; 3] =
     [RECOVERY_LAG.name, WARMUP_REPLICAS.name, TASK_OFFSET_INTERVAL.name];
 
-const fn bound(name: &'static str, default: &'static str, lowest: i64) -> Key {
-    Key::new(
+const fn bound(name: &'static str, default: &'static str, lowest: i64) -> SettingKey {
+    SettingKey::new(
         name,
         Int,
         Some(default),
@@ -139,7 +139,7 @@ const fn bound(name: &'static str, default: &'static str, lowest: i64) -> Key {
 }
 
 /// The settings of a broker.
-pub(super) const KEYS: &[Key] = &[
+pub(super) const KEYS: &[SettingKey] = &[
     broker_default(&RECOVERY_LAG),
     broker_default(&ASSIGNMENT_INTERVAL),
     broker_default(&HEARTBEAT_INTERVAL),
@@ -158,7 +158,7 @@ pub(super) const KEYS: &[Key] = &[
     bound("group.streams.min.heartbeat.interval.ms", "5000", 1),
     bound("group.streams.min.session.timeout.ms", "45000", 1),
     bound("group.streams.min.task.offset.interval.ms", "15000", 1),
-    Key::new(
+    SettingKey::new(
         "group.streams.max.size",
         Int,
         Some("2147483647"),
@@ -217,29 +217,29 @@ impl StreamsGroupConfig {
     }
 
     /// Checks a group's settings against this broker's bounds, and against each other.
-    pub fn check_group(&self, own: &Properties) -> Result<(), Fault> {
+    pub fn check_group(&self, own: &Properties) -> Result<(), ConfigFault> {
         self.bounded.check(own)?;
         if let Some(name) = own.get(ASSIGNOR.name).filter(|name| name.trim() != "sticky") {
             let text = format!("'{name}' is not a registered task assignor: only sticky exists");
-            return Err(Fault::conflict(text));
+            return Err(ConfigFault::conflict(text));
         }
         // The set is smaller than the list if a tag is empty or repeated.
         if let Some(raw) = own.get(TAGS.name).filter(|raw| !raw.trim().is_empty())
             && split_list(raw).into_iter().collect::<BTreeSet<_>>().len() != raw.split(',').count()
         {
-            return Err(Fault::invalid(TAGS.name, raw, "a tag is empty or listed twice"));
+            return Err(ConfigFault::invalid(TAGS.name, raw, "a tag is empty or listed twice"));
         }
         let timing = self.settings_of(own).timing;
         if timing.heartbeat_interval >= timing.session_timeout {
             let text =
                 "streams.session.timeout.ms must be greater than streams.heartbeat.interval.ms";
-            return Err(Fault::conflict(text));
+            return Err(ConfigFault::conflict(text));
         }
         Ok(())
     }
 }
 
-pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> StreamsGroupConfig {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> StreamsGroupConfig {
     let config = StreamsGroupConfig {
         is_enabled: values.entries(PROTOCOLS).iter().any(|name| name == "streams"),
         max_size: values.size("group.streams.max.size"),

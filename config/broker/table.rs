@@ -8,9 +8,9 @@ use super::{
     node, quorum, quotas, replication, sasl, security, share_groups, streams_groups, topics,
     transactions,
 };
-use crate::schema::Key;
+use crate::schema::SettingKey;
 
-const AREAS: &[&[Key]] = &[
+const AREAS: &[&[SettingKey]] = &[
     node::KEYS,
     listeners::KEYS,
     quorum::KEYS,
@@ -34,18 +34,18 @@ const AREAS: &[&[Key]] = &[
 ];
 
 /// Every built setting, sorted by name within its area.
-pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
+pub(crate) fn built() -> impl Iterator<Item = &'static SettingKey> {
     AREAS.iter().copied().flatten()
 }
 
 /// The settings that DescribeConfigs lists: all but those for access to the HTTP API.
-pub(super) fn described() -> impl Iterator<Item = &'static Key> {
+pub(super) fn described() -> impl Iterator<Item = &'static SettingKey> {
     built()
         .filter(|key| chaos::KEYS.iter().chain(console::KEYS).all(|other| other.name != key.name))
 }
 
 /// The setting with that name, built or not. The name may have a listener's prefix.
-pub(crate) fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static SettingKey> {
     let name = ListenerKey::parse(name).filter(ListenerKey::is_valid).map_or(name, |at| at.key);
     built().chain(BROKER_NOT_BUILT).find(|key| key.name == name)
 }

@@ -126,7 +126,10 @@ fn dynamic_values_override_static_ones() {
     assert_eq!(config.topic_defaults.segment_bytes, 2_097_152);
     let shown = describe_broker(&config);
     let entry = shown.iter().find(|entry| entry.name == "message.max.bytes").unwrap();
-    assert_eq!((entry.value.as_deref(), entry.source), (Some("4000"), Source::DynamicBroker));
+    assert_eq!(
+        (entry.value.as_deref(), entry.source),
+        (Some("4000"), SettingSource::DynamicBroker)
+    );
     let sources: Vec<i8> = entry.synonyms.iter().map(|synonym| synonym.source.id()).collect();
     assert_eq!(sources, [2, 3, 4, 5]);
 }
@@ -134,9 +137,9 @@ fn dynamic_values_override_static_ones() {
 #[test]
 fn static_settings_cannot_change_at_run_time() {
     let fault = validate_broker_change(ChangeScope::Broker, "node.id", "2").unwrap_err();
-    assert!(matches!(fault, Fault::ReadOnly { .. }));
+    assert!(matches!(fault, ConfigFault::ReadOnly { .. }));
     let fault = validate_broker_change(ChangeScope::Broker, "queued.max.requests", "1");
-    assert!(matches!(fault, Err(Fault::NotBuilt { .. })), "{fault:?}");
+    assert!(matches!(fault, Err(ConfigFault::NotBuilt { .. })), "{fault:?}");
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "1").is_ok());
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "x").is_err());
     assert!(validate_broker_change(ChangeScope::Cluster, "nonsense", "1").is_err());
@@ -159,7 +162,7 @@ fn unclean_elections_are_allowed_for_all_brokers_or_none() {
     let name = "unclean.leader.election.enable";
     assert!(validate_broker_change(ChangeScope::Cluster, name, "true").is_ok());
     let fault = validate_broker_change(ChangeScope::Broker, name, "true").unwrap_err();
-    assert!(matches!(fault, Fault::ClusterDefaultOnly { .. }), "{fault}");
+    assert!(matches!(fault, ConfigFault::ClusterDefaultOnly { .. }), "{fault}");
     assert_eq!(broker(&[(name, "true")]).ignored_warning(), None);
     assert!(check_topic_setting(name, "true").is_ok());
 }
@@ -233,17 +236,17 @@ fn described_topic_settings_include_their_source() {
     let retention = find("retention.ms");
     assert_eq!(
         (retention.value.as_deref(), retention.source),
-        (Some("1000"), Source::DynamicTopic)
+        (Some("1000"), SettingSource::DynamicTopic)
     );
     let segment = find("segment.bytes");
     assert_eq!(
         (segment.value.as_deref(), segment.source),
-        (Some("2097152"), Source::StaticBroker)
+        (Some("2097152"), SettingSource::StaticBroker)
     );
     assert_eq!(segment.synonyms[0].name, "log.segment.bytes");
     assert_eq!(find("segment.ms").value.as_deref(), Some("7200000"));
     assert_eq!(find("flush.ms").value.as_deref(), Some("9223372036854775807"));
-    assert_eq!(find("flush.ms").source, Source::Default);
+    assert_eq!(find("flush.ms").source, SettingSource::Default);
     let effective = TopicConfig::effective(&own, &config).0;
     assert_eq!(effective.segment_ms, 7_200_000);
 }

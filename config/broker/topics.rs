@@ -1,23 +1,23 @@
 //! Broker settings for the creation, leadership and deletion of topics, and for what they accept.
 
-use crate::schema::Kind::{Boolean, Int, Long, String};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Boolean, Int, Long, String};
+use crate::schema::{SettingKey, Valid};
 use crate::topic::keys::{COMPRESSION_TYPES, GZIP_LEVELS, ZSTD_LEVELS};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "auto.create.topics.enable",
         Boolean,
         Some("true"),
         "Whether a client's metadata request creates a missing topic.",
     ),
-    Key::new(
+    SettingKey::new(
         "auto.leader.rebalance.enable",
         Boolean,
         Some("true"),
         "Whether the controller gives leadership back to preferred replicas that are in sync.",
     ),
-    Key::new(
+    SettingKey::new(
         "compression.gzip.level",
         Int,
         Some("-1"),
@@ -25,7 +25,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(GZIP_LEVELS)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "compression.type",
         String,
         Some("producer"),
@@ -33,7 +33,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(COMPRESSION_TYPES)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "compression.zstd.level",
         Int,
         Some("3"),
@@ -41,22 +41,27 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(ZSTD_LEVELS)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "default.replication.factor",
         Int,
         Some("1"),
         "Replication factor of a topic created without one.",
     )
     .at_least(1),
-    Key::new("delete.topic.enable", Boolean, Some("true"), "Whether topics can be deleted."),
-    Key::new(
+    SettingKey::new(
+        "delete.topic.enable",
+        Boolean,
+        Some("true"),
+        "Whether topics can be deleted.",
+    ),
+    SettingKey::new(
         "leader.imbalance.check.interval.seconds",
         Long,
         Some("300"),
         "How often the controller checks for partitions not led by their preferred replica.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "max.decompressed.message.bytes",
         Int,
         Some("2147483639"),
@@ -64,7 +69,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(Valid::Between(1, 2_147_483_639))
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "message.max.bytes",
         Int,
         Some("1048588"),
@@ -72,7 +77,7 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(0)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "min.insync.replicas",
         Int,
         Some("1"),
@@ -82,14 +87,14 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1)
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "num.partitions",
         Int,
         Some("1"),
         "Partitions of a topic created without a number of partitions.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "unclean.leader.election.enable",
         Boolean,
         Some("false"),
@@ -97,7 +102,7 @@ pub(super) const KEYS: &[Key] = &[
          The active controller applies its own value, so start all nodes with the same one.",
     )
     .cluster_default(),
-    Key::new(
+    SettingKey::new(
         "unclean.leader.election.interval.ms",
         Long,
         Some("300000"),

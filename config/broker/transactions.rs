@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use crate::resolved::Resolved;
-use crate::schema::Key;
-use crate::schema::Kind::{Boolean, Int, Short};
+use crate::schema::SettingKey;
+use crate::schema::SettingKind::{Boolean, Int, Short};
 
-pub(super) const KEYS: &[Key] = &[
-    Key::new(
+pub(super) const KEYS: &[SettingKey] = &[
+    SettingKey::new(
         "transaction.max.timeout.ms",
         Int,
         Some("900000"),
         "The longest transaction timeout a producer may request.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transaction.partition.verification.enable",
         Boolean,
         Some("true"),
@@ -22,28 +22,28 @@ pub(super) const KEYS: &[Key] = &[
          before its first write.",
     )
     .cluster_wide(),
-    Key::new(
+    SettingKey::new(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         Int,
         Some("3600000"),
         "How often to look for transactional ids that have expired.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transaction.state.log.min.isr",
         Int,
         Some("2"),
         "The min.insync.replicas that __transaction_state is created with.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transaction.state.log.num.partitions",
         Int,
         Some("50"),
         "Partitions of __transaction_state. Do not change it once the topic exists.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transaction.state.log.replication.factor",
         Short,
         Some("3"),
@@ -51,14 +51,14 @@ pub(super) const KEYS: &[Key] = &[
          than three nodes, each both broker and controller, every node gets a replica.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transaction.state.log.segment.bytes",
         Int,
         Some("104857600"),
         "Segment size of __transaction_state.",
     )
     .at_least(1),
-    Key::new(
+    SettingKey::new(
         "transactional.id.expiration.ms",
         Int,
         Some("604800000"),

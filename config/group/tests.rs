@@ -61,7 +61,10 @@ fn group_setting_without_a_broker_setting_is_described_with_its_own_default() {
         ("share.renew.acknowledge.enable", "true"),
     ] {
         let setting = described.iter().find(|setting| setting.name == name).unwrap();
-        assert_eq!((setting.value.as_deref(), setting.source), (Some(default), Source::Default));
+        assert_eq!(
+            (setting.value.as_deref(), setting.source),
+            (Some(default), SettingSource::Default)
+        );
     }
 }
 
@@ -100,9 +103,12 @@ fn share_and_streams_settings_are_checked_against_their_own_bounds() {
 fn settings_of_other_kinds_of_groups_are_not_built() {
     assert_eq!(check_group_setting("consumer.heartbeat.interval.ms", "6000"), Ok(()));
     let fault = |name, raw| check_group_setting(name, raw).unwrap_err();
-    assert!(matches!(fault("consumer.session.timeout.ms", "x"), Fault::InvalidValue { .. }));
-    assert!(matches!(fault("errors.deadletterqueue.topic.name", "a"), Fault::NotBuilt { .. }));
-    assert!(matches!(fault("session.timeout.ms", "1"), Fault::UnknownKey { .. }));
+    assert!(matches!(fault("consumer.session.timeout.ms", "x"), ConfigFault::InvalidValue { .. }));
+    assert!(matches!(
+        fault("errors.deadletterqueue.topic.name", "a"),
+        ConfigFault::NotBuilt { .. }
+    ));
+    assert!(matches!(fault("session.timeout.ms", "1"), ConfigFault::UnknownKey { .. }));
 }
 
 #[test]
@@ -115,9 +121,9 @@ fn group_is_described_with_the_brokers_defaults() {
     assert_eq!(
         values[..3],
         [
-            (Some("1000"), Source::Default),
-            (Some("6000"), Source::StaticBroker),
-            (Some("50000"), Source::DynamicGroup)
+            (Some("1000"), SettingSource::Default),
+            (Some("6000"), SettingSource::StaticBroker),
+            (Some("50000"), SettingSource::DynamicGroup)
         ]
     );
 }

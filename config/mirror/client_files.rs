@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::schema::split_list;
 
 /// Keys of Kafka's producer, consumer, admin client and mirrors that affect neither what a mirror
@@ -101,18 +101,18 @@ pub fn ignored_keys_note<'a>(names: impl Iterator<Item = &'a String>) -> Option<
 }
 
 /// Why a key is refused that is neither among `known` nor ignored.
-pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> Fault {
+pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> ConfigFault {
     if let Some(&(name, java)) = LIBRDKAFKA_KEYS.iter().find(|(key, _)| *key == name) {
-        Fault::LibrdkafkaKey { name, java }
+        ConfigFault::LibrdkafkaKey { name, java }
     } else if name.starts_with("config.providers") {
-        Fault::conflict(format!(
+        ConfigFault::conflict(format!(
             "'{name}' works only in a file that Heliograph's tools read, for the providers that \
              it lists. Brokers resolve ${{dir:DIRECTORY:NAME}} and ${{file:FILE:KEY}} without it"
         ))
     } else if UNSUPPORTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-        Fault::NotBuilt { name: name.to_owned(), default: None }
+        ConfigFault::NotBuilt { name: name.to_owned(), default: None }
     } else {
-        Fault::unknown(name, known.chain(CLIENT_KEYS.split_ascii_whitespace()))
+        ConfigFault::unknown(name, known.chain(CLIENT_KEYS.split_ascii_whitespace()))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The names, types, defaults and descriptions of a mirror's settings (config resource 64).
 //! Secrets are of type PASSWORD, so that they are never shown.
 
-use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Boolean, Int, List, Long, Password, String};
+use crate::schema::{SettingKey, Valid};
 use crate::standby;
 
 /// The setting that gives clients one address for both clusters.
@@ -59,17 +59,22 @@ unclean.leader.election.enable,min.insync.replicas,mirror.name";
 const OVERRIDE: &str = "Replaces the brokers' setting of this name for this mirror.";
 
 /// Every mirror setting: first the general ones, then those of the connections' security.
-pub(crate) const MIRROR: &[Key] = &[
-    Key::new("bootstrap.servers", List, None, "Addresses of the source cluster, host:port each.")
-        .valid(Valid::NotEmpty),
-    Key::new(
+pub(crate) const MIRROR: &[SettingKey] = &[
+    SettingKey::new(
+        "bootstrap.servers",
+        List,
+        None,
+        "Addresses of the source cluster, host:port each.",
+    )
+    .valid(Valid::NotEmpty),
+    SettingKey::new(
         "mirror.acl.include",
         List,
         Some(""),
         "The ACLs to copy from the source. Use * for all, or list filters of the form \
          resourceType;resourceName;operation;permissionType;principal;host.",
     ),
-    Key::new(
+    SettingKey::new(
         BOOTSTRAP_PORT,
         Int,
         None,
@@ -79,7 +84,7 @@ pub(crate) const MIRROR: &[Key] = &[
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
     standby::CHECK_EXCLUDE_KEY,
-    Key::new(
+    SettingKey::new(
         "mirror.deletion.delay.ms",
         Long,
         Some("0"),
@@ -90,12 +95,12 @@ pub(crate) const MIRROR: &[Key] = &[
     .valid(Valid::Between(0, i64::MAX)),
     standby::FAILOVER_AFTER_KEY,
     standby::FAILOVER_DISARMED_KEY,
-    Key::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
-    Key::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
-    Key::new("mirror.fetch.min.bytes", Int, None, OVERRIDE).at_least(0),
-    Key::new("mirror.fetch.response.max.bytes", Int, None, OVERRIDE).at_least(1),
-    Key::new("mirror.fetch.wait.max.ms", Int, None, OVERRIDE).at_least(0),
-    Key::new(
+    SettingKey::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
+    SettingKey::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
+    SettingKey::new("mirror.fetch.min.bytes", Int, None, OVERRIDE).at_least(0),
+    SettingKey::new("mirror.fetch.response.max.bytes", Int, None, OVERRIDE).at_least(1),
+    SettingKey::new("mirror.fetch.wait.max.ms", Int, None, OVERRIDE).at_least(0),
+    SettingKey::new(
         "mirror.follow.truncation",
         Boolean,
         Some("false"),
@@ -103,7 +108,7 @@ pub(crate) const MIRROR: &[Key] = &[
          partition's. If false, the partition keeps the records, and is FAILED until an operator \
          decides.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.groups.exclude",
         List,
         Some(""),
@@ -111,7 +116,7 @@ pub(crate) const MIRROR: &[Key] = &[
          standby are never forwarded to the source.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         "mirror.groups.include",
         List,
         Some(".*"),
@@ -119,7 +124,7 @@ pub(crate) const MIRROR: &[Key] = &[
          their commits on the destination are forwarded to the source.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         AFTER_RECORDS,
         Boolean,
         Some("false"),
@@ -127,7 +132,7 @@ pub(crate) const MIRROR: &[Key] = &[
          written before the offset was committed. If false, a failover can lose an application's \
          output while its input counts as processed.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.groups.sync.interval.ms",
         Int,
         Some("1000"),
@@ -136,7 +141,7 @@ pub(crate) const MIRROR: &[Key] = &[
          mirror.metadata.refresh.interval.ms applies if it is shorter.",
     )
     .valid(Valid::Between(100, i32::MAX as i64)),
-    Key::new(
+    SettingKey::new(
         "mirror.local.retention",
         Boolean,
         Some("false"),
@@ -145,7 +150,7 @@ pub(crate) const MIRROR: &[Key] = &[
          not copied.",
     ),
     standby::KEEP_TOMBSTONES_KEY,
-    Key::new(
+    SettingKey::new(
         OFFSET_TOPICS,
         List,
         Some(""),
@@ -154,7 +159,7 @@ pub(crate) const MIRROR: &[Key] = &[
          written before it. Requires mirror.groups.sync.after.records.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         "mirror.replication.factor",
         Int,
         None,
@@ -163,7 +168,7 @@ pub(crate) const MIRROR: &[Key] = &[
          three.",
     )
     .valid(Valid::Between(1, i16::MAX as i64)),
-    Key::new(
+    SettingKey::new(
         START_POSITION,
         String,
         Some("earliest"),
@@ -171,7 +176,7 @@ pub(crate) const MIRROR: &[Key] = &[
          time such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
          source adds later, are copied whole.",
     ),
-    Key::new(
+    SettingKey::new(
         "mirror.replication.throttled.replicas",
         List,
         Some(""),
@@ -179,7 +184,7 @@ pub(crate) const MIRROR: &[Key] = &[
          topic names: partition:broker pairs, or * for all.",
     )
     .valid(Valid::Replicas),
-    Key::new(
+    SettingKey::new(
         "mirror.pid.reset",
         String,
         Some("always"),
@@ -190,28 +195,28 @@ pub(crate) const MIRROR: &[Key] = &[
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
     standby::MIRROR_WRITES_KEY,
-    Key::new(
+    SettingKey::new(
         QUOTAS_INCLUDE,
         List,
         Some(""),
         "Patterns of the users, client ids and addresses whose quotas are copied.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         "mirror.topic.properties.exclude",
         List,
         Some(TOPIC_PROPERTIES_EXCLUDE),
         "Topic settings that are not copied from the source, as regular expressions.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         "mirror.topics.exclude",
         List,
         Some("__.*"),
         "Source topics that are never mirrored by pattern, as regular expressions.",
     )
     .valid(Valid::Regex),
-    Key::new(
+    SettingKey::new(
         "mirror.topics.include",
         List,
         Some(""),
@@ -220,28 +225,29 @@ pub(crate) const MIRROR: &[Key] = &[
     )
     .valid(Valid::Regex),
     standby::TRANSACTIONAL_IDS_KEY,
-    Key::new(
+    SettingKey::new(
         "security.protocol",
         String,
         Some("PLAINTEXT"),
         "Protocol for connections to the source.",
     )
     .valid(Valid::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
-    Key::new(
+    SettingKey::new(
         "sasl.client.callback.handler.class",
         String,
         None,
         "Amazon MSK's callback handler for IAM. A login with IAM also works without this \
          setting.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.jaas.config",
         Password,
         None,
         "The login module for the mechanism, with the user and the password.",
     ),
-    Key::new("sasl.kerberos.service.name", String, None, "Kerberos is not supported.").not_built(),
-    Key::new(
+    SettingKey::new("sasl.kerberos.service.name", String, None, "Kerberos is not supported.")
+        .not_built(),
+    SettingKey::new(
         "sasl.login.callback.handler.class",
         String,
         None,
@@ -249,78 +255,83 @@ pub(crate) const MIRROR: &[Key] = &[
          Amazon MSK's IAMOAuthBearerLoginCallbackHandler.",
     ),
     java_only("sasl.login.class", None),
-    Key::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in.").valid(
-        Valid::OneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM"]),
-    ),
-    Key::new(
+    SettingKey::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in.")
+        .valid(Valid::OneOf(&[
+            "PLAIN",
+            "SCRAM-SHA-256",
+            "SCRAM-SHA-512",
+            "OAUTHBEARER",
+            "AWS_MSK_IAM",
+        ])),
+    SettingKey::new(
         "sasl.oauthbearer.client.credentials.client.id",
         String,
         None,
         "The client id for the token endpoint; clientId in sasl.jaas.config does the same.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.client.credentials.client.secret",
         Password,
         None,
         "The client's secret; clientSecret in sasl.jaas.config does the same.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.scope",
         String,
         None,
         "The scope to request a token for; scope in sasl.jaas.config does the same.",
     ),
-    Key::new(
+    SettingKey::new(
         "sasl.oauthbearer.token.endpoint.url",
         String,
         None,
         "Where tokens are requested, with the grant type client_credentials. A file: URL names \
          a file with a token, on every broker.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.cipher.suites",
         List,
         None,
         "Cipher suites to offer; by default all secure ones.",
     )
     .valid(Valid::OneOf(CIPHER_SUITES)),
-    Key::new(
+    SettingKey::new(
         "ssl.enabled.protocols",
         List,
         None,
         "TLS versions to offer; by default TLSv1.2 and TLSv1.3.",
     )
     .valid(Valid::OneOf(&["TLSv1.2", "TLSv1.3"])),
-    Key::new(
+    SettingKey::new(
         "ssl.endpoint.identification.algorithm",
         String,
         Some("https"),
         "Whether a broker's certificate must name its host: https if so, empty if not.",
     ),
     java_only("ssl.engine.factory.class", None),
-    Key::new("ssl.key.password", Password, None, "The password of a PEM or JKS key."),
+    SettingKey::new("ssl.key.password", Password, None, "The password of a PEM or JKS key."),
     java_only("ssl.keymanager.algorithm", Some("SunX509")),
-    Key::new(
+    SettingKey::new(
         "ssl.keystore.certificate.chain",
         Password,
         None,
         "The mirror's certificate and those of its issuers, as PEM text.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.keystore.key",
         Password,
         None,
         "The private key of the mirror's certificate, as PEM text.",
     ),
-    Key::new(
+    SettingKey::new(
         "ssl.keystore.location",
         String,
         None,
         "The file with the mirror's private key and certificate, on every broker.",
     ),
-    Key::new("ssl.keystore.password", Password, None, "The password of the keystore."),
-    Key::new("ssl.keystore.type", String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
-    Key::new(
+    SettingKey::new("ssl.keystore.password", Password, None, "The password of the keystore."),
+    SettingKey::new("ssl.keystore.type", String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
+    SettingKey::new(
         "ssl.protocol",
         String,
         Some("TLSv1.3"),
@@ -330,16 +341,21 @@ pub(crate) const MIRROR: &[Key] = &[
     java_only("ssl.provider", None),
     java_only("ssl.secure.random.implementation", None),
     java_only("ssl.trustmanager.algorithm", Some("PKIX")),
-    Key::new("ssl.truststore.certificates", Password, None, "Certificates to trust, as PEM text."),
-    Key::new(
+    SettingKey::new(
+        "ssl.truststore.certificates",
+        Password,
+        None,
+        "Certificates to trust, as PEM text.",
+    ),
+    SettingKey::new(
         "ssl.truststore.location",
         String,
         None,
         "The file with the certificates to trust, on every broker. Without one, those of the \
          system are trusted.",
     ),
-    Key::new("ssl.truststore.password", Password, None, "The password of the truststore."),
-    Key::new("ssl.truststore.type", String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
+    SettingKey::new("ssl.truststore.password", Password, None, "The password of the truststore."),
+    SettingKey::new("ssl.truststore.type", String, Some("JKS"), STORE_TYPE).valid(STORE_TYPES),
 ];
 
 /// The SASL mechanisms that listeners support.
@@ -363,10 +379,10 @@ pub(crate) const STORE_TYPE: &str =
     "JKS, PEM or PKCS12. With the default, the file's content decides.";
 
 /// A setting that selects or configures classes of Java.
-const fn java_only(name: &'static str, default: Option<&'static str>) -> Key {
-    Key::new(name, String, default, "Only has a meaning in Java.").not_built()
+const fn java_only(name: &'static str, default: Option<&'static str>) -> SettingKey {
+    SettingKey::new(name, String, default, "Only has a meaning in Java.").not_built()
 }
 
-pub(crate) fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static SettingKey> {
     MIRROR.iter().find(|key| key.name == name)
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::mirror::keys::find;
 use crate::schema::split_list;
 use crate::security::aws::{self, AwsConfig, AwsMechanism};
@@ -31,7 +31,7 @@ pub struct SourceSecurity {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The certificates to trust; `None` for those of the system.
-    pub truststore: Option<Store>,
+    pub truststore: Option<TlsStore>,
     /// Our own certificate and key.
     pub keystore: Option<KeyStore>,
     /// Whether a broker's certificate must name its host.
@@ -66,7 +66,7 @@ pub enum TlsVersion {
 
 /// Where certificates and keys are.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Store {
+pub enum TlsStore {
     /// In a file on every broker.
     File {
         /// Its path.
@@ -93,7 +93,7 @@ pub enum StoreFormat {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyStore {
     /// Where both are.
-    pub store: Store,
+    pub store: TlsStore,
     /// The password of a PEM or JKS key.
     pub key_password: Option<Secret>,
 }
@@ -178,7 +178,7 @@ pub struct OAuthConfig {
     /// SASL extensions, which some managed Kafkas use to find the cluster.
     pub extensions: Vec<(String, String)>,
     /// Certificates to trust at an `https` endpoint, besides those of the system.
-    pub truststore: Option<Store>,
+    pub truststore: Option<TlsStore>,
 }
 
 /// Why a key has no function here; `None` if it has one, or may get one.
@@ -196,7 +196,7 @@ pub(crate) fn inapplicable(name: &str) -> Option<&'static str> {
 }
 
 /// Checks one setting where its type does not say everything.
-pub(crate) fn check_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub(crate) fn check_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     // An empty setting is the same as none.
     if raw.trim().is_empty() {
         return Ok(());
@@ -204,20 +204,20 @@ pub(crate) fn check_setting(name: &str, raw: &str) -> Result<(), Fault> {
     match name {
         "ssl.endpoint.identification.algorithm" if raw.trim() != "https" => {
             let reason = "it must be https, or empty to accept certificates of other hosts";
-            Err(Fault::invalid(name, raw, reason))
+            Err(ConfigFault::invalid(name, raw, reason))
         }
         CLIENT_HANDLER if ![aws::CLIENT_HANDLER, aws::OAUTH_HANDLER].contains(&raw.trim()) => {
-            Err(Fault::invalid(name, raw, "only the handlers of Amazon MSK are supported"))
+            Err(ConfigFault::invalid(name, raw, "only the handlers of Amazon MSK are supported"))
         }
         "sasl.login.callback.handler.class" if raw.trim() == aws::OAUTH_HANDLER => Ok(()),
         "sasl.login.callback.handler.class" if !OAUTH_HANDLERS.contains(&raw.trim()) => {
             let reason =
                 format!("only {} and {} are supported", OAUTH_HANDLERS[0], aws::OAUTH_HANDLER);
-            Err(Fault::invalid(name, raw, reason))
+            Err(ConfigFault::invalid(name, raw, reason))
         }
-        "sasl.jaas.config" => {
-            jaas::parse(raw).map(drop).map_err(|reason| Fault::invalid(name, "[hidden]", reason))
-        }
+        "sasl.jaas.config" => jaas::parse(raw)
+            .map(drop)
+            .map_err(|reason| ConfigFault::invalid(name, "[hidden]", reason)),
         TOKEN_URL if token_path(raw).is_none() => endpoint(raw).map(drop),
         _ => Ok(()),
     }
@@ -233,7 +233,7 @@ impl SourceSecurity {
     /// Combines settings that are valid one by one.
     pub(crate) fn from_settings(
         settings: &BTreeMap<String, String>,
-    ) -> Result<SourceSecurity, Fault> {
+    ) -> Result<SourceSecurity, ConfigFault> {
         let given = Given { settings, has_users: false };
         let protocol = given.text("security.protocol").unwrap_or("PLAINTEXT");
         let mechanism = given.text("sasl.mechanism").unwrap_or("PLAIN");
@@ -258,7 +258,9 @@ impl SourceSecurity {
         let sasl = if !given.selects_aws() {
             has_sasl.then(|| given.sasl(mechanism)).transpose()?
         } else if !has_tls {
-            return Err(Fault::conflict("A login with IAM needs security.protocol=SASL_SSL"));
+            return Err(ConfigFault::conflict(
+                "A login with IAM needs security.protocol=SASL_SSL",
+            ));
         } else {
             Some(SaslConfig::Aws(given.aws(mechanism)?))
         };
@@ -267,7 +269,7 @@ impl SourceSecurity {
 }
 
 /// The TLS settings among those of one of a node's listeners.
-pub(crate) fn listener_tls(settings: &BTreeMap<String, String>) -> Result<TlsConfig, Fault> {
+pub(crate) fn listener_tls(settings: &BTreeMap<String, String>) -> Result<TlsConfig, ConfigFault> {
     Given { settings, has_users: true }.tls()
 }
 
@@ -275,7 +277,7 @@ pub(crate) fn listener_tls(settings: &BTreeMap<String, String>) -> Result<TlsCon
 pub(crate) fn node_login(
     settings: &BTreeMap<String, String>,
     mechanism: &str,
-) -> Result<SaslConfig, Fault> {
+) -> Result<SaslConfig, ConfigFault> {
     Given { settings, has_users: true }.sasl(mechanism)
 }
 
@@ -297,17 +299,21 @@ impl Given<'_> {
     }
 
     /// Refuses settings that change nothing because of another one.
-    fn refuse_idle(&self, because_of: &str, is_idle: impl Fn(&str) -> bool) -> Result<(), Fault> {
+    fn refuse_idle(
+        &self,
+        because_of: &str,
+        is_idle: impl Fn(&str) -> bool,
+    ) -> Result<(), ConfigFault> {
         let changes = |name: &str, raw: &str| find(name).is_some_and(|key| !key.is_default(raw));
         let idle = self.settings.iter().find(|(name, raw)| is_idle(name) && changes(name, raw));
         idle.map_or(Ok(()), |(name, _)| {
-            Err(Fault::conflict(format!(
+            Err(ConfigFault::conflict(format!(
                 "'{name}' has no effect with {because_of}: change that, or remove '{name}'"
             )))
         })
     }
 
-    fn tls(&self) -> Result<TlsConfig, Fault> {
+    fn tls(&self) -> Result<TlsConfig, ConfigFault> {
         let cipher_suites = split_list(self.text("ssl.cipher.suites").unwrap_or_default());
         let versions = self.versions()?;
         let fits = |suite: &String| {
@@ -318,7 +324,7 @@ impl Given<'_> {
         };
         if !cipher_suites.is_empty() && !cipher_suites.iter().any(fits) {
             let reason = "None of the 'ssl.cipher.suites' belongs to an enabled version of TLS";
-            return Err(Fault::conflict(reason));
+            return Err(ConfigFault::conflict(reason));
         }
         Ok(TlsConfig {
             truststore: self.truststore()?,
@@ -332,7 +338,7 @@ impl Given<'_> {
         })
     }
 
-    fn versions(&self) -> Result<Vec<TlsVersion>, Fault> {
+    fn versions(&self) -> Result<Vec<TlsVersion>, ConfigFault> {
         let enabled = split_list(self.text("ssl.enabled.protocols").unwrap_or("TLSv1.2,TLSv1.3"));
         let newest = self.text("ssl.protocol");
         let versions: Vec<TlsVersion> =
@@ -343,40 +349,49 @@ impl Given<'_> {
                 .map(|(_, version)| version)
                 .collect();
         if versions.is_empty() {
-            return Err(Fault::conflict(
+            return Err(ConfigFault::conflict(
                 "'ssl.protocol' is older than every version in 'ssl.enabled.protocols'",
             ));
         }
         Ok(versions)
     }
 
-    fn truststore(&self) -> Result<Option<Store>, Fault> {
+    fn truststore(&self) -> Result<Option<TlsStore>, ConfigFault> {
         self.store("ssl.truststore", self.secret("ssl.truststore.certificates"))
     }
 
-    fn keystore(&self) -> Result<Option<KeyStore>, Fault> {
+    fn keystore(&self) -> Result<Option<KeyStore>, ConfigFault> {
         let key = "ssl.keystore.key";
         let chain = "ssl.keystore.certificate.chain";
         let inline = match (self.text(key), self.text(chain)) {
             (Some(key), Some(chain)) => Some(Secret::new(format!("{key}\n{chain}"))),
             (None, None) => None,
-            (Some(_), None) => return Err(Fault::missing(chain, "'ssl.keystore.key' is given")),
+            (Some(_), None) => {
+                return Err(ConfigFault::missing(chain, "'ssl.keystore.key' is given"));
+            }
             (None, Some(_)) => {
-                return Err(Fault::missing(key, "'ssl.keystore.certificate.chain' is given"));
+                return Err(ConfigFault::missing(
+                    key,
+                    "'ssl.keystore.certificate.chain' is given",
+                ));
             }
         };
         let key_password = self.secret("ssl.key.password");
         match self.store("ssl.keystore", inline)? {
             Some(store) => Ok(Some(KeyStore { store, key_password })),
             None if key_password.is_some() => {
-                Err(Fault::conflict("'ssl.key.password' is given without a keystore"))
+                Err(ConfigFault::conflict("'ssl.key.password' is given without a keystore"))
             }
             None => Ok(None),
         }
     }
 
     /// The store whose settings begin with `prefix`; `inline` is its PEM text, if it has that.
-    fn store(&self, prefix: &str, inline: Option<Secret>) -> Result<Option<Store>, Fault> {
+    fn store(
+        &self,
+        prefix: &str,
+        inline: Option<Secret>,
+    ) -> Result<Option<TlsStore>, ConfigFault> {
         let format = match self.text(&format!("{prefix}.type")) {
             Some("PEM") => Some(StoreFormat::Pem),
             Some("PKCS12") => Some(StoreFormat::Pkcs12),
@@ -384,34 +399,35 @@ impl Given<'_> {
         };
         let password = self.secret(&format!("{prefix}.password"));
         match (self.text(&format!("{prefix}.location")), inline) {
-            (Some(_), Some(_)) => Err(Fault::conflict(format!(
+            (Some(_), Some(_)) => Err(ConfigFault::conflict(format!(
                 "'{prefix}.location' is given, and PEM text in the settings too: keep one"
             ))),
             // Kafka's clients refuse it, too.
             (Some(_), None) if format == Some(StoreFormat::Pem) && password.is_some() => {
-                Err(Fault::conflict(format!(
+                Err(ConfigFault::conflict(format!(
                     "'{prefix}.password' has no effect on a PEM store: remove it. An encrypted \
                      key needs 'ssl.key.password'"
                 )))
             }
             (Some(path), None) => {
-                Ok(Some(Store::File { path: path.to_owned(), format, password }))
+                Ok(Some(TlsStore::File { path: path.to_owned(), format, password }))
             }
-            (None, Some(_)) if format == Some(StoreFormat::Pkcs12) => Err(Fault::conflict(
+            (None, Some(_)) if format == Some(StoreFormat::Pkcs12) => Err(ConfigFault::conflict(
                 format!("'{prefix}.type' is PKCS12, but the settings hold PEM text"),
             )),
-            (None, Some(_)) if password.is_some() => Err(Fault::conflict(format!(
+            (None, Some(_)) if password.is_some() => Err(ConfigFault::conflict(format!(
                 "'{prefix}.password' has no effect on PEM text in the settings: remove it"
             ))),
-            (None, Some(text)) => Ok(Some(Store::Pem(text))),
-            (None, None) if password.is_some() || format.is_some() => {
-                Err(Fault::missing(&format!("{prefix}.location"), "the store has other settings"))
-            }
+            (None, Some(text)) => Ok(Some(TlsStore::Pem(text))),
+            (None, None) if password.is_some() || format.is_some() => Err(ConfigFault::missing(
+                &format!("{prefix}.location"),
+                "the store has other settings",
+            )),
             (None, None) => Ok(None),
         }
     }
 
-    fn sasl(&self, mechanism: &str) -> Result<SaslConfig, Fault> {
+    fn sasl(&self, mechanism: &str) -> Result<SaslConfig, ConfigFault> {
         match mechanism {
             "OAUTHBEARER" => match self.login_module(OAUTH_MODULE)? {
                 Some(module)
@@ -436,10 +452,10 @@ impl Given<'_> {
         }
     }
 
-    fn credentials(&self, class: &str) -> Result<Credentials, Fault> {
+    fn credentials(&self, class: &str) -> Result<Credentials, ConfigFault> {
         let mut module = self.login_module(class)?.ok_or_else(|| {
             let reason = format!("write {class} required username=\"…\" password=\"…\"; there");
-            Fault::missing("sasl.jaas.config", &reason)
+            ConfigFault::missing("sasl.jaas.config", &reason)
         })?;
         let username = module.options.remove("username");
         let password = module.options.remove("password");
@@ -455,7 +471,7 @@ impl Given<'_> {
         self.settings.iter().any(|(name, raw)| aws::is_selected_by(name, raw))
     }
 
-    fn aws(&self, mechanism: &str) -> Result<AwsConfig, Fault> {
+    fn aws(&self, mechanism: &str) -> Result<AwsConfig, ConfigFault> {
         self.refuse_idle("a login with IAM", |name| name.starts_with("sasl.oauthbearer."))?;
         let (mechanism, class) = match mechanism {
             aws::MECHANISM => (AwsMechanism::MskIam, aws::LOGIN_MODULE),
@@ -464,7 +480,7 @@ impl Given<'_> {
         AwsConfig::read(mechanism, self.module_options(class)?).map_err(jaas_fault)
     }
 
-    fn issued_token(&self, path: &str) -> Result<IssuedToken, Fault> {
+    fn issued_token(&self, path: &str) -> Result<IssuedToken, ConfigFault> {
         self.refuse_idle("a token from a file", |name| {
             !self.has_users && name.starts_with("sasl.oauthbearer.") && name != TOKEN_URL
         })?;
@@ -477,10 +493,10 @@ impl Given<'_> {
         Ok(IssuedToken { token, extensions })
     }
 
-    fn oauth(&self) -> Result<OAuthConfig, Fault> {
+    fn oauth(&self) -> Result<OAuthConfig, ConfigFault> {
         let url = self
             .text(TOKEN_URL)
-            .ok_or_else(|| Fault::missing(TOKEN_URL, "OAUTHBEARER gets its token there"))?;
+            .ok_or_else(|| ConfigFault::missing(TOKEN_URL, "OAUTHBEARER gets its token there"))?;
         let mut options = self.module_options(OAUTH_MODULE)?;
         // As in Kafka, the module may name the endpoint's own truststore.
         let stores = options
@@ -489,7 +505,7 @@ impl Given<'_> {
         let own_truststore = Given { settings: &stores, has_users: false }.truststore()?;
         let mut either = |key: &str, option: &str| match (self.secret(key), options.remove(option))
         {
-            (Some(_), Some(_)) => Err(Fault::conflict(format!(
+            (Some(_), Some(_)) => Err(ConfigFault::conflict(format!(
                 "'{key}' is given, and {option} in 'sasl.jaas.config' too: keep one"
             ))),
             (given, in_module) => Ok(given.or(in_module)),
@@ -497,9 +513,9 @@ impl Given<'_> {
         let id = "sasl.oauthbearer.client.credentials.client.id";
         let secret = "sasl.oauthbearer.client.credentials.client.secret";
         let needed = "OAUTHBEARER needs client credentials";
-        let client_id = either(id, "clientId")?.ok_or_else(|| Fault::missing(id, needed))?;
+        let client_id = either(id, "clientId")?.ok_or_else(|| ConfigFault::missing(id, needed))?;
         let client_secret =
-            either(secret, "clientSecret")?.ok_or_else(|| Fault::missing(secret, needed))?;
+            either(secret, "clientSecret")?.ok_or_else(|| ConfigFault::missing(secret, needed))?;
         let scope = either("sasl.oauthbearer.scope", "scope")?;
         let extensions = options
             .into_iter()
@@ -515,12 +531,12 @@ impl Given<'_> {
         })
     }
 
-    fn module_options(&self, class: &str) -> Result<BTreeMap<String, Secret>, Fault> {
+    fn module_options(&self, class: &str) -> Result<BTreeMap<String, Secret>, ConfigFault> {
         Ok(self.login_module(class)?.map(|module| module.options).unwrap_or_default())
     }
 
     /// The login module in `sasl.jaas.config`, which must be of this class.
-    fn login_module(&self, class: &str) -> Result<Option<LoginModule>, Fault> {
+    fn login_module(&self, class: &str) -> Result<Option<LoginModule>, ConfigFault> {
         let Some(text) = self.text("sasl.jaas.config") else {
             return Ok(None);
         };
@@ -541,12 +557,12 @@ const OAUTH_HANDLERS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
 ];
 
-fn jaas_fault(reason: impl Into<String>) -> Fault {
-    Fault::invalid("sasl.jaas.config", "[hidden]", reason)
+fn jaas_fault(reason: impl Into<String>) -> ConfigFault {
+    ConfigFault::invalid("sasl.jaas.config", "[hidden]", reason)
 }
 
 /// An option `extension_<name>` of the login module, in the form that SASL allows.
-fn extension(option: &str, value: &str) -> Result<(String, String), Fault> {
+fn extension(option: &str, value: &str) -> Result<(String, String), ConfigFault> {
     let name = option.strip_prefix("extension_").filter(|name| {
         // `auth` is the token itself.
         !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphabetic()) && *name != "auth"
@@ -568,7 +584,7 @@ pub(crate) fn token_path(url: &str) -> Option<&str> {
     url.trim().strip_prefix("file:").filter(|path| path.starts_with('/'))
 }
 
-pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
+pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, ConfigFault> {
     let url = raw.trim().parse::<http::Uri>().ok().filter(|url| {
         matches!(url.scheme_str(), Some("http" | "https"))
             && url.authority().is_some_and(|authority| !authority.as_str().contains('@'))
@@ -576,7 +592,7 @@ pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
     url.ok_or_else(|| {
         // It may hold a password.
         let reason = "it must be an http or https address without a user, or file:///PATH";
-        Fault::invalid(TOKEN_URL, "[hidden]", reason)
+        ConfigFault::invalid(TOKEN_URL, "[hidden]", reason)
     })
 }
 

@@ -5,7 +5,7 @@
 //! needs no escaping, and can never become another option.
 
 use crate::security::aws;
-use crate::security::connection::{SaslConfig, Store, TOKEN_URL, TlsConfig, token_path};
+use crate::security::connection::{SaslConfig, TOKEN_URL, TlsConfig, TlsStore, token_path};
 use crate::security::jaas;
 use crate::security::secret::Secret;
 
@@ -64,18 +64,19 @@ pub trait WithPlaceholders {
     fn values_mut(&mut self) -> Vec<&mut String>;
 }
 
-impl WithPlaceholders for Store {
+impl WithPlaceholders for TlsStore {
     fn values_mut(&mut self) -> Vec<&mut String> {
         match self {
-            Store::File { password, .. } => password.iter_mut().map(Secret::text_mut).collect(),
-            Store::Pem(text) => vec![text.text_mut()],
+            TlsStore::File { password, .. } => password.iter_mut().map(Secret::text_mut).collect(),
+            TlsStore::Pem(text) => vec![text.text_mut()],
         }
     }
 }
 
 impl WithPlaceholders for TlsConfig {
     fn values_mut(&mut self) -> Vec<&mut String> {
-        let mut values: Vec<_> = self.truststore.iter_mut().flat_map(Store::values_mut).collect();
+        let mut values: Vec<_> =
+            self.truststore.iter_mut().flat_map(TlsStore::values_mut).collect();
         if let Some(keystore) = &mut self.keystore {
             values.extend(keystore.store.values_mut());
             values.extend(keystore.key_password.as_mut().map(Secret::text_mut));
@@ -93,7 +94,7 @@ impl WithPlaceholders for SaslConfig {
             SaslConfig::OAuthBearer(client) => {
                 let mut values = vec![&mut client.client_id, client.client_secret.text_mut()];
                 values.extend(client.scope.as_mut());
-                values.extend(client.truststore.iter_mut().flat_map(Store::values_mut));
+                values.extend(client.truststore.iter_mut().flat_map(TlsStore::values_mut));
                 values
             }
             SaslConfig::IssuedToken(issued) => vec![issued.token.text_mut()],

@@ -3,7 +3,7 @@
 
 use regex::Regex;
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 
 /// Rules of which the first that matches a whole subject applies.
 #[derive(Debug, Clone)]
@@ -29,12 +29,13 @@ impl PrincipalRules {
     ///
     /// # Errors
     /// A rule is malformed, or its pattern needs look-around or back references.
-    pub fn parse(text: &str) -> Result<PrincipalRules, Fault> {
+    pub fn parse(text: &str) -> Result<PrincipalRules, ConfigFault> {
         let mut rules = Vec::new();
         let mut rest = if text.is_empty() { "DEFAULT" } else { text };
         while !rest.is_empty() {
-            let (rule, after) = parse_rule(rest)
-                .map_err(|reason| Fault::invalid("ssl.principal.mapping.rules", text, reason))?;
+            let (rule, after) = parse_rule(rest).map_err(|reason| {
+                ConfigFault::invalid("ssl.principal.mapping.rules", text, reason)
+            })?;
             rules.push(rule);
             rest = after.trim_start();
         }

@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 
-use crate::error::Fault;
+use crate::error::ConfigFault;
 
 /// The fewest iterations that a broker accepts, and the default.
 pub const SCRAM_ITERATIONS_MIN: i32 = 4_096;
@@ -117,10 +117,10 @@ impl SaltedPassword {
         mechanism: ScramMechanism,
         text: &str,
         random_salt: Vec<u8>,
-    ) -> Result<SaltedPassword, Fault> {
+    ) -> Result<SaltedPassword, ConfigFault> {
         let parsed =
             options(text).and_then(|options| from_options(mechanism, options, random_salt));
-        parsed.map_err(|reason| Fault::invalid(mechanism.name(), "[hidden]", reason))
+        parsed.map_err(|reason| ConfigFault::invalid(mechanism.name(), "[hidden]", reason))
     }
 
     /// Reads a user and the password from `SCRAM-SHA-256=[name=alice,password=secret]`.
@@ -130,16 +130,16 @@ impl SaltedPassword {
     pub fn parse_user(
         text: &str,
         random_salt: Vec<u8>,
-    ) -> Result<(String, SaltedPassword), Fault> {
+    ) -> Result<(String, SaltedPassword), ConfigFault> {
         let (mechanism, text) = text.trim().split_once('=').unwrap_or_default();
         let mechanism = ScramMechanism::from_name(mechanism).ok_or_else(|| {
-            Fault::conflict("A credential must begin with SCRAM-SHA-256= or SCRAM-SHA-512=")
+            ConfigFault::conflict("A credential must begin with SCRAM-SHA-256= or SCRAM-SHA-512=")
         })?;
         let parsed = options(text).and_then(|mut options| {
             let name = options.remove("name").ok_or("it needs a name")?;
             Ok((name.to_owned(), from_options(mechanism, options, random_salt)?))
         });
-        parsed.map_err(|reason| Fault::invalid(mechanism.name(), "[hidden]", reason))
+        parsed.map_err(|reason| ConfigFault::invalid(mechanism.name(), "[hidden]", reason))
     }
 
     /// The key that a client proves it has.

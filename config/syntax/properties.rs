@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::{Error, Fault};
+use crate::error::{ConfigFault, Error};
 
 /// Raw settings by name.
 pub type Properties = BTreeMap<String, String>;
@@ -18,13 +18,16 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
         let key = unescape(key);
         let value = unescape(value);
         if key.is_empty() {
-            faults.push(Fault::Syntax { line, reason: "it has a value but no key".to_owned() });
+            faults.push(ConfigFault::Syntax {
+                line,
+                reason: "it has a value but no key".to_owned(),
+            });
         } else if value.matches("-----END").count() > value.matches("-----BEGIN").count()
             || key.contains("-----")
         {
             // The lines of a private key would be reported as the names of unknown settings.
             let reason = "PEM text needs a backslash at the end of every line but its last";
-            faults.push(Fault::Syntax { line, reason: reason.to_owned() });
+            faults.push(ConfigFault::Syntax { line, reason: reason.to_owned() });
         } else {
             properties.insert(key, value);
         }

@@ -2,8 +2,8 @@
 //! those for mirroring. A setting that mirroring copies but nothing acts on yet is *stored*: shown
 //! without effect, and refused to clients.
 
-use crate::schema::Kind::{Boolean, Double, Int, List, Long, String};
-use crate::schema::{Key, Valid};
+use crate::schema::SettingKind::{Boolean, Double, Int, List, Long, String};
+use crate::schema::{SettingKey, Valid};
 
 /// Valid entries of a cleanup policy.
 pub(crate) const CLEANUP_POLICIES: Valid = Valid::OneOf(&["compact", "delete"]);
@@ -18,8 +18,8 @@ pub(crate) const ZSTD_LEVELS: Valid = Valid::Between(-131_072, 22);
 pub(crate) const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppendTime"]);
 
 /// Every topic setting, sorted by name.
-pub(crate) const TOPIC: &[Key] = &[
-    Key::new(
+pub(crate) const TOPIC: &[SettingKey] = &[
+    SettingKey::new(
         "cleanup.policy",
         List,
         Some("delete"),
@@ -28,7 +28,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(CLEANUP_POLICIES)
     .from_broker(&["log.cleanup.policy"]),
-    Key::new(
+    SettingKey::new(
         "compression.gzip.level",
         Int,
         Some("-1"),
@@ -36,11 +36,11 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(GZIP_LEVELS)
     .from_broker(&["compression.gzip.level"]),
-    Key::new("compression.lz4.level", Int, Some("9"), "Level of lz4 compression.")
+    SettingKey::new("compression.lz4.level", Int, Some("9"), "Level of lz4 compression.")
         .valid(Valid::Between(1, 17))
         .stored()
         .from_broker(&["compression.lz4.level"]),
-    Key::new(
+    SettingKey::new(
         "compression.type",
         String,
         Some("producer"),
@@ -48,7 +48,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(COMPRESSION_TYPES)
     .from_broker(&["compression.type"]),
-    Key::new(
+    SettingKey::new(
         "compression.zstd.level",
         Int,
         Some("3"),
@@ -56,7 +56,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(ZSTD_LEVELS)
     .from_broker(&["compression.zstd.level"]),
-    Key::new(
+    SettingKey::new(
         "delete.retention.ms",
         Long,
         Some("86400000"),
@@ -65,14 +65,14 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.cleaner.delete.retention.ms"]),
-    Key::new(
+    SettingKey::new(
         "errors.deadletterqueue.group.enable",
         Boolean,
         Some("false"),
         "Whether share groups may write their failed records to this topic. Not built.",
     )
     .not_built(),
-    Key::new(
+    SettingKey::new(
         "file.delete.delay.ms",
         Long,
         Some("60000"),
@@ -80,7 +80,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.segment.delete.delay.ms"]),
-    Key::new(
+    SettingKey::new(
         "flush.messages",
         Long,
         Some("9223372036854775807"),
@@ -89,7 +89,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(1)
     .from_broker(&["log.flush.interval.messages"]),
-    Key::new(
+    SettingKey::new(
         "flush.ms",
         Long,
         Some("9223372036854775807"),
@@ -98,7 +98,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]),
-    Key::new(
+    SettingKey::new(
         "follower.replication.throttled.replicas",
         List,
         Some(""),
@@ -106,7 +106,7 @@ pub(crate) const TOPIC: &[Key] = &[
          partition:broker pairs, or * for all. Mirrors do not copy this setting.",
     )
     .valid(Valid::Replicas),
-    Key::new(
+    SettingKey::new(
         "index.interval.bytes",
         Int,
         Some("4096"),
@@ -114,7 +114,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.index.interval.bytes"]),
-    Key::new(
+    SettingKey::new(
         "leader.replication.throttled.replicas",
         List,
         Some(""),
@@ -122,15 +122,15 @@ pub(crate) const TOPIC: &[Key] = &[
          are not in sync: partition:broker pairs, or * for all. Mirrors do not copy this setting.",
     )
     .valid(Valid::Replicas),
-    Key::new("local.retention.bytes", Long, Some("-2"), "Applies to tiered storage only.")
+    SettingKey::new("local.retention.bytes", Long, Some("-2"), "Applies to tiered storage only.")
         .at_least(-2)
         .stored()
         .from_broker(&["log.local.retention.bytes"]),
-    Key::new("local.retention.ms", Long, Some("-2"), "Applies to tiered storage only.")
+    SettingKey::new("local.retention.ms", Long, Some("-2"), "Applies to tiered storage only.")
         .at_least(-2)
         .stored()
         .from_broker(&["log.local.retention.ms"]),
-    Key::new(
+    SettingKey::new(
         "max.compaction.lag.ms",
         Long,
         Some("9223372036854775807"),
@@ -139,7 +139,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(1)
     .from_broker(&["log.cleaner.max.compaction.lag.ms"]),
-    Key::new(
+    SettingKey::new(
         "max.decompressed.message.bytes",
         Int,
         Some("2147483639"),
@@ -147,7 +147,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(Valid::Between(1, 2_147_483_639))
     .from_broker(&["max.decompressed.message.bytes"]),
-    Key::new(
+    SettingKey::new(
         "max.message.bytes",
         Int,
         Some("1048588"),
@@ -155,7 +155,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["message.max.bytes"]),
-    Key::new(
+    SettingKey::new(
         "message.timestamp.after.max.ms",
         Long,
         Some("3600000"),
@@ -163,7 +163,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.message.timestamp.after.max.ms"]),
-    Key::new(
+    SettingKey::new(
         "message.timestamp.before.max.ms",
         Long,
         Some("9223372036854775807"),
@@ -171,7 +171,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.message.timestamp.before.max.ms"]),
-    Key::new(
+    SettingKey::new(
         "message.timestamp.type",
         String,
         Some("CreateTime"),
@@ -179,7 +179,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(TIMESTAMP_TYPES)
     .from_broker(&["log.message.timestamp.type"]),
-    Key::new(
+    SettingKey::new(
         "min.cleanable.dirty.ratio",
         Double,
         Some("0.5"),
@@ -187,7 +187,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(Valid::Fraction)
     .from_broker(&["log.cleaner.min.cleanable.ratio"]),
-    Key::new(
+    SettingKey::new(
         "min.compaction.lag.ms",
         Long,
         Some("0"),
@@ -195,7 +195,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.cleaner.min.compaction.lag.ms"]),
-    Key::new(
+    SettingKey::new(
         "min.insync.replicas",
         Int,
         Some("1"),
@@ -203,7 +203,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(1)
     .from_broker(&["min.insync.replicas"]),
-    Key::new(
+    SettingKey::new(
         "mirror.replication.throttled.replicas",
         List,
         Some(""),
@@ -211,34 +211,49 @@ pub(crate) const TOPIC: &[Key] = &[
          for all. Mirrors do not copy this setting.",
     )
     .valid(Valid::Replicas),
-    Key::new(
+    SettingKey::new(
         "mirror.support.unclean.leader.election",
         Boolean,
         Some("false"),
         "Whether a mirror waits for all replicas before it truncates. Not built.",
     )
     .not_built(),
-    Key::new("preallocate", Boolean, Some("false"), "Whether new segments are preallocated.")
-        .stored()
-        .from_broker(&["log.preallocate"]),
-    Key::new("remote.copy.lag.bytes", Long, Some("-1"), "Tiered storage is not built.")
+    SettingKey::new(
+        "preallocate",
+        Boolean,
+        Some("false"),
+        "Whether new segments are preallocated.",
+    )
+    .stored()
+    .from_broker(&["log.preallocate"]),
+    SettingKey::new("remote.copy.lag.bytes", Long, Some("-1"), "Tiered storage is not built.")
         .not_built()
         .from_broker(&["log.remote.copy.lag.bytes"]),
-    Key::new("remote.copy.lag.ms", Long, Some("0"), "Tiered storage is not built.")
+    SettingKey::new("remote.copy.lag.ms", Long, Some("0"), "Tiered storage is not built.")
         .not_built()
         .from_broker(&["log.remote.copy.lag.ms"]),
-    Key::new("remote.log.copy.disable", Boolean, Some("false"), "Tiered storage is not built.")
-        .not_built(),
-    Key::new(
+    SettingKey::new(
+        "remote.log.copy.disable",
+        Boolean,
+        Some("false"),
+        "Tiered storage is not built.",
+    )
+    .not_built(),
+    SettingKey::new(
         "remote.log.delete.on.disable",
         Boolean,
         Some("false"),
         "Tiered storage is not built.",
     )
     .not_built(),
-    Key::new("remote.storage.enable", Boolean, Some("false"), "Tiered storage is not built.")
-        .not_built(),
-    Key::new(
+    SettingKey::new(
+        "remote.storage.enable",
+        Boolean,
+        Some("false"),
+        "Tiered storage is not built.",
+    )
+    .not_built(),
+    SettingKey::new(
         "retention.bytes",
         Long,
         Some("-1"),
@@ -246,7 +261,7 @@ pub(crate) const TOPIC: &[Key] = &[
          means no limit.",
     )
     .from_broker(&["log.retention.bytes"]),
-    Key::new(
+    SettingKey::new(
         "retention.ms",
         Long,
         Some("604800000"),
@@ -254,10 +269,15 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(-1)
     .from_broker(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]),
-    Key::new("segment.bytes", Int, Some("1073741824"), "Bytes after which a segment rolls.")
-        .at_least(1_048_576)
-        .from_broker(&["log.segment.bytes"]),
-    Key::new(
+    SettingKey::new(
+        "segment.bytes",
+        Int,
+        Some("1073741824"),
+        "Bytes after which a segment rolls.",
+    )
+    .at_least(1_048_576)
+    .from_broker(&["log.segment.bytes"]),
+    SettingKey::new(
         "segment.index.bytes",
         Int,
         Some("10485760"),
@@ -265,7 +285,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(4)
     .from_broker(&["log.index.size.max.bytes"]),
-    Key::new(
+    SettingKey::new(
         "segment.jitter.ms",
         Long,
         Some("0"),
@@ -273,10 +293,10 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .at_least(0)
     .from_broker(&["log.roll.jitter.ms", "log.roll.jitter.hours"]),
-    Key::new("segment.ms", Long, Some("604800000"), "Time after which a segment rolls.")
+    SettingKey::new("segment.ms", Long, Some("604800000"), "Time after which a segment rolls.")
         .at_least(1)
         .from_broker(&["log.roll.ms", "log.roll.hours"]),
-    Key::new(
+    SettingKey::new(
         "unclean.leader.election.enable",
         Boolean,
         Some("false"),

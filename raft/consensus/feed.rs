@@ -19,7 +19,7 @@ use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::snapshot::off_thread;
 use super::type_config::LogId;
-use crate::envelope::{self, Kind};
+use crate::envelope::{self, EnvelopeKind};
 use crate::{MetadataImage, MetadataRecord};
 
 /// The layout of a payload: a list of records, whether it holds entries or a snapshot.
@@ -73,35 +73,35 @@ pub struct ObserverProgress {
 
 /// An entry's term and index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Position {
+pub(super) struct EntryPosition {
     pub(super) term: i64,
     pub(super) index: i64,
 }
 
-impl Position {
+impl EntryPosition {
     /// Before the first entry.
-    pub(super) const START: Position = Position { term: 0, index: -1 };
+    pub(super) const START: EntryPosition = EntryPosition { term: 0, index: -1 };
 
-    pub(super) fn of(id: LogId) -> Position {
-        Position { term: signed(id.leader_id.term), index: signed(id.index) }
+    pub(super) fn of(id: LogId) -> EntryPosition {
+        EntryPosition { term: signed(id.leader_id.term), index: signed(id.index) }
     }
 }
 
 struct RecentEntry {
     /// The entry before this one.
-    previous: Position,
+    previous: EntryPosition,
     records: Arc<Vec<MetadataRecord>>,
     bytes: u64,
 }
 
 struct State {
-    last: Position,
+    last: EntryPosition,
     /// The image as of `last`.
     image: Arc<MetadataImage>,
     recent: VecDeque<RecentEntry>,
     recent_bytes: u64,
     /// The last snapshot that was encoded. All observers share it.
-    snapshot: Option<(Position, Bytes)>,
+    snapshot: Option<(EntryPosition, Bytes)>,
     observers: BTreeMap<NodeId, ObserverProgress>,
 }
 
@@ -116,7 +116,7 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn new(in_place: bool) -> Feed {
         let state = State {
-            last: Position::START,
+            last: EntryPosition::START,
             image: Arc::default(),
             recent: VecDeque::new(),
             recent_bytes: 0,
@@ -129,7 +129,7 @@ impl Feed {
     /// Adds an entry that was applied, and the image that resulted.
     pub(super) fn append(
         &self,
-        position: Position,
+        position: EntryPosition,
         records: Arc<Vec<MetadataRecord>>,
         image: Arc<MetadataImage>,
     ) {
@@ -148,7 +148,7 @@ impl Feed {
     }
 
     /// Starts over from a snapshot that was installed.
-    pub(super) fn reset(&self, position: Position, image: Arc<MetadataImage>) {
+    pub(super) fn reset(&self, position: EntryPosition, image: Arc<MetadataImage>) {
         let mut state = self.state.lock();
         (state.last, state.image) = (position, image);
         (state.recent, state.recent_bytes) = (VecDeque::new(), 0);
@@ -172,7 +172,7 @@ impl Feed {
         &self,
         request: &FetchMetadataRequest,
     ) -> Result<FetchMetadataResponse, FetchError> {
-        let from = Position { term: request.last_term, index: request.last_index };
+        let from = EntryPosition { term: request.last_term, index: request.last_index };
         let appended = self.appended.notified();
         let is_caught_up = self.state.lock().admit(request, from)?;
         if is_caught_up && let Ok(wait_ms @ 1..) = u64::try_from(request.max_wait_ms) {
@@ -205,7 +205,7 @@ impl Feed {
     }
 
     /// A snapshot that the recent entries continue.
-    async fn snapshot(&self) -> Result<(Position, Bytes), FetchError> {
+    async fn snapshot(&self) -> Result<(EntryPosition, Bytes), FetchError> {
         let (position, image) = {
             let state = self.state.lock();
             if let Some((position, bytes)) = &state.snapshot
@@ -227,7 +227,7 @@ impl State {
     fn admit(
         &mut self,
         request: &FetchMetadataRequest,
-        from: Position,
+        from: EntryPosition,
     ) -> Result<bool, FetchError> {
         if !request.instance_id.is_nil() && request.instance_id != self.image.cluster.instance_id {
             return Err(FetchError::OtherCluster);
@@ -260,20 +260,20 @@ impl State {
     }
 
     /// Where in `recent` the entries after `position` begin; `None` if some of them are gone.
-    fn first_after(&self, position: Position) -> Option<usize> {
+    fn first_after(&self, position: EntryPosition) -> Option<usize> {
         if position == self.last {
             return Some(self.recent.len());
         }
         self.recent.iter().rposition(|entry| entry.previous == position)
     }
 
-    fn entries_after(&self, position: Position) -> Option<Vec<Arc<Vec<MetadataRecord>>>> {
+    fn entries_after(&self, position: EntryPosition) -> Option<Vec<Arc<Vec<MetadataRecord>>>> {
         let entries = self.recent.range(self.first_after(position)?..);
         Some(entries.map(|entry| Arc::clone(&entry.records)).collect())
     }
 }
 
-fn response(last: Position, payload: Bytes) -> FetchMetadataResponse {
+fn response(last: EntryPosition, payload: Bytes) -> FetchMetadataResponse {
     FetchMetadataResponse {
         last_term: last.term,
         last_index: last.index,
@@ -283,7 +283,7 @@ fn response(last: Position, payload: Bytes) -> FetchMetadataResponse {
 }
 
 fn encode(records: &impl serde::Serialize) -> Result<Bytes, FetchError> {
-    let encoded = envelope::encode(Kind::Records, VERSION, records, SNAPSHOT_BYTES_MAX);
+    let encoded = envelope::encode(EnvelopeKind::Records, VERSION, records, SNAPSHOT_BYTES_MAX);
     encoded.map(Bytes::from).map_err(|error| FetchError::Encoding(error.to_string()))
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::member::QuorumMember;
 use super::raft_id::RaftId;
 use super::type_config::{
-    CommittedLeader, Entry, LogId, MetadataBatch, SnapshotMeta, StoredMembership, Vote,
+    CommittedLeader, LogId, MetadataBatch, QuorumEntry, SnapshotMeta, StoredMembership, Vote,
 };
 use crate::metadata::numbered::numbered;
 
@@ -141,7 +141,7 @@ numbered!(Payload {
     2 => Membership(membership),
 });
 
-impl Freeze for Entry {
+impl Freeze for QuorumEntry {
     type Layout = EntryLayout;
 
     fn freeze(&self) -> EntryLayout {
@@ -159,7 +159,7 @@ impl Freeze for Entry {
             Payload::Records(batch) => EntryPayload::Normal(batch),
             Payload::Membership(members) => EntryPayload::Membership(Membership::thaw(members)?),
         };
-        Ok(Entry { log_id: LogId::thaw(layout.log_id)?, payload })
+        Ok(QuorumEntry { log_id: LogId::thaw(layout.log_id)?, payload })
     }
 }
 

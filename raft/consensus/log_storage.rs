@@ -31,9 +31,9 @@ use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX};
 use super::progress::Progress;
 use super::raft_id::RaftId;
 use super::store::handle::StoreHandle;
-use super::store::{Key, MetadataStore, Write};
-use super::type_config::{Entry, LogId, TypeConfig, Vote};
-use crate::envelope::{self, Kind};
+use super::store::{MetadataStore, StoreKey, StoreWrite};
+use super::type_config::{LogId, QuorumEntry, TypeConfig, Vote};
+use crate::envelope::{self, EnvelopeKind};
 
 /// Bytes of entries kept in memory. Followers that keep up, and the state machine, read only
 /// these.
@@ -69,7 +69,7 @@ struct State {
 }
 
 struct TailEntry {
-    entry: Entry,
+    entry: QuorumEntry,
     bytes: usize,
 }
 
@@ -90,7 +90,8 @@ impl LogStorage {
         let corrupt = |reason: String| Error::Corrupt { dir: dir.clone(), reason };
         let (identity, state) = store
             .call(|store| {
-                let identity = decode_value::<RaftId>(store, Key::Identity, Kind::Identity)?;
+                let identity =
+                    decode_value::<RaftId>(store, StoreKey::Identity, EnvelopeKind::Identity)?;
                 Ok((identity, State::restore(store)?))
             })
             .await
@@ -110,16 +111,20 @@ impl LogStorage {
             }
             Some(_) => {}
             None => {
-                let identity = encode_value(Kind::Identity, &raft_id)?;
-                store.write_durably(vec![Write::Put(Key::Identity, identity)], None).await?;
+                let identity = encode_value(EnvelopeKind::Identity, &raft_id)?;
+                store
+                    .write_durably(vec![StoreWrite::Put(StoreKey::Identity, identity)], None)
+                    .await?;
             }
         }
         let mut state = state.map_err(corrupt)?;
         if last_progress.vote > state.vote {
             state.vote = last_progress.vote;
-            let vote =
-                encode_value(Kind::Vote, &state.vote.expect("above another vote").freeze())?;
-            store.write_durably(vec![Write::Put(Key::Vote, vote)], None).await?;
+            let vote = encode_value(
+                EnvelopeKind::Vote,
+                &state.vote.expect("above another vote").freeze(),
+            )?;
+            store.write_durably(vec![StoreWrite::Put(StoreKey::Vote, vote)], None).await?;
         }
         state.lost = last_progress.last.filter(|last| Some(*last) > state.last);
         let lost = Arc::new(watch::Sender::new(state.lost));
@@ -163,7 +168,7 @@ impl LogStorage {
     }
 
     /// The entries in `from..to` that exist, as many as fit `bytes_max`, but at least one.
-    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<QuorumEntry>> {
         let (from, to) = {
             let state = self.state.lock();
             let from = from.max(next_index(state.purged));
@@ -193,7 +198,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> Result<Vec<QuorumEntry>, io::Error> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index.saturating_add(1),
@@ -215,7 +220,7 @@ impl RaftLogReader<TypeConfig> for LogStorage {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> Result<Vec<QuorumEntry>, io::Error> {
         self.read(start, end, APPEND_BYTES_MAX).await
     }
 }
@@ -233,22 +238,23 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let value = encode_value(Kind::Vote, &vote.freeze()).map_err(io::Error::other)?;
+        let value = encode_value(EnvelopeKind::Vote, &vote.freeze()).map_err(io::Error::other)?;
         let progress = {
             let mut state = self.state.lock();
             state.vote = Some(*vote);
             self.progress(&mut state)
         };
-        let writes = vec![Write::Put(Key::Vote, value)];
+        let writes = vec![StoreWrite::Put(StoreKey::Vote, value)];
         self.store.write_durably(writes, Some(progress)).await.map_err(io::Error::other)
     }
 
     /// Not flushed: with an older id, a restart only has to learn again what is committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(log_id) = committed else { return Ok(()) };
-        let value = encode_value(Kind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
+        let value =
+            encode_value(EnvelopeKind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
         self.state.lock().committed = committed;
-        self.store.write_lazily(vec![Write::Put(Key::Committed, value)]);
+        self.store.write_lazily(vec![StoreWrite::Put(StoreKey::Committed, value)]);
         Ok(())
     }
 
@@ -262,17 +268,18 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         callback: IOFlushed<TypeConfig>,
     ) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = QuorumEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut writes = Vec::new();
         let mut appended = Vec::new();
         for entry in entries {
-            let bytes = envelope::encode(Kind::Entry, VERSION, &entry.freeze(), ENTRY_BYTES_MAX)
-                .map_err(io::Error::other)?;
+            let bytes =
+                envelope::encode(EnvelopeKind::Entry, VERSION, &entry.freeze(), ENTRY_BYTES_MAX)
+                    .map_err(io::Error::other)?;
             let index = entry.log_id.index;
             appended.push(TailEntry { bytes: bytes.len(), entry });
-            writes.push(Write::Entry(index, bytes));
+            writes.push(StoreWrite::Entry(index, bytes));
         }
         let progress = {
             let mut state = self.state.lock();
@@ -300,12 +307,13 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             state.last = last_log_id.max(state.purged);
             (from, to, self.progress(&mut state))
         };
-        let writes = vec![Write::RemoveEntries(from, to)];
+        let writes = vec![StoreWrite::RemoveEntries(from, to)];
         self.store.write_durably(writes, Some(progress)).await.map_err(io::Error::other)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let value = encode_value(Kind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
+        let value =
+            encode_value(EnvelopeKind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
         let (from, progress) = {
             let mut state = self.state.lock();
             let from = next_index(state.purged);
@@ -313,8 +321,8 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
             (from, self.progress(&mut state))
         };
         let writes = vec![
-            Write::Put(Key::Purged, value),
-            Write::RemoveEntries(from, log_id.index.saturating_add(1)),
+            StoreWrite::Put(StoreKey::Purged, value),
+            StoreWrite::RemoveEntries(from, log_id.index.saturating_add(1)),
         ];
         self.store.write_durably(writes, Some(progress)).await.map_err(io::Error::other)
     }
@@ -324,10 +332,10 @@ impl State {
     /// Reads the vote, the bounds of the log and every entry, so that damage shows at the start.
     /// The inner error describes a gap in the log.
     fn restore(store: &dyn MetadataStore) -> Result<Result<State, String>, Error> {
-        let purged: Option<LogId> = decode_frozen(store, Key::Purged, Kind::LogId)?;
+        let purged: Option<LogId> = decode_frozen(store, StoreKey::Purged, EnvelopeKind::LogId)?;
         let mut state = State {
-            vote: decode_frozen(store, Key::Vote, Kind::Vote)?,
-            committed: decode_frozen(store, Key::Committed, Kind::LogId)?,
+            vote: decode_frozen(store, StoreKey::Vote, EnvelopeKind::Vote)?,
+            committed: decode_frozen(store, StoreKey::Committed, EnvelopeKind::LogId)?,
             purged,
             last: purged,
             ..State::default()
@@ -353,7 +361,7 @@ impl State {
     }
 
     /// The entries, if the tail goes back to `from`.
-    fn read_tail(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
+    fn read_tail(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<QuorumEntry>> {
         let first = self.tail.front()?.entry.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
         let count = usize::try_from(to - from).ok()?;
@@ -410,7 +418,7 @@ fn next_index(log_id: Option<LogId>) -> u64 {
 }
 
 /// Reports a gap in the log, or an end before `last`, as damage.
-fn check_consecutive(entries: &[Entry], last: Option<u64>) -> io::Result<()> {
+fn check_consecutive(entries: &[QuorumEntry], last: Option<u64>) -> io::Result<()> {
     let hole = entries.windows(2).find(|pair| pair[0].index() + 1 != pair[1].index());
     if let Some([before, after]) = hole {
         return Err(io::Error::other(format!(
@@ -428,14 +436,14 @@ fn check_consecutive(entries: &[Entry], last: Option<u64>) -> io::Result<()> {
     }
 }
 
-pub(crate) fn encode_value<T: Serialize>(kind: Kind, value: &T) -> Result<Vec<u8>, Error> {
+pub(crate) fn encode_value<T: Serialize>(kind: EnvelopeKind, value: &T) -> Result<Vec<u8>, Error> {
     Ok(envelope::encode(kind, VERSION, value, VALUE_BYTES_MAX)?)
 }
 
 pub(crate) fn decode_value<T: DeserializeOwned>(
     store: &dyn MetadataStore,
-    key: Key,
-    kind: Kind,
+    key: StoreKey,
+    kind: EnvelopeKind,
 ) -> Result<Option<T>, Error> {
     match store.get(key)? {
         Some(bytes) => Ok(Some(envelope::decode(kind, VERSION, &bytes, VALUE_BYTES_MAX)?)),
@@ -445,13 +453,13 @@ pub(crate) fn decode_value<T: DeserializeOwned>(
 
 fn decode_frozen<T: Freeze>(
     store: &dyn MetadataStore,
-    key: Key,
-    kind: Kind,
+    key: StoreKey,
+    kind: EnvelopeKind,
 ) -> Result<Option<T>, Error> {
     Ok(decode_value(store, key, kind)?.map(|Frozen(value)| value))
 }
 
-pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
-    let Frozen(entry) = envelope::decode(Kind::Entry, VERSION, bytes, ENTRY_BYTES_MAX)?;
+pub(crate) fn decode_entry(bytes: &[u8]) -> Result<QuorumEntry, Error> {
+    let Frozen(entry) = envelope::decode(EnvelopeKind::Entry, VERSION, bytes, ENTRY_BYTES_MAX)?;
     Ok(entry)
 }

@@ -9,17 +9,17 @@ use bytes::Bytes;
 use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
 
-use super::feed::{Position, UNKNOWN_TERM, VERSION, signed};
+use super::feed::{EntryPosition, UNKNOWN_TERM, VERSION, signed};
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::published::Published;
 use super::snapshot::off_thread;
-use crate::envelope::{self, Kind};
+use crate::envelope::{self, EnvelopeKind};
 use crate::{MetadataDelta, MetadataImage, MetadataRecord};
 
 /// Follows the committed metadata from outside the quorum.
 #[derive(Debug)]
 pub struct Observer {
-    last: Position,
+    last: EntryPosition,
     /// The image that the caller has.
     published: Arc<MetadataImage>,
     /// A snapshot may be old, so it is published together with the entries after it.
@@ -36,8 +36,8 @@ impl Observer {
     #[must_use]
     pub fn new(image: Arc<MetadataImage>, index: u64, in_place: bool) -> Observer {
         let last = match image.cluster.id() {
-            Some(_) => Position { term: UNKNOWN_TERM, index: signed(index) },
-            None => Position::START,
+            Some(_) => EntryPosition { term: UNKNOWN_TERM, index: signed(index) },
+            None => EntryPosition::START,
         };
         let unpublished = None;
         let chunks = Vec::new();
@@ -73,7 +73,7 @@ impl Observer {
         &mut self,
         response: FetchMetadataResponse,
     ) -> io::Result<Option<Published>> {
-        let last = Position { term: response.last_term, index: response.last_index };
+        let last = EntryPosition { term: response.last_term, index: response.last_index };
         if response.snapshot_size > 0 {
             if let Some(bytes) = self.add_chunk(&response)? {
                 let (image, _delta) = self.replay(MetadataImage::default(), bytes).await?;
@@ -116,7 +116,7 @@ impl Observer {
     ) -> io::Result<(MetadataImage, MetadataDelta)> {
         let replay = move || {
             let records: Vec<MetadataRecord> =
-                envelope::decode(Kind::Records, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
+                envelope::decode(EnvelopeKind::Records, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
                     .map_err(io::Error::other)?;
             let delta = image.replay_batch(&records).map_err(io::Error::other)?;
             Ok((image, delta))
@@ -152,7 +152,7 @@ mod tests {
         fn commit(&mut self, records: Vec<MetadataRecord>) {
             self.image.replay_batch(&records).unwrap();
             self.index += 1;
-            let position = Position { term: self.term, index: self.index };
+            let position = EntryPosition { term: self.term, index: self.index };
             self.feed.append(position, Arc::new(records), Arc::new(self.image.clone()));
         }
 

@@ -11,15 +11,15 @@ use super::error::Error;
 use super::frozen::Freeze;
 use super::log_storage::{decode_entry, encode_value};
 use super::member::QuorumMember;
-use super::options::Store;
+use super::options::StoreLocation;
 use super::progress::{Progress, ProgressPath};
 use super::raft_id::RaftId;
 use super::snapshot::{self, SnapshotBuilder};
 use super::store::handle::{StoreGuard, StoreHandle};
-use super::store::{Key, Write};
+use super::store::{StoreKey, StoreWrite};
 use super::type_config::{CommittedLeader, LogId, SnapshotMeta, StoredMembership, Vote};
 use crate::MetadataImage;
-use crate::envelope::Kind;
+use crate::envelope::EnvelopeKind;
 
 /// How far each generation raises the log's index, and with it the epochs of brokers.
 const INDEX_STEP: u64 = 1 << 32;
@@ -47,7 +47,10 @@ impl OfflineStore {
     ///
     /// # Errors
     /// [`Error::InUse`] if its member runs, [`Error::Corrupt`], and the store's own errors.
-    pub async fn open(store: &Store, progress: &ProgressPath) -> Result<OfflineStore, Error> {
+    pub async fn open(
+        store: &StoreLocation,
+        progress: &ProgressPath,
+    ) -> Result<OfflineStore, Error> {
         let dir = store.directory();
         let opened = StoreHandle::open(store, Some(progress)).await?;
         let store = opened.handle;
@@ -117,11 +120,14 @@ impl OfflineStore {
         saved.map_err(|why| Error::Io { dir, action, reason: why.to_string() })?;
         let vote = Vote::new(term, id);
         let writes = vec![
-            Write::Put(Key::Identity, encode_value(Kind::Identity, &id)?),
-            Write::Put(Key::Vote, encode_value(Kind::Vote, &vote.freeze())?),
-            Write::Put(Key::Committed, encode_value(Kind::LogId, &last.freeze())?),
-            Write::Put(Key::Purged, encode_value(Kind::LogId, &last.freeze())?),
-            Write::RemoveEntries(0, last.index),
+            StoreWrite::Put(StoreKey::Identity, encode_value(EnvelopeKind::Identity, &id)?),
+            StoreWrite::Put(StoreKey::Vote, encode_value(EnvelopeKind::Vote, &vote.freeze())?),
+            StoreWrite::Put(
+                StoreKey::Committed,
+                encode_value(EnvelopeKind::LogId, &last.freeze())?,
+            ),
+            StoreWrite::Put(StoreKey::Purged, encode_value(EnvelopeKind::LogId, &last.freeze())?),
+            StoreWrite::RemoveEntries(0, last.index),
         ];
         store.write_durably(writes, Some(Progress { last: Some(last), vote: Some(vote) })).await?;
         drop(store);

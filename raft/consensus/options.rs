@@ -39,7 +39,7 @@ pub struct ConsensusOptions {
     /// For logs and errors only.
     pub cluster: String,
     /// Where the log, the vote and the snapshots live.
-    pub store: Store,
+    pub store: StoreLocation,
     /// Where to record the store's progress. Without it, lost entries at the store's end go
     /// unnoticed.
     pub progress: Option<ProgressPath>,
@@ -63,7 +63,7 @@ pub struct ConsensusOptions {
 impl ConsensusOptions {
     /// Options with `dev` timing and the default limits of the log.
     #[must_use]
-    pub fn new(raft_id: RaftId, node_id: NodeId, store: Store) -> ConsensusOptions {
+    pub fn new(raft_id: RaftId, node_id: NodeId, store: StoreLocation) -> ConsensusOptions {
         ConsensusOptions {
             raft_id,
             node_id,
@@ -123,7 +123,7 @@ impl ConsensusOptions {
 
 /// Where a member keeps its state.
 #[derive(Clone, Debug)]
-pub enum Store {
+pub enum StoreLocation {
     /// sled and snapshot files, on their own thread.
     Sled {
         /// The metadata directory.
@@ -137,13 +137,13 @@ pub enum Store {
     Memory(MemoryStore),
 }
 
-impl Store {
+impl StoreLocation {
     /// Where it is, for messages.
     #[must_use]
     pub fn directory(&self) -> PathBuf {
         match self {
-            Store::Sled { dir, sync: _ } => dir.clone(),
-            Store::Memory(_) => PathBuf::from("memory"),
+            StoreLocation::Sled { dir, sync: _ } => dir.clone(),
+            StoreLocation::Memory(_) => PathBuf::from("memory"),
         }
     }
 }

@@ -24,7 +24,7 @@ use storage::disk::{Disk, DiskFile, ReadMode};
 use super::error::Error;
 use super::frozen;
 use super::type_config::{LogId, Vote};
-use crate::envelope::{self, Kind};
+use crate::envelope::{self, EnvelopeKind};
 
 /// The slots never share a sector or a page.
 const SLOT_BYTES: usize = 4_096;
@@ -115,7 +115,7 @@ impl ProgressFile {
         }
         let slot = Slot { number: self.newest.number + 1, progress };
         let envelope =
-            envelope::encode(Kind::Progress, VERSION, &slot, SLOT_BYTES - LENGTH_BYTES)?;
+            envelope::encode(EnvelopeKind::Progress, VERSION, &slot, SLOT_BYTES - LENGTH_BYTES)?;
         let length = u32::try_from(envelope.len()).expect("a slot holds it");
         let bytes = [&length.to_be_bytes()[..], &envelope].concat();
         let position = if slot.number.is_multiple_of(2) { 0 } else { SLOT_BYTES as u64 };
@@ -154,7 +154,7 @@ fn read_all(file: &DiskFile) -> io::Result<Vec<u8>> {
 fn read_slot(bytes: &[u8]) -> Option<Slot> {
     let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    envelope::decode(Kind::Progress, VERSION, rest.get(..length)?, SLOT_BYTES).ok()
+    envelope::decode(EnvelopeKind::Progress, VERSION, rest.get(..length)?, SLOT_BYTES).ok()
 }
 
 fn io_error(path: &Path, action: &'static str, error: &io::Error) -> Error {

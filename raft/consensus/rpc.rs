@@ -10,7 +10,7 @@ use super::frozen::{self, Frozen};
 use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use super::raft_id::RaftId;
 use super::type_config::{SnapshotMeta, TypeConfig, Vote};
-use crate::envelope::{self, Kind};
+use crate::envelope::{self, EnvelopeKind};
 use crate::metadata::numbered::numbered;
 
 /// The layout of both enums.
@@ -80,21 +80,21 @@ numbered!(Response {
 
 impl Request {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, envelope::Error> {
-        envelope::encode(Kind::Request, VERSION, self, CALL_BYTES_MAX)
+        envelope::encode(EnvelopeKind::Request, VERSION, self, CALL_BYTES_MAX)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Request, envelope::Error> {
-        envelope::decode(Kind::Request, VERSION, bytes, CALL_BYTES_MAX)
+        envelope::decode(EnvelopeKind::Request, VERSION, bytes, CALL_BYTES_MAX)
     }
 }
 
 impl Response {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, envelope::Error> {
-        envelope::encode(Kind::Response, VERSION, self, CALL_BYTES_MAX)
+        envelope::encode(EnvelopeKind::Response, VERSION, self, CALL_BYTES_MAX)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Response, envelope::Error> {
-        envelope::decode(Kind::Response, VERSION, bytes, CALL_BYTES_MAX)
+        envelope::decode(EnvelopeKind::Response, VERSION, bytes, CALL_BYTES_MAX)
     }
 
     /// The variant's name, for errors.

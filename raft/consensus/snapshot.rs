@@ -16,10 +16,10 @@ use super::frozen::{self, Frozen};
 use super::log_storage::{decode_value, encode_value};
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::store::handle::StoreHandle;
-use super::store::{Key, MetadataStore, Write};
+use super::store::{MetadataStore, StoreKey, StoreWrite};
 use super::type_config::{LogId, Snapshot, SnapshotMeta, TypeConfig};
 use crate::MetadataImage;
-use crate::envelope::{self, Kind};
+use crate::envelope::{self, EnvelopeKind};
 
 /// The layout of a snapshot file.
 const VERSION: u16 = 1;
@@ -74,7 +74,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         let meta = self.meta.clone();
         let encode = move || {
             let file = FileRef { meta: Frozen(meta), image: &image };
-            envelope::encode(Kind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
+            envelope::encode(EnvelopeKind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
         };
         let bytes =
             off_thread(self.store.is_in_place(), encode).await?.map_err(io::Error::other)?;
@@ -91,8 +91,9 @@ pub(crate) async fn decode(
     meta: &SnapshotMeta,
     bytes: Bytes,
 ) -> io::Result<MetadataImage> {
-    let decode =
-        move || envelope::decode::<File>(Kind::Snapshot, VERSION, &bytes, SNAPSHOT_BYTES_MAX);
+    let decode = move || {
+        envelope::decode::<File>(EnvelopeKind::Snapshot, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
+    };
     let file = off_thread(store.is_in_place(), decode).await?.map_err(io::Error::other)?;
     if file.meta == *meta {
         Ok(file.image)
@@ -114,14 +115,14 @@ pub(crate) async fn save(
         crc32c: checksum(&bytes),
     };
     let save = move |store: &mut dyn MetadataStore| {
-        if decode_value::<Index>(store, Key::Snapshot, Kind::SnapshotIndex)?.as_ref()
+        if decode_value::<Index>(store, StoreKey::Snapshot, EnvelopeKind::SnapshotIndex)?.as_ref()
             == Some(&index)
         {
             return Ok(());
         }
         store.write_snapshot(&index.file, &bytes)?;
-        let value = encode_value(Kind::SnapshotIndex, &index)?;
-        store.write(vec![Write::Put(Key::Snapshot, value)])?;
+        let value = encode_value(EnvelopeKind::SnapshotIndex, &index)?;
+        store.write(vec![StoreWrite::Put(StoreKey::Snapshot, value)])?;
         store.flush()?;
         store.keep_only_snapshot(&index.file)
     };
@@ -131,7 +132,7 @@ pub(crate) async fn save(
 /// The current snapshot, checked against the index.
 pub(crate) async fn current(store: &StoreHandle) -> io::Result<Option<Snapshot>> {
     let read = |store: &mut dyn MetadataStore| {
-        let index = decode_value::<Index>(store, Key::Snapshot, Kind::SnapshotIndex)?;
+        let index = decode_value::<Index>(store, StoreKey::Snapshot, EnvelopeKind::SnapshotIndex)?;
         let Some(index) = index else { return Ok(None) };
         let bytes = store.read_snapshot(&index.file)?;
         Ok::<_, Error>(Some((index, bytes)))

@@ -10,7 +10,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::Notify;
 
-use super::feed::{Feed, Position};
+use super::feed::{EntryPosition, Feed};
 use super::options::SNAPSHOT_AFTER_RECORDS;
 use super::published::Publisher;
 use super::snapshot::{self, SnapshotBuilder};
@@ -95,7 +95,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                         StoredMembership::new(Some(entry.log_id), membership.clone());
                 }
             }
-            self.feed.append(Position::of(entry.log_id), records, self.publisher.image());
+            self.feed.append(EntryPosition::of(entry.log_id), records, self.publisher.image());
             self.last_applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(());
@@ -132,7 +132,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.membership = meta.last_membership.clone();
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
         self.publisher.publish(Arc::new(image), delta, index);
-        let position = meta.last_log_id.map_or(Position::START, Position::of);
+        let position = meta.last_log_id.map_or(EntryPosition::START, EntryPosition::of);
         self.feed.reset(position, self.publisher.image());
         Ok(())
     }

@@ -12,7 +12,7 @@ pub(crate) mod sled;
 
 /// The small values of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Key {
+pub(crate) enum StoreKey {
     /// The Raft id the store belongs to.
     Identity,
     /// The last vote.
@@ -25,24 +25,24 @@ pub(crate) enum Key {
     Snapshot,
 }
 
-impl Key {
+impl StoreKey {
     /// The name on disk.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Key::Identity => "identity",
-            Key::Vote => "vote",
-            Key::Committed => "committed",
-            Key::Purged => "purged",
-            Key::Snapshot => "snapshot",
+            StoreKey::Identity => "identity",
+            StoreKey::Vote => "vote",
+            StoreKey::Committed => "committed",
+            StoreKey::Purged => "purged",
+            StoreKey::Snapshot => "snapshot",
         }
     }
 }
 
 /// One change of a store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Write {
+pub(crate) enum StoreWrite {
     /// Sets a small value.
-    Put(Key, Vec<u8>),
+    Put(StoreKey, Vec<u8>),
     /// Adds the entry at an index, or replaces it.
     Entry(u64, Vec<u8>),
     /// Removes the entries from the first index up to, but not including, the second.
@@ -55,14 +55,14 @@ pub(crate) enum Write {
 /// Unflushed changes are lost from the end: a later one never survives an earlier one.
 pub(crate) trait MetadataStore: Send {
     /// A small value.
-    fn get(&self, key: Key) -> Result<Option<Vec<u8>>, Error>;
+    fn get(&self, key: StoreKey) -> Result<Option<Vec<u8>>, Error>;
 
     /// The entries in `from..to` by index, as many as exist and fit `bytes_max`, but always the
     /// first.
     fn entries(&self, from: u64, to: u64, bytes_max: usize) -> Result<Vec<(u64, Vec<u8>)>, Error>;
 
     /// Applies the changes in order.
-    fn write(&mut self, writes: Vec<Write>) -> Result<(), Error>;
+    fn write(&mut self, writes: Vec<StoreWrite>) -> Result<(), Error>;
 
     /// Makes every change so far durable.
     fn flush(&mut self) -> Result<(), Error>;

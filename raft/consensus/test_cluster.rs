@@ -62,7 +62,7 @@ pub(super) enum On {
 /// Members 1 to n on nodes 1 to n.
 pub(super) struct TestCluster {
     pub(super) links: Arc<Links>,
-    pub(super) stores: BTreeMap<NodeId, Store>,
+    pub(super) stores: BTreeMap<NodeId, StoreLocation>,
     progress: BTreeMap<NodeId, ProgressPath>,
     pub(super) snapshot_after: u64,
     pub(super) keep_entries: u64,
@@ -96,8 +96,8 @@ impl TestCluster {
     pub(super) fn new(on: On, nodes: i32) -> TestCluster {
         let dir = TempDir::new().unwrap();
         let store = |id: i32| match on {
-            On::Memory => Store::Memory(MemoryStore::new()),
-            On::Sled => Store::Sled { dir: dir.path().join(id.to_string()), sync: true },
+            On::Memory => StoreLocation::Memory(MemoryStore::new()),
+            On::Sled => StoreLocation::Sled { dir: dir.path().join(id.to_string()), sync: true },
         };
         TestCluster {
             links: Arc::default(),
@@ -122,7 +122,7 @@ impl TestCluster {
     }
 
     /// Gives a node an empty directory, which makes it a new member.
-    pub(super) fn empty(&mut self, node: NodeId, store: Store) {
+    pub(super) fn empty(&mut self, node: NodeId, store: StoreLocation) {
         self.stores.insert(node, store);
         self.progress.insert(node, progress());
         self.raft_ids.insert(node, RaftId(self.raft_ids[&node].0 + 1_000));

@@ -55,7 +55,7 @@ openraft::declare_raft_types!(
 
 /// The runtime with seeded random numbers.
 pub(crate) type Runtime = DeterministicRng<OrderedRuntime>;
-pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type QuorumEntry = alias::EntryOf<TypeConfig>;
 pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = alias::VoteOf<TypeConfig>;
 pub(crate) type CommittedLeader = alias::CommittedLeaderIdOf<TypeConfig>;

@@ -5,7 +5,8 @@ use super::*;
 const LIMIT: usize = 1 << 20;
 
 fn sample() -> Vec<u8> {
-    encode(Kind::Vote, 1, &(7_u64, String::from("seven"), vec![1_u16, 300]), LIMIT).unwrap()
+    encode(EnvelopeKind::Vote, 1, &(7_u64, String::from("seven"), vec![1_u16, 300]), LIMIT)
+        .unwrap()
 }
 
 #[test]
@@ -19,7 +20,7 @@ fn bytes_are_frozen() {
 
 #[test]
 fn what_was_written_is_read() {
-    let read: (u64, String, Vec<u16>) = decode(Kind::Vote, 1, &sample(), LIMIT).unwrap();
+    let read: (u64, String, Vec<u16>) = decode(EnvelopeKind::Vote, 1, &sample(), LIMIT).unwrap();
     assert_eq!(read, (7, String::from("seven"), vec![1, 300]));
 }
 
@@ -30,10 +31,10 @@ fn every_flipped_bit_and_every_truncation_is_an_error() {
         for bit in 0..8 {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1 << bit;
-            let read = decode::<(u64, String, Vec<u16>)>(Kind::Vote, 1, &damaged, LIMIT);
+            let read = decode::<(u64, String, Vec<u16>)>(EnvelopeKind::Vote, 1, &damaged, LIMIT);
             assert!(read.is_err(), "bit {bit} of byte {at}");
         }
-        let read = decode::<(u64, String, Vec<u16>)>(Kind::Vote, 1, &bytes[..at], LIMIT);
+        let read = decode::<(u64, String, Vec<u16>)>(EnvelopeKind::Vote, 1, &bytes[..at], LIMIT);
         assert!(read.is_err(), "cut at {at}");
     }
 }
@@ -43,30 +44,30 @@ fn trailing_bytes_outside_and_inside_are_errors() {
     let mut longer = sample();
     longer.push(0);
     assert_eq!(
-        decode::<(u64, String, Vec<u16>)>(Kind::Vote, 1, &longer, LIMIT),
+        decode::<(u64, String, Vec<u16>)>(EnvelopeKind::Vote, 1, &longer, LIMIT),
         Err(Error::Length { actual: 26, expected: 25 })
     );
-    let inside = decode::<(u64, String)>(Kind::Vote, 1, &sample(), LIMIT);
-    assert!(matches!(inside, Err(Error::Payload { kind: Kind::Vote, .. })), "{inside:?}");
+    let inside = decode::<(u64, String)>(EnvelopeKind::Vote, 1, &sample(), LIMIT);
+    assert!(matches!(inside, Err(Error::Payload { kind: EnvelopeKind::Vote, .. })), "{inside:?}");
 }
 
 #[test]
 fn kind_version_and_limit_are_checked() {
     let bytes = sample();
     assert_eq!(
-        decode::<u64>(Kind::Entry, 1, &bytes, LIMIT),
-        Err(Error::WrongKind { actual: 2, expected: Kind::Entry })
+        decode::<u64>(EnvelopeKind::Entry, 1, &bytes, LIMIT),
+        Err(Error::WrongKind { actual: 2, expected: EnvelopeKind::Entry })
     );
-    let newer = encode(Kind::Vote, 2, &1_u8, LIMIT).unwrap();
+    let newer = encode(EnvelopeKind::Vote, 2, &1_u8, LIMIT).unwrap();
     assert_eq!(
-        decode::<u8>(Kind::Vote, 1, &newer, LIMIT),
-        Err(Error::Version { kind: Kind::Vote, actual: 2, known: 1 })
+        decode::<u8>(EnvelopeKind::Vote, 1, &newer, LIMIT),
+        Err(Error::Version { kind: EnvelopeKind::Vote, actual: 2, known: 1 })
     );
     assert_eq!(
-        decode::<u64>(Kind::Vote, 1, &bytes, 3),
-        Err(Error::TooLong { kind: Kind::Vote, actual: 12, limit: 3 })
+        decode::<u64>(EnvelopeKind::Vote, 1, &bytes, 3),
+        Err(Error::TooLong { kind: EnvelopeKind::Vote, actual: 12, limit: 3 })
     );
-    assert!(matches!(encode(Kind::Vote, 1, &[0_u8; 9], 8), Err(Error::TooLong { .. })));
+    assert!(matches!(encode(EnvelopeKind::Vote, 1, &[0_u8; 9], 8), Err(Error::TooLong { .. })));
 }
 
 #[test]
@@ -78,7 +79,7 @@ fn hostile_length_inside_allocates_nothing() {
     let crc = checksum(&bytes);
     bytes[CRC..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
     assert!(matches!(
-        decode::<Vec<u64>>(Kind::Vote, 1, &bytes, LIMIT),
+        decode::<Vec<u64>>(EnvelopeKind::Vote, 1, &bytes, LIMIT),
         Err(Error::Payload { .. })
     ));
 }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
-pub use image::{AclsImage, Caller};
+pub use image::{AclCaller, AclsImage};
 pub use rules::{ACL_INCLUDE, AclRules};
 
 /// The name of the only resource of type [`ResourceType::Cluster`].

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::ChangeScope;
-use config::schema::{Key, Kind, split_list};
+use config::schema::{SettingKey, SettingKind, split_list};
 use mirror::patterns::PatternSet;
 use protocol::ids::NodeId;
 use protocol::messages::{
@@ -468,7 +468,7 @@ fn edited_list(
     settings: &ExplicitSettings,
 ) -> Result<String, Error> {
     let key = table(kind).iter().find(|key| key.name == name);
-    let Some(key) = key.filter(|key| key.kind == Kind::List) else {
+    let Some(key) = key.filter(|key| key.kind == SettingKind::List) else {
         let verb = if operation == Operation::Append { "APPEND to" } else { "SUBTRACT from" };
         let reason = format!("Can't {verb} key {name} because its type is not LIST.");
         return Err(Error::InvalidConfig { reason });
@@ -487,7 +487,7 @@ fn edited_list(
 }
 
 /// The keys whose types are needed here. Brokers and groups have no lists that change at run time.
-fn table(kind: ResourceKind) -> &'static [Key] {
+fn table(kind: ResourceKind) -> &'static [SettingKey] {
     match kind {
         ResourceKind::Topic => config::topic_keys(),
         ResourceKind::Mirror => config::mirror_keys(),

@@ -15,13 +15,13 @@ use crate::metadata::records::BrokerRegistration;
 /// Places partitions one by one. A rack gets a second replica only when every rack has one. A
 /// fenced broker gets one only if its rack has too few unfenced ones, and never the first.
 #[derive(Debug)]
-pub(crate) struct Placement {
+pub(crate) struct ReplicaPlacer {
     unfenced: Stripe,
     fenced: Stripe,
     random: SplitMix64,
 }
 
-impl Placement {
+impl ReplicaPlacer {
     /// # Errors
     /// No broker is registered, or all are fenced.
     pub(crate) fn new(cluster: &ClusterImage, seed: u64) -> Result<Self, Error> {
@@ -146,7 +146,7 @@ mod tests {
                 Arc::make_mut(&mut cluster.brokers[&NodeId(id)]).rack = Some(rack.to_string());
             }
             let possible = racks.iter().collect::<BTreeSet<_>>().len().min(rf.into());
-            let mut placement = Placement::new(&cluster, seed).unwrap();
+            let mut placement = ReplicaPlacer::new(&cluster, seed).unwrap();
             for _ in 0..13 {
                 let replicas = placement.place(rf.into()).unwrap();
                 let used = replicas.iter().map(|id| &cluster.brokers[id].rack);
@@ -162,7 +162,7 @@ mod tests {
             unfenced in 1i32..6, fenced in 0i32..3, rf in 1i16..9, seed: u64
         ) {
             let cluster = cluster(unfenced, fenced);
-            let mut placement = Placement::new(&cluster, seed).unwrap();
+            let mut placement = ReplicaPlacer::new(&cluster, seed).unwrap();
             if i32::from(rf) > unfenced + fenced {
                 prop_assert!(placement.place(rf).is_err());
                 return Ok(());

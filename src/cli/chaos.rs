@@ -23,7 +23,7 @@ use tools::progress::with_spinner;
 use tools::{say, terminal_width};
 use wording::text::printable;
 
-use self::action::Action;
+use self::action::ChaosAction;
 use self::processes::Processes;
 use crate::additions::chaos_test;
 use crate::logging;
@@ -82,7 +82,7 @@ enum Subcommand {
         record: RecordRef,
     },
     #[command(flatten)]
-    Action(Action),
+    Action(ChaosAction),
     /// Apply random or planned faults, and check the cluster for data loss
     #[command(after_help = help::RUN)]
     Run(run::Arguments),

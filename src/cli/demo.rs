@@ -17,7 +17,7 @@ use tools::interrupt::Interrupt;
 
 use self::narrator::{Detail, Narrator};
 use self::shell::Shell;
-use self::stage::Stage;
+use self::stage::DemoStage;
 use crate::logging;
 
 const EXAMPLES: &str = "\
@@ -83,7 +83,7 @@ async fn run_and_clean_up(arguments: &Arguments) -> Result<()> {
     })?;
     let narrator = Narrator::new(if arguments.verbose { Detail::Output } else { Detail::Story });
     let mut shell = Shell::new(directory.path(), &narrator);
-    let mut stage = Stage::set(directory.path(), &interrupt).await?;
+    let mut stage = DemoStage::set(directory.path(), &interrupt).await?;
     // Ctrl-C also ends the running command, whose failure is then of no interest. So the
     // interrupt comes first in both cases.
     let outcome = if arguments.console {

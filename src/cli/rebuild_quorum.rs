@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use actors::process::rebuild::{Error, Plan, Recovery, Survivor};
+use actors::process::rebuild::{Error, RebuildPlan, Recovery, Survivor};
 use anyhow::{Context, Result, ensure};
 use config::{BrokerConfig, Properties};
 use protocol::ids::NodeId;
@@ -110,8 +110,8 @@ fn confirm() -> Result<()> {
     Ok(())
 }
 
-fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
-    let Plan { cluster_id, generation, .. } = plan;
+fn describe(plan: &RebuildPlan, node: i32, running: &BTreeSet<NodeId>) -> String {
+    let RebuildPlan { cluster_id, generation, .. } = plan;
     let mut lines = vec![format!(
         "Node {node} becomes the only voter of cluster {cluster_id}.\n\
          Rebuilds are numbered: this one puts the cluster in generation {generation}."
@@ -168,7 +168,7 @@ fn describe(plan: &Plan, node: i32, running: &BTreeSet<NodeId>) -> String {
 }
 
 /// Counts the partitions by how they continue, and names those that the node lacks.
-fn partition_lines(plan: &Plan, node: i32) -> Vec<String> {
+fn partition_lines(plan: &RebuildPlan, node: i32) -> Vec<String> {
     let mut groups: BTreeMap<Recovery, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
     for (name, recovery) in &plan.partitions {
         groups

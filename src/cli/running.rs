@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::{env, fs, io};
 
 use anyhow::{Context, Result};
-use embedded::temporary::{self, Owner, TemporaryDir};
+use embedded::temporary::{self, DirectoryOwner, TemporaryDir};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "dev.json";
@@ -35,7 +35,7 @@ pub fn register_dev(dev: &Dev) -> io::Result<TemporaryDir> {
 /// This user's `dev` processes that are ready and have the same `TMPDIR`.
 pub fn devs() -> Result<Vec<Dev>> {
     let parent = env::temp_dir();
-    let running = temporary::list(&parent, Owner::Running)
+    let running = temporary::list(&parent, DirectoryOwner::Running)
         .with_context(|| format!("cannot search {} for a running dev", parent.display()))?;
     let read = |path: &PathBuf| serde_json::from_slice(&fs::read(path.join(FILE)).ok()?).ok();
     let mut devs: Vec<Dev> = running.iter().filter_map(read).collect();

@@ -11,16 +11,16 @@ use client::{Error, Result, upper_snake_case};
 use protocol::batch::{BatchBuilder, RecordBatch};
 
 /// The offset of a record, and its number in the order in which its producer sent it.
-pub type Entry = (i64, u64);
+pub type WorkloadEntry = (i64, u64);
 
 /// What the producer and the consumer of one partition observed.
 #[derive(Debug, Default)]
-pub struct History {
+pub struct WorkloadHistory {
     /// Records with lower numbers were sent. Without an acknowledgement, they may be in the log
     /// once or not at all.
     pub sent: u64,
-    pub acknowledged: Vec<Entry>,
-    pub consumed: Vec<Entry>,
+    pub acknowledged: Vec<WorkloadEntry>,
+    pub consumed: Vec<WorkloadEntry>,
     /// The longest time from the first attempt to write a batch to the next acknowledgement.
     pub longest_outage: Duration,
     /// Failed attempts to write, by error.
@@ -28,12 +28,12 @@ pub struct History {
 }
 
 /// Writes numbered records to one partition with acks=all, and keeps their history.
-pub struct Writer {
+pub struct WorkloadWriter {
     pub topic: Topic,
     pub partition: i32,
     /// Values are padded to this size.
     value_bytes: usize,
-    pub history: History,
+    pub history: WorkloadHistory,
 }
 
 /// Records that are ready to be sent, once or several times.
@@ -42,9 +42,14 @@ pub struct Batch {
     numbers: Range<u64>,
 }
 
-impl Writer {
-    pub fn new(topic: &Topic, partition: i32, value_bytes: usize) -> Writer {
-        Writer { topic: topic.clone(), partition, value_bytes, history: History::default() }
+impl WorkloadWriter {
+    pub fn new(topic: &Topic, partition: i32, value_bytes: usize) -> WorkloadWriter {
+        WorkloadWriter {
+            topic: topic.clone(),
+            partition,
+            value_bytes,
+            history: WorkloadHistory::default(),
+        }
     }
 
     /// Adds the next `count` records to an empty batch.
@@ -81,7 +86,7 @@ pub async fn read_back(
     partition: i32,
     value_bytes: usize,
     end_min: i64,
-) -> Result<Vec<Entry>> {
+) -> Result<Vec<WorkloadEntry>> {
     let end = topic.end(partition, Isolation::Uncommitted).await?.max(end_min);
     let range = topic.start(partition).await?..end;
     let mut reader = PartitionReader::new(topic, partition, range, Isolation::Uncommitted);
@@ -93,8 +98,8 @@ pub async fn read_back(
 }
 
 /// The records of a batch. One that is damaged or foreign yields a number that is never sent.
-pub fn entries(partition: i32, value_bytes: usize, batch: &RecordBatch) -> Vec<Entry> {
-    let decode = || -> Option<Vec<Entry>> {
+pub fn entries(partition: i32, value_bytes: usize, batch: &RecordBatch) -> Vec<WorkloadEntry> {
+    let decode = || -> Option<Vec<WorkloadEntry>> {
         batch.verify_crc().ok()?;
         let entries = batch.records().ok()?.map(|record| {
             let record = record.ok()?;

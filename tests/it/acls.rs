@@ -18,7 +18,7 @@ use actors::request::broker::Broker;
 use actors::request::context::RequestContext;
 use actors::request::listener_purpose::ListenerPurpose;
 use actors::request::session::Session;
-use actors::request::started::Reply;
+use actors::request::started::ClientReply;
 use bytes::BytesMut;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
@@ -120,7 +120,7 @@ async fn call(caller: &RequestContext, version: i16, request: Request) -> Option
     request.encode(version, &mut bytes).unwrap();
     let request = Request::decode(api, version, &mut Reader::new(bytes.split())).unwrap();
     let started = api::begin(caller.with_request(version, None), request).await;
-    let Reply::Response(response) = started.finish().await else { return None };
+    let ClientReply::Response(response) = started.finish().await else { return None };
     response.encode(version, &mut bytes).unwrap();
     Some(Response::decode(api, version, &mut Reader::new(bytes)).unwrap())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use actors::host::controller_client::{Forwarding, forward};
+use actors::host::controller_client::{ForwardingInfo, forward};
 use actors::runtime::entropy::Entropy;
 use bytes::Bytes;
 use config::schema::Function;
@@ -186,7 +186,7 @@ impl Bench<'_> {
 
     async fn forward(&self, request: impl Into<Request>) -> Response {
         let node = self.client.any_node().await;
-        Box::pin(forward(&node.host, Forwarding::default(), &request.into())).await.unwrap()
+        Box::pin(forward(&node.host, ForwardingInfo::default(), &request.into())).await.unwrap()
     }
 
     async fn produce(&self, topic: &str, batch: Bytes) -> ErrorCode {

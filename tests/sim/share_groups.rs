@@ -8,7 +8,7 @@ use std::time::Duration;
 use actors::coordinators::share_states;
 use actors::runtime::entropy::Entropy;
 use chaos_api::Command;
-use coordinator::shares::{Operation, ShareKey, ShareResult};
+use coordinator::shares::{ShareKey, ShareOperation, ShareResult};
 use protocol::ids::NodeId;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
@@ -187,7 +187,7 @@ impl Queue {
         let node = admin.any_node().await;
         let topic_id = partition_id(&node, TOPIC, 0).topic_id.0;
         let key = ShareKey { group: "workers".into(), topic_id, partition: 0 };
-        let initialize = Operation::Initialize { state_epoch: 1, start_offset: 0 };
+        let initialize = ShareOperation::Initialize { state_epoch: 1, start_offset: 0 };
         share_states::call(&node.shards, &key, initialize).await.unwrap();
         Queue { admin, key, ledger: Arc::default(), members: JoinSet::new() }
     }
@@ -201,7 +201,7 @@ impl Queue {
         }
     }
 
-    async fn call(&self, operation: Operation) -> ShareResult {
+    async fn call(&self, operation: ShareOperation) -> ShareResult {
         share_states::call(&self.admin.any_node().await.shards, &self.key, operation).await
     }
 
@@ -235,7 +235,8 @@ impl Queue {
             };
             let mut log = check::read(&node, TOPIC, 0).split_off(&view.log_start().0);
             let end = log.keys().last().unwrap() + 1;
-            let state = share_states::call(&node.shards, &self.key, Operation::Summarize).await;
+            let state =
+                share_states::call(&node.shards, &self.key, ShareOperation::Summarize).await;
             if state.is_ok_and(|state| state.start_offset == end) {
                 self.members.shutdown().await;
                 log.retain(|_, value| !self.ledger.lock().unwrap().processed.contains(value));
@@ -335,8 +336,8 @@ fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
     });
 }
 
-fn reset(start_offset: i64) -> Operation {
-    Operation::Initialize { state_epoch: -1, start_offset }
+fn reset(start_offset: i64) -> ShareOperation {
+    ShareOperation::Initialize { state_epoch: -1, start_offset }
 }
 
 #[test]
@@ -363,7 +364,7 @@ fn new_members_repeat_a_finished_topic_after_its_share_state_was_deleted() {
             queue.ledger = Arc::default();
             queue.start_members(simulation);
             queue.drain().await;
-            queue.call(Operation::Delete).await.unwrap();
+            queue.call(ShareOperation::Delete).await.unwrap();
             queue.call(reset(0)).await.unwrap();
         }
     });
@@ -380,7 +381,7 @@ fn pruned_share_state_survives_a_power_cut() {
         simulation.crash(&[node], Crash::PowerCut).await;
         simulation.restart(node).await;
         queue.admin.wait_for_topic(raft::SHARE_GROUP_STATE, 1).await;
-        assert_eq!(queue.call(Operation::Summarize).await.unwrap().start_offset, 7);
+        assert_eq!(queue.call(ShareOperation::Summarize).await.unwrap().start_offset, 7);
         trace.end();
         simulation.end().await;
     });
@@ -391,7 +392,7 @@ fn missing_share_state_is_reported_until_the_group_is_reset() {
     run(1, async |simulation| {
         let mut queue = Queue::create(simulation, 3, "2").await;
         queue.write_for(1).await;
-        queue.call(Operation::Delete).await.unwrap();
+        queue.call(ShareOperation::Delete).await.unwrap();
         queue.fetch_once().await;
         let data = queue.fetch_once().await;
         assert!(data.error_code != 0 && data.error_message.unwrap().contains("reset"));
@@ -406,7 +407,7 @@ fn share_state_is_empty_before_its_topic_exists() {
     run(1, async |simulation| {
         let node = client(simulation, "admin").any_node().await;
         let key = ShareKey { group: "workers".into(), topic_id: Default::default(), partition: 0 };
-        for operation in [Operation::Summarize, Operation::Delete] {
+        for operation in [ShareOperation::Summarize, ShareOperation::Delete] {
             let state = share_states::call(&node.shards, &key, operation).await;
             assert_eq!(state.map(|state| state.start_offset), Ok(-1));
         }

@@ -17,7 +17,7 @@ use crate::harness::clients::client::Client;
 use crate::harness::faults::nemesis::{self, Options};
 use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Simulation, in_virtual_time};
-use application::{Application, Outcome, Transaction};
+use application::{Application, AttemptOutcome, Transaction};
 use consumer::Consumer;
 
 const TOPIC: &str = crate::harness::mirroring::site::TOPIC;
@@ -95,12 +95,14 @@ fn compare(histories: &[Vec<Transaction>], read: &[Vec<String>]) -> Result<usize
             let seen: BTreeSet<_> = found.iter().map(Option::is_some).collect();
             match (transaction.outcome, seen.into_iter().collect::<Vec<_>>().as_slice()) {
                 (_, [false, true]) => return Err(format!("torn: {transaction:?} at {found:?}")),
-                (Outcome::Aborted, [true]) => {
+                (AttemptOutcome::Aborted, [true]) => {
                     return Err(format!("aborted read: {transaction:?}"));
                 }
-                (Outcome::Committed, [false]) => return Err(format!("lost: {transaction:?}")),
-                (Outcome::Committed, _) => committed += 1,
-                (Outcome::Aborted, _) => {}
+                (AttemptOutcome::Committed, [false]) => {
+                    return Err(format!("lost: {transaction:?}"));
+                }
+                (AttemptOutcome::Committed, _) => committed += 1,
+                (AttemptOutcome::Aborted, _) => {}
             }
             for (partition, position) in found.into_iter().flatten() {
                 if last_positions.insert(partition, position) > Some(position) {
@@ -144,8 +146,8 @@ fn checker_detects_aborted_reads_and_lost_and_torn_transactions() {
         let read: Vec<_> = read.iter().map(|value| vec![(*value).to_owned()]).collect();
         compare(&[history], &read).map_err(|why| why.split(':').next().unwrap().to_owned())
     };
-    assert_eq!(check(Outcome::Committed, &["a", "b"]), Ok(1));
-    assert_eq!(check(Outcome::Committed, &["a"]), Err("torn".into()));
-    assert_eq!(check(Outcome::Committed, &[]), Err("lost".into()));
-    assert_eq!(check(Outcome::Aborted, &["a", "b"]), Err("aborted read".into()));
+    assert_eq!(check(AttemptOutcome::Committed, &["a", "b"]), Ok(1));
+    assert_eq!(check(AttemptOutcome::Committed, &["a"]), Err("torn".into()));
+    assert_eq!(check(AttemptOutcome::Committed, &[]), Err("lost".into()));
+    assert_eq!(check(AttemptOutcome::Aborted, &["a", "b"]), Err("aborted read".into()));
 }

@@ -21,7 +21,7 @@ const LARGER_TYPES: [(&str, usize); 9] = [
     ("Groups", 12),
     ("Admin", 11),
     ("PartitionLog", 10),
-    ("Writer", 10),
+    ("LogWriter", 10),
     ("ReadView", 9),
 ];
 

@@ -18,7 +18,7 @@ use raft::{MetadataImage, MirrorName, TopicImage};
 
 use super::{forward, refuse};
 use crate::api::mirrors::admin_listener;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::typed;
 use crate::mirrors::standby::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
@@ -147,7 +147,7 @@ async fn delete_copies(
     let topics = copies.iter().map(|copy| DeleteTopicState { name: None, topic_id: copy.id.0 });
     let request =
         DeleteTopicsRequest { topics: topics.collect(), timeout_ms, ..Default::default() }.into();
-    let forwarding = Forwarding { for_mirror: true, ..context.forwarding() };
+    let forwarding = ForwardingInfo { for_mirror: true, ..context.forwarding() };
     let outcome = controller_client::forward(&context.broker.host, forwarding, &request).await;
     let repeated: DeleteTopicsResponse =
         outcome.and_then(typed).unwrap_or_else(|error| refuse(context, &request, &error));

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use config::schema::{Key, split_list};
+use config::schema::{SettingKey, split_list};
 use config::standby::{MIRROR_WRITES, TRANSACTIONAL_IDS};
 use config::{BOOTSTRAP_PORT, QUOTAS_INCLUDE};
 use mirror::patterns::PatternSet;
@@ -29,7 +29,7 @@ use crate::api::configs::DELETE;
 use crate::api::configs::refusals::refuse_repeated;
 use crate::api::standby;
 use crate::limits::log_limit::Shortened;
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 
 const TOPICS_INCLUDE: &str = "mirror.topics.include";
 const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
@@ -68,7 +68,7 @@ pub(crate) struct CommandRefusal {
 }
 
 /// Checks the settings of a new mirror. It copies no offsets unless the caller could commit them.
-pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> Divided {
+pub(crate) fn create(access: &CallerAccess<'_>, mut request: CreateMirrorRequest) -> Divided {
     let given = request
         .config
         .iter()
@@ -91,7 +91,7 @@ pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> D
 }
 
 /// A note for the creator of a mirror that copies no offsets, if missing permissions may be why.
-pub(crate) fn groups_note(access: &Access<'_>, mirror: &str) -> Option<String> {
+pub(crate) fn groups_note(access: &CallerAccess<'_>, mirror: &str) -> Option<String> {
     let image = access.image();
     let is_empty =
         list(image.configs.settings(ResourceKind::Mirror, mirror), GROUPS_INCLUDE).is_empty();
@@ -104,43 +104,55 @@ pub(crate) fn groups_note(access: &Access<'_>, mirror: &str) -> Option<String> {
 }
 
 /// Checks a start with our options.
-pub(crate) fn start(access: &Access<'_>, request: StartMirroringRequest) -> Divided {
+pub(crate) fn start(access: &CallerAccess<'_>, request: StartMirroringRequest) -> Divided {
     let checked = check_start(access, &request);
     all_or_nothing(request.into(), checked)
 }
 
 /// Checks the start of KIP-1279.
-pub(crate) fn standard_start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> Divided {
+pub(crate) fn standard_start(
+    access: &CallerAccess<'_>,
+    request: StartMirrorTopicsRequest,
+) -> Divided {
     let checked = check_start(access, &request.clone().into());
     all_or_nothing(request.into(), checked)
 }
 
 /// A preview needs the same permissions as the start.
-pub(crate) fn preview_start(access: &Access<'_>, request: PreviewMirrorStartRequest) -> Divided {
+pub(crate) fn preview_start(
+    access: &CallerAccess<'_>,
+    request: PreviewMirrorStartRequest,
+) -> Divided {
     let checked = check_start(access, &request.to_start());
     all_or_nothing(request.into(), checked)
 }
 
 /// Checks a stop with our options.
-pub(crate) fn stop(access: &Access<'_>, request: StopMirroringRequest) -> Divided {
+pub(crate) fn stop(access: &CallerAccess<'_>, request: StopMirroringRequest) -> Divided {
     let checked = check_stop(access, &request);
     all_or_nothing(request.into(), checked)
 }
 
 /// Checks the stop of KIP-1279.
-pub(crate) fn standard_stop(access: &Access<'_>, request: StopMirrorTopicsRequest) -> Divided {
+pub(crate) fn standard_stop(
+    access: &CallerAccess<'_>,
+    request: StopMirrorTopicsRequest,
+) -> Divided {
     let checked = check_stop(access, &request.clone().into());
     all_or_nothing(request.into(), checked)
 }
 
 /// A preview needs the same permissions as the stop.
-pub(crate) fn preview_stop(access: &Access<'_>, request: PreviewMirrorStopRequest) -> Divided {
+pub(crate) fn preview_stop(
+    access: &CallerAccess<'_>,
+    request: PreviewMirrorStopRequest,
+) -> Divided {
     let checked = check_stop(access, &request.to_stop());
     all_or_nothing(request.into(), checked)
 }
 
 /// A drain needs the same permissions as the stop that follows it.
-pub(crate) fn lease_drain(access: &Access<'_>, request: LeaseMirrorDrainRequest) -> Divided {
+pub(crate) fn lease_drain(access: &CallerAccess<'_>, request: LeaseMirrorDrainRequest) -> Divided {
     let checked = check_stop(access, &request.to_stop());
     all_or_nothing(request.into(), checked)
 }
@@ -148,7 +160,7 @@ pub(crate) fn lease_drain(access: &Access<'_>, request: LeaseMirrorDrainRequest)
 /// Checks the topics and patterns of a start. The controller checks each topic that the patterns
 /// match now, by its name.
 fn check_start(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     request: &StartMirroringRequest,
 ) -> Result<(), CommandRefusal> {
     let image = access.image();
@@ -165,14 +177,17 @@ fn check_start(
 }
 
 /// Checks the topics that the patterns of a stop match, and its redirect.
-fn check_stop(access: &Access<'_>, request: &StopMirroringRequest) -> Result<(), CommandRefusal> {
+fn check_stop(
+    access: &CallerAccess<'_>,
+    request: &StopMirroringRequest,
+) -> Result<(), CommandRefusal> {
     let mirror = &request.mirror_name;
     check_stop_patterns(access, mirror, &request.patterns, TopicImage::is_opened_by_stop)?;
     check_redirect(access, mirror, request.redirect_clients)
 }
 
 /// Checks the deletion of a mirror whose topics may still wait for their ACLs.
-pub(crate) fn delete(access: &Access<'_>, request: DeleteMirrorRequest) -> Divided {
+pub(crate) fn delete(access: &CallerAccess<'_>, request: DeleteMirrorRequest) -> Divided {
     let awaits_acls = access.image().acls.pending_topics(&request.mirror_name).next().is_some();
     let checked = if awaits_acls {
         check_admin(access, "Topics would become readable without the source's ACLs.")
@@ -183,7 +198,7 @@ pub(crate) fn delete(access: &Access<'_>, request: DeleteMirrorRequest) -> Divid
 }
 
 /// For a command whose rule is enough.
-pub(crate) fn nothing(_: &Access<'_>, request: impl Into<Request>) -> Divided {
+pub(crate) fn nothing(_: &CallerAccess<'_>, request: impl Into<Request>) -> Divided {
     (Some(request.into()), None)
 }
 
@@ -197,7 +212,7 @@ pub(crate) fn all_or_nothing(request: Request, checked: Result<(), CommandRefusa
 
 /// Checks the new settings of each mirror.
 pub(crate) fn alter_configs(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     mut request: IncrementalAlterConfigsRequest,
 ) -> Divided {
     let responses = refuse_repeated(&mut request.resources);
@@ -221,7 +236,7 @@ pub(crate) fn alter_configs(
 }
 
 fn check_resource(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     resource: &mut AlterConfigsResource,
 ) -> Result<(), CommandRefusal> {
     if resource.resource_type != ResourceKind::Mirror.code() {
@@ -259,7 +274,7 @@ fn check_resource(
 
 /// A change of a mirror's settings.
 struct Change<'a> {
-    access: &'a Access<'a>,
+    access: &'a CallerAccess<'a>,
     mirror: &'a str,
     before: &'a ExplicitSettings,
     after: &'a ExplicitSettings,
@@ -371,18 +386,18 @@ impl Change<'_> {
         self.named_keys().any(|key| config::is_connection_setting(key.name))
     }
 
-    fn named_keys(&self) -> impl Iterator<Item = &'static Key> {
+    fn named_keys(&self) -> impl Iterator<Item = &'static SettingKey> {
         config::mirror_keys().iter().filter(|key| self.named.contains(key.name))
     }
 
-    fn unnamed_keys(&self) -> impl Iterator<Item = &'static Key> {
+    fn unnamed_keys(&self) -> impl Iterator<Item = &'static SettingKey> {
         config::mirror_keys().iter().filter(|key| !self.named.contains(key.name))
     }
 }
 
 /// Whoever starts a topic may own its source, and so decides which records it gets.
 pub(crate) fn check_writes<'a>(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     mut topics: impl Iterator<Item = &'a str>,
 ) -> Result<(), CommandRefusal> {
     if access.allows_on_cluster(Operation::Alter) {
@@ -400,7 +415,7 @@ pub(crate) fn check_writes<'a>(
 
 /// Whether the caller could commit offsets for each group that the settings may include. A pattern
 /// counts as all groups unless it is a name, or a prefix and `.*`.
-fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool {
+fn may_commit_offsets(access: &CallerAccess<'_>, settings: &ExplicitSettings) -> bool {
     let operation = Operation::Read;
     let of = ResourceType::Group;
     let literal = |text: &str| {
@@ -419,7 +434,7 @@ fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool 
 }
 
 /// Checks ALTER on the cluster, which is needed for this reason.
-pub(crate) fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), CommandRefusal> {
+pub(crate) fn check_admin(access: &CallerAccess<'_>, reason: &str) -> Result<(), CommandRefusal> {
     access.check_cluster(Operation::Alter).map_err(|denial| CommandRefusal {
         code: denial.code().code(),
         message: format!("{denial} {reason}"),
@@ -428,7 +443,7 @@ pub(crate) fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), Comma
 
 /// A redirect moves the clients of all topics of the mirror, whichever the command names.
 fn check_redirect(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     mirror: &str,
     redirects: bool,
 ) -> Result<(), CommandRefusal> {
@@ -447,7 +462,7 @@ fn check_redirect(
 
 /// Checks the permission to stop each affected topic of a mirror that a pattern matches.
 fn check_stop_patterns(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     mirror: &str,
     patterns: &[String],
     is_affected: impl Fn(&TopicImage) -> bool,
@@ -471,12 +486,12 @@ fn check_stop_patterns(
 }
 
 /// A file or a URL.
-fn is_location(key: &Key) -> bool {
+fn is_location(key: &SettingKey) -> bool {
     key.name.ends_with(".location") || key.name.ends_with(".url")
 }
 
 /// Part of what the mirror logs in with.
-fn is_secret(key: &Key) -> bool {
+fn is_secret(key: &SettingKey) -> bool {
     key.name == "ssl.keystore.location"
         || (key.is_sensitive() && !key.name.starts_with("ssl.truststore."))
 }

@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::listener_view::controller_endpoints;
 use crate::api::admin;
 use crate::host::Host;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::request::context::RequestContext;
 use crate::runtime::clock::millis;
 
@@ -77,7 +77,7 @@ pub(crate) async fn wait_until_applied(host: &Arc<Host>) -> bool {
 /// The state of the metadata log according to the leader of the quorum.
 async fn leaders_view(host: &Arc<Host>) -> Option<PartitionData> {
     let request = DescribeQuorumRequest::default().into();
-    let response = controller_client::forward(host, Forwarding::default(), &request).await;
+    let response = controller_client::forward(host, ForwardingInfo::default(), &request).await;
     DescribeQuorumResponse::try_from(response.ok()?).ok()?.topics.pop()?.partitions.pop()
 }
 

@@ -22,7 +22,7 @@ use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
 use crate::api::{admin, standby};
 use crate::coordinators::locate::automatic_topic;
-use crate::request::access::{Access, Denial};
+use crate::request::access::{CallerAccess, Denial};
 use crate::request::context::RequestContext;
 
 /// First version that can request topics by id.
@@ -122,7 +122,7 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
 /// Checks the permissions to a requested topic; `creates` says whether a missing one would be
 /// created.
 fn check(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     image: &MetadataImage,
     topic: &TopicKey,
     creates: bool,

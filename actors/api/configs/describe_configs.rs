@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{Described, DynamicConfig, Source};
+use config::{Described, DynamicConfig, SettingSource};
 use mirror::names::name_fault;
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -73,7 +73,7 @@ pub fn is_listed(resource_type: i8, setting: &Described) -> bool {
         Some(ResourceKind::Mirror) => setting.value.is_some(),
         // MirrorMaker 2 can pass defaults on to Kafka, which refuses all if it does not know one.
         Some(ResourceKind::Topic) => {
-            !setting.name.starts_with("mirror.") || setting.source != Source::Default
+            !setting.name.starts_with("mirror.") || setting.source != SettingSource::Default
         }
         Some(ResourceKind::Broker | ResourceKind::Group | ResourceKind::ClientMetrics) | None => {
             true
@@ -150,7 +150,7 @@ fn all_brokers(context: &RequestContext, image: &MetadataImage) -> Result<Vec<De
     let broker = broker
         .map_err(|error| Error::with_message(ErrorCode::InvalidConfig, error.to_string()))?;
     let described = config::describe_broker(&broker).into_iter();
-    Ok(described.filter(|one| one.source == Source::DynamicDefaultBroker).collect())
+    Ok(described.filter(|one| one.source == SettingSource::DynamicDefaultBroker).collect())
 }
 
 /// Approximate size of a config entry in the response.

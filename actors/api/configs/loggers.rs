@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use config::schema::Kind;
-use config::{Described, Source};
+use config::schema::SettingKind;
+use config::{Described, SettingSource};
 use protocol::error_code::ErrorCode;
 use protocol::messages::IncrementalAlterConfigsRequest;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -24,10 +24,10 @@ pub(crate) fn describe(context: &RequestContext, node: &str) -> Result<Vec<Descr
     let described = loggers.map(|(logger, level)| Described {
         name: logger.into(),
         value: Some(level.to_owned()),
-        source: Source::DynamicBrokerLogger,
+        source: SettingSource::DynamicBrokerLogger,
         read_only: false,
         sensitive: false,
-        kind: Kind::String,
+        kind: SettingKind::String,
         documentation: "The log level of all nodes in this process. A restart resets it.",
         synonyms: Vec::new(),
     });

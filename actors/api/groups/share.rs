@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use coordinator::groups::{GroupKind, ShareCommand};
-use coordinator::shares::{Operation, ShareKey};
+use coordinator::shares::{ShareKey, ShareOperation};
 use coordinator::{GroupCommand, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::share_group_describe_response::DescribedGroup;
@@ -78,7 +78,7 @@ pub(super) async fn initialize_state(
                 partition: requested.partition,
             };
             partitions.push((key.topic_id, key.partition));
-            calls.push((key, Operation::initialize(requested)));
+            calls.push((key, ShareOperation::initialize(requested)));
         }
     }
     let results = share_states::call_all(&context.broker.shards, calls).await;
@@ -106,7 +106,7 @@ pub(super) async fn delete_state(
                 topic_id: topic.topic_id,
                 partition: requested.partition,
             };
-            calls.push((key, Operation::Delete));
+            calls.push((key, ShareOperation::Delete));
         }
     }
     for result in share_states::call_all(&context.broker.shards, calls).await {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use coordinator::GroupResponse;
 use coordinator::groups::{GroupKind, ShareCommand};
-use coordinator::shares::{Operation, ShareKey};
+use coordinator::shares::{ShareKey, ShareOperation};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;
 use protocol::messages::alter_share_group_offsets_response::{
@@ -179,7 +179,8 @@ async fn fill_in_offsets(
     includes_origins: bool,
 ) {
     let host = &context.broker.host;
-    let calls = lookups.iter().map(|lookup| (lookup.key.clone(), Operation::Summarize)).collect();
+    let calls =
+        lookups.iter().map(|lookup| (lookup.key.clone(), ShareOperation::Summarize)).collect();
     let states = share_states::call_all(&context.broker.shards, calls).await;
     let ids = lookups.iter().map(|lookup| lookup.key.id()).collect();
     let ends = leader_offsets::query(host, &host.image(), &ids, LATEST).await;

@@ -26,7 +26,7 @@ use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
-use self::rows::{Rows, row_of, stored_row};
+use self::rows::{DescribedRows, row_of, stored_row};
 use super::{source_ends, topic_notes, write_gaps};
 use crate::api::standby;
 use crate::coordinators::{locate, mirror_states};
@@ -161,7 +161,11 @@ fn overviews_here<'a>(
 }
 
 /// The rows of the partitions that this node leads.
-pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[String]) -> Rows {
+pub async fn led_here(
+    broker: &Arc<Broker>,
+    image: &MetadataImage,
+    mirrors: &[String],
+) -> DescribedRows {
     let me = broker.host.node_id();
     let mut reports = Vec::new();
     for mirror in mirrors {
@@ -384,7 +388,7 @@ async fn query_brokers(
     image: &MetadataImage,
     mirrors: &[String],
     options: &DescribeMirrorDetailsRequest,
-) -> (Rows, Overviews) {
+) -> (DescribedRows, Overviews) {
     let leaders = mirrors
         .iter()
         .flat_map(|mirror| image.mirror_topics(mirror))
@@ -395,7 +399,7 @@ async fn query_brokers(
     let brokers: BTreeSet<NodeId> = leaders.chain(coordinators).collect();
     let responses =
         brokers.into_iter().map(|node| query_broker(broker, image, mirrors, options, node));
-    let mut rows = Rows::new();
+    let mut rows = DescribedRows::new();
     let mut overviews = Overviews::new();
     for (broker_rows, broker_overviews) in join_all(responses).await {
         rows.extend(broker_rows);
@@ -410,7 +414,7 @@ async fn query_broker(
     mirrors: &[String],
     options: &DescribeMirrorDetailsRequest,
     node: NodeId,
-) -> (Rows, Overviews) {
+) -> (DescribedRows, Overviews) {
     if node == broker.host.node_id() {
         source_ends::refresh(broker, image, mirrors, options.only_protection).await;
         // The caller adds this node's overviews of mirrors that have none.
@@ -434,11 +438,11 @@ async fn query_broker(
         Ok(Response::DescribeMirrorDetails(response)) => flat(response),
         Ok(other) => {
             tracing::error!(%node, key = ?other.api_key(), "an unexpected response type");
-            (Rows::new(), Overviews::new())
+            (DescribedRows::new(), Overviews::new())
         }
         Err(error) => {
             tracing::debug!(%node, %error, "a broker did not describe its partitions");
-            (Rows::new(), Overviews::new())
+            (DescribedRows::new(), Overviews::new())
         }
     }
 }
@@ -449,9 +453,9 @@ async fn complete(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    mut rows: Rows,
+    mut rows: DescribedRows,
     includes: impl Fn(Option<NodeId>) -> bool,
-) -> Rows {
+) -> DescribedRows {
     // Another broker's image may have partitions that this one lacks.
     rows.retain(|(mirror, topic, index), _| {
         let Some(topic) = image.topics.by_name(topic) else { return false };
@@ -514,8 +518,8 @@ fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
     row.state != MirroringState::Unknown.name() && row.state != MirroringState::Stopped.name()
 }
 
-fn flat(response: DescribeMirrorDetailsResponse) -> (Rows, Overviews) {
-    let mut rows = Rows::new();
+fn flat(response: DescribeMirrorDetailsResponse) -> (DescribedRows, Overviews) {
+    let mut rows = DescribedRows::new();
     let mut overviews = Overviews::new();
     for DescribedMirror { mirror_name, problems, syncs, mut topics, .. } in response.mirrors {
         for topic in &mut topics {
@@ -533,7 +537,11 @@ fn flat(response: DescribeMirrorDetailsResponse) -> (Rows, Overviews) {
     (rows, overviews)
 }
 
-fn nested(mirrors: &[String], rows: Rows, mut overviews: Overviews) -> Vec<DescribedMirror> {
+fn nested(
+    mirrors: &[String],
+    rows: DescribedRows,
+    mut overviews: Overviews,
+) -> Vec<DescribedMirror> {
     let mut nested: BTreeMap<&String, DescribedMirror> = mirrors
         .iter()
         .map(|name| {

@@ -33,7 +33,7 @@ use self::position::StartRanges;
 use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::typed;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::source::loops;
@@ -233,7 +233,7 @@ async fn forward(
     topic_configs: Vec<TopicConfigs>,
     purpose: Purpose,
 ) -> Result<Vec<MirrorTopicResult>, StartError> {
-    let forwarding = Forwarding { topic_configs, ..context.forwarding() };
+    let forwarding = ForwardingInfo { topic_configs, ..context.forwarding() };
     let request = match purpose {
         Purpose::Start => Request::from(part),
         Purpose::Preview => Request::from(part.into_preview()),

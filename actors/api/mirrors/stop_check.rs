@@ -157,12 +157,16 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         removals.errors.dedup();
         removals
     };
-    broker.host.mirror_permits.record_counts.run(net::Owner::Process, read).await.unwrap_or_else(
-        || StopRemovals {
+    broker
+        .host
+        .mirror_permits
+        .record_counts
+        .run(net::BudgetOwner::Process, read)
+        .await
+        .unwrap_or_else(|| StopRemovals {
             errors: vec![Problem::CountInterrupted.encode()],
             ..StopRemovals::default()
-        },
-    )
+        })
 }
 
 async fn led_partition(

@@ -3,10 +3,10 @@
 use mirror::problem::Permission;
 use raft::acl::{Operation, ResourceType};
 
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 
 /// Whether the caller has a permission that it needs to see a name.
-pub fn is_allowed(access: &Access<'_>, mirror: &str, permission: Permission<'_>) -> bool {
+pub fn is_allowed(access: &CallerAccess<'_>, mirror: &str, permission: Permission<'_>) -> bool {
     let describes = |kind, name| access.allows(Operation::Describe, kind, name);
     match permission {
         Permission::AlterMirror => {

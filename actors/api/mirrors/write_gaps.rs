@@ -10,7 +10,7 @@ use raft::MetadataImage;
 use storage::{ReadMode, ReadView};
 use tokio::time::Instant;
 
-use super::describe::rows::Rows;
+use super::describe::rows::DescribedRows;
 use crate::request::broker::Broker;
 
 /// These count however old they are: few enough to forget how a busy topic once began.
@@ -26,7 +26,12 @@ const STEP_MS: i64 = 250;
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Sets the longest gap in the rows of `topics` that this broker leads, if their logs can be read.
-pub async fn add(broker: &Broker, image: &MetadataImage, topics: &[String], rows: &mut Rows) {
+pub async fn add(
+    broker: &Broker,
+    image: &MetadataImage,
+    topics: &[String],
+    rows: &mut DescribedRows,
+) {
     let topics: BTreeSet<&String> = topics.iter().collect();
     let until = Instant::now() + TIME_MAX;
     for ((_, topic, partition), row) in rows {
@@ -47,7 +52,7 @@ pub async fn add(broker: &Broker, image: &MetadataImage, topics: &[String], rows
             .host
             .mirror_permits
             .record_counts
-            .run(net::Owner::Process, move || latest(&view, end));
+            .run(net::BudgetOwner::Process, move || latest(&view, end));
         match tokio::time::timeout_at(until, reading).await {
             Ok(Some(Ok(batches))) => row.write_gap_ms = longest_gap_ms(&batches),
             Ok(Some(Err(error))) => tracing::debug!(topic, %error, "a log could not be read"),

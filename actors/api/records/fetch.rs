@@ -27,10 +27,10 @@ use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::standby;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::partition::waiters::MovedPartitions;
-use crate::request::access::{Access, Denial};
+use crate::request::access::{CallerAccess, Denial};
 use crate::request::context::RequestContext;
 use crate::request::fetch_session_cache::{
-    Continuation, DuePartition, FetchSpec, FollowerFetcher, PartitionRef, Session,
+    CachedSession, Continuation, DuePartition, FetchSpec, FollowerFetcher, PartitionRef,
     SessionPartition, TopicRef,
 };
 use crate::request::throttle::FetchQuota;
@@ -264,7 +264,7 @@ fn replica_of(
 
 fn refuse_all(context: &RequestContext, request: FetchRequest, code: ErrorCode) -> FetchResponse {
     let by_id = context.version >= TOPIC_IDS_FROM;
-    let mut session = Session::new(by_id, partitions_of(request, by_id));
+    let mut session = CachedSession::new(by_id, partitions_of(request, by_id));
     let mut reads = Reads::default();
     for due in session.due() {
         let partition = due.partition.partition.partition;
@@ -311,7 +311,7 @@ fn open_session(
     context: &RequestContext,
     follower: Option<FollowerFetcher>,
     request: FetchRequest,
-) -> Result<(SessionKind, Arc<Mutex<Session>>), ErrorCode> {
+) -> Result<(SessionKind, Arc<Mutex<CachedSession>>), ErrorCode> {
     let sessions = &context.broker.fetch_sessions;
     let by_id = context.version >= TOPIC_IDS_FROM;
     let id = request.session_id;
@@ -326,7 +326,7 @@ fn open_session(
         if is_own {
             sessions.close(id);
         }
-        let mut session = Session::new(by_id, changed);
+        let mut session = CachedSession::new(by_id, changed);
         session.owner = Arc::clone(&context.session.principal);
         session.last_request().set(now);
         let is_kept = epoch == 0 && !session.is_empty();
@@ -424,7 +424,7 @@ fn forgotten(request: &FetchRequest, by_id: bool) -> Vec<PartitionRef> {
 /// that it does not exist.
 fn resolve(
     image: &MetadataImage,
-    consumer: Option<&Access<'_>>,
+    consumer: Option<&CallerAccess<'_>>,
     partition: &PartitionRef,
 ) -> Result<TopicIdPartition, ErrorCode> {
     let (topic_id, name) = match &partition.topic {
@@ -450,7 +450,7 @@ fn resolve(
 async fn read_all(
     context: &RequestContext,
     options: &ReadOptions,
-    session: &Mutex<Session>,
+    session: &Mutex<CachedSession>,
     partitions: Vec<DuePartition>,
     subscribes: bool,
     reads: &mut Reads,
@@ -496,7 +496,7 @@ fn respond(
     context: &RequestContext,
     follower: Option<FollowerFetcher>,
     kind: SessionKind,
-    session: Arc<Mutex<Session>>,
+    session: Arc<Mutex<CachedSession>>,
     reads: Reads,
 ) -> FetchResponse {
     let mut response = FetchResponse::default();

@@ -31,11 +31,11 @@ use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::api::standby;
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::{APPEND_BYTES_MIN, AppendPermit};
-use crate::partition::standby::{Caller, OriginalBatch};
+use crate::partition::standby::{OriginalBatch, ProduceCaller};
 use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
-use crate::request::started::{Reply, StartedRequest};
+use crate::request::started::{ClientReply, StartedRequest};
 use transactional::TransactionalBatch;
 use validation::Validation;
 
@@ -75,7 +75,7 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
     StartedRequest::later(async move {
         let response = gather(topics, timeout, &context).await;
         if wants_response {
-            return Reply::Response(response.into());
+            return ClientReply::Response(response.into());
         }
         // There is no response for the error: as in Kafka, a refused write closes the connection.
         let refused = response
@@ -83,13 +83,17 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
             .iter()
             .flat_map(|topic| &topic.partition_responses)
             .any(|partition| partition.error_code != 0);
-        if refused { Reply::Close } else { Reply::Nothing }
+        if refused { ClientReply::Close } else { ClientReply::Nothing }
     })
 }
 
 /// A request for a mirror topic may be held. It is charged as a whole, because each of its batches
 /// keeps the request's frame in memory.
-fn caller_of(context: &RequestContext, image: &MetadataImage, request: &ProduceRequest) -> Caller {
+fn caller_of(
+    context: &RequestContext,
+    image: &MetadataImage,
+    request: &ProduceRequest,
+) -> ProduceCaller {
     let mut topics = request.topic_data.iter().filter_map(|data| find_topic(context, image, data));
     let hold_permit = topics.find(|topic| topic.mirror.is_some()).and_then(|_| {
         let partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
@@ -97,7 +101,7 @@ fn caller_of(context: &RequestContext, image: &MetadataImage, request: &ProduceR
         let bytes = batches.map(|batch| batch.len().max(APPEND_BYTES_MIN)).sum();
         context.broker.budgets.held_write_bytes.account(context.session.owner()).try_take(bytes)
     });
-    Caller {
+    ProduceCaller {
         connection: context.writes.clone().unwrap_or_default(),
         disconnected: context.disconnected.clone().filter(|_| request.acks != 0),
         timeout_ms: request.timeout_ms,
@@ -121,7 +125,7 @@ fn find_topic<'a>(
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     acks: Acks,
-    caller: &'a Arc<Caller>,
+    caller: &'a Arc<ProduceCaller>,
 }
 
 struct PendingTopic {

@@ -25,10 +25,10 @@ use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::records::serving_replica::{AllowedReplicas, read_error_code, serving_replica};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
-use crate::request::share_sessions::Member;
+use crate::request::share_sessions::SessionMember;
 use crate::request::throttle::FetchQuota;
 use crate::runtime::clock::wire_millis;
-use crate::shares::{Exchange, Exchanged, NO_STATE_ADVICE, ReadLimits, settings_of};
+use crate::shares::{Exchanged, NO_STATE_ADVICE, ReadLimits, ShareExchange, settings_of};
 
 /// One partition of a request or of its session.
 #[derive(Default)]
@@ -60,7 +60,7 @@ struct PendingWrite {
 /// Applies the request's acknowledgements, and acquires records from the `fetched` partitions.
 pub(super) async fn run(
     context: &RequestContext,
-    Member { group, id: member }: &Member,
+    SessionMember { group, id: member }: &SessionMember,
     request: ShareFetchRequest,
     fetched: Vec<ShareKey>,
     injected: &Injected,
@@ -215,7 +215,7 @@ impl RequestedPartition {
         let has_room =
             limits.demand.records > 0 && limits.bytes_max > 0 && limits.account.room() > 0;
         let is_first_attempt = !std::mem::replace(&mut self.was_attempted, true);
-        let exchange = Exchange {
+        let exchange = ShareExchange {
             member: Arc::clone(member),
             // A client lists a partition without acknowledgements only to add it to its session.
             is_first_fetch: self.is_named && self.is_fetched && !acknowledges && is_first_attempt,

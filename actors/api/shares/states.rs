@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use coordinator::record_form::repeats_too_much;
-use coordinator::shares::{Operation, ShareKey, ShareResult, ShareState};
+use coordinator::shares::{ShareKey, ShareOperation, ShareResult, ShareState};
 use coordinator::state_batches;
 use protocol::error_code::ErrorCode;
 use protocol::messages;
@@ -15,7 +15,7 @@ use crate::coordinators::{Shards, share_states};
 async fn run_all(
     shards: &Shards,
     group: &str,
-    operations: Vec<(ShareKey, Operation)>,
+    operations: Vec<(ShareKey, ShareOperation)>,
 ) -> Vec<ShareResult> {
     if repeats_too_much(group, operations.len()) {
         return vec![Err(ErrorCode::InvalidGroupId); operations.len()];
@@ -67,13 +67,13 @@ macro_rules! handler {
 
 handler! {
     initialize(InitializeShareGroupStateRequest) -> InitializeShareGroupStateResponse,
-    |requested| Operation::initialize(requested),
+    |requested| ShareOperation::initialize(requested),
     |_state| {}
 }
 
 handler! {
     read(ReadShareGroupStateRequest) -> ReadShareGroupStateResponse,
-    |requested| Operation::Read {
+    |requested| ShareOperation::Read {
         leader_epoch: requested.leader_epoch,
         epoch_starts: requested.epoch_starts.clone(),
     },
@@ -86,7 +86,7 @@ handler! {
 
 handler! {
     write(WriteShareGroupStateRequest) -> WriteShareGroupStateResponse,
-    |requested| Operation::Write(ShareState {
+    |requested| ShareOperation::Write(ShareState {
         state_epoch: requested.state_epoch,
         leader_epoch: requested.leader_epoch,
         start_offset: requested.start_offset,
@@ -99,13 +99,13 @@ handler! {
 
 handler! {
     delete(DeleteShareGroupStateRequest) -> DeleteShareGroupStateResponse,
-    |requested| Operation::Delete,
+    |requested| ShareOperation::Delete,
     |_state| {}
 }
 
 handler! {
     summarize(ReadShareGroupStateSummaryRequest) -> ReadShareGroupStateSummaryResponse,
-    |requested| Operation::Summarize,
+    |requested| ShareOperation::Summarize,
     |state| {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,

@@ -9,7 +9,7 @@ use raft::{Listing, MetadataImage, TopicImage};
 
 use crate::mirrors::standby::forwarding::reserved_names::ReservedNames;
 use crate::mirrors::standby::forwarding::source_admin::{SourceAdmin, until_failover};
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 use crate::request::context::RequestContext;
 
 /// How long the response waits for a creation, which takes several round trips between the sites.
@@ -47,7 +47,7 @@ pub async fn create_at_sources<'a>(
 
 /// Whether a new topic of a forwarding mirror is still closed to the caller. A producer retries
 /// while its topic is missing, but gives up if its write is denied.
-pub fn awaits_acls(access: &Access<'_>, image: &MetadataImage, topic: &TopicImage) -> bool {
+pub fn awaits_acls(access: &CallerAccess<'_>, image: &MetadataImage, topic: &TopicImage) -> bool {
     image.acls.is_awaited_by(&topic.name)
         && image.forwards_writes(topic.id)
         && !access.allows(Operation::Write, ResourceType::Topic, &topic.name)

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::transactions::TransactionFilter;
-use coordinator::transactions::standby::{StandbyCommand, StandbyResponse};
+use coordinator::transactions::standby::{TransactionStandbyCommand, TransactionStandbyResponse};
 use coordinator::{TransactionCommand, TransactionMachine, TransactionResponse};
 use futures_util::future::join_all;
 use protocol::ids::{PartitionIndex, TopicPartition};
@@ -52,14 +52,15 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     let all = Arc::new(stopping.iter().cloned().collect::<BTreeSet<_>>());
     let calls = request.coordinators.clone().into_iter();
     let calls = calls.map(|index| {
-        let command =
-            TransactionCommand::Standby(StandbyCommand::CheckForwarded(Arc::clone(&all)));
+        let command = TransactionCommand::Standby(TransactionStandbyCommand::CheckForwarded(
+            Arc::clone(&all),
+        ));
         call_shard(shards, &image, PartitionIndex(index), command)
     });
     let replies = join_all(calls).await;
     for (coordinator, reply) in request.coordinators.iter().zip(&replies) {
         let (has_any, blocked) = match reply {
-            Some(TransactionResponse::Standby(StandbyResponse::Unfinished {
+            Some(TransactionResponse::Standby(TransactionStandbyResponse::Unfinished {
                 has_any,
                 blocked,
             })) => (*has_any, Some(blocked)),

@@ -76,7 +76,9 @@ pub async fn create_topics(
     let mut response: CreateTopicsResponse = Box::pin(creation.run(request.into(), routes)).await;
     for topic in &mut response.topics {
         if let Some(configs) = &mut topic.configs {
-            configs.retain(|setting| setting.config_source == config::Source::DynamicTopic.id());
+            configs.retain(|setting| {
+                setting.config_source == config::SettingSource::DynamicTopic.id()
+            });
         }
         if creation.validate_only {
             topic.topic_id = TopicId::ZERO.0;

@@ -9,7 +9,7 @@ use protocol::ids::TopicIdPartition;
 use protocol::messages::DescribeMirrorDetailsResponse;
 use raft::{MetadataImage, ResourceKind, TopicImage};
 
-use crate::api::mirrors::describe::rows::Rows;
+use crate::api::mirrors::describe::rows::DescribedRows;
 use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::host::Host;
 use crate::mirrors::settings::effective;
@@ -87,7 +87,7 @@ fn delayed(
 }
 
 /// Adds to each row whether the source has lost its topic.
-pub fn with_losses(image: &MetadataImage, mut rows: Rows) -> Rows {
+pub fn with_losses(image: &MetadataImage, mut rows: DescribedRows) -> DescribedRows {
     for ((_, topic, _), row) in &mut rows {
         let loss = image.topics.id_of(topic).and_then(|id| image.mirrors.loss(id));
         row.source_loss = TopicLoss::encode(loss);

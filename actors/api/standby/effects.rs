@@ -13,7 +13,7 @@ use protocol::api::ApiKey;
 /// What a request does to something that a forwarding mirror copies. Whatever the mirror leaves
 /// out belongs to this cluster, and is changed here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Effect {
+pub enum RequestEffect {
     /// It changes the source, after this cluster has checked the caller's permissions.
     Forwarded,
     /// It is refused. If the response has a place for a message, that points to the source.
@@ -28,42 +28,42 @@ pub enum Effect {
 
 /// Classifies an API. The match has no wildcard, so that a new API cannot be forgotten.
 #[expect(clippy::too_many_lines, reason = "one flat match over all APIs")]
-pub const fn effect(key: ApiKey) -> Effect {
+pub const fn effect(key: ApiKey) -> RequestEffect {
     use ApiKey::*;
     match key {
         // Records and transactions.
         Produce | InitProducerId | AddPartitionsToTxn | AddOffsetsToTxn | TxnOffsetCommit
-        | EndTxn => Effect::Forwarded,
+        | EndTxn => RequestEffect::Forwarded,
         // The positions of consumer groups.
-        OffsetCommit | OffsetDelete | DeleteGroups => Effect::Forwarded,
+        OffsetCommit | OffsetDelete | DeleteGroups => RequestEffect::Forwarded,
         // Topics. The last two create those that are missing.
         CreateTopics | CreatePartitions | DeleteRecords | Metadata | StreamsGroupHeartbeat => {
-            Effect::Forwarded
+            RequestEffect::Forwarded
         }
         // One command must not destroy both copies, and only the source ends its transactions.
-        DeleteTopics | WriteTxnMarkers => Effect::Refused,
+        DeleteTopics | WriteTxnMarkers => RequestEffect::Refused,
         // The next sync would undo these.
         AlterConfigs
         | IncrementalAlterConfigs
         | DeleteAcls
         | AlterClientQuotas
         | AlterShareGroupOffsets
-        | DeleteShareGroupOffsets => Effect::Refused,
+        | DeleteShareGroupOffsets => RequestEffect::Refused,
         // A client must never pass on the permissions of the mirror's user.
-        CreateAcls | AlterUserScramCredentials => Effect::Local,
+        CreateAcls | AlterUserScramCredentials => RequestEffect::Local,
         // A group has its members on one cluster.
         JoinGroup
         | SyncGroup
         | Heartbeat
         | LeaveGroup
         | ConsumerGroupHeartbeat
-        | ShareGroupHeartbeat => Effect::Local,
+        | ShareGroupHeartbeat => RequestEffect::Local,
         // Only the cluster that has delivered a record can take its acknowledgement.
         ShareFetch
         | ShareAcknowledge
         | InitializeShareGroupState
         | WriteShareGroupState
-        | DeleteShareGroupState => Effect::Local,
+        | DeleteShareGroupState => RequestEffect::Local,
         // Each cluster has its own nodes and replicas.
         ElectLeaders
         | RepairPartition
@@ -72,17 +72,17 @@ pub const fn effect(key: ApiKey) -> Effect {
         | UnregisterBroker
         | AddRaftVoter
         | RemoveRaftVoter
-        | UpdateFeatures => Effect::Local,
+        | UpdateFeatures => RequestEffect::Local,
         // Mirrors belong to their destination.
         CreateMirror | DeleteMirror | StartMirrorTopics | StopMirrorTopics | PauseMirrorTopics
         | ResumeMirrorTopics | CopyMirrorOffsets | StartMirroring | StopMirroring
         | LeaseMirrorDrain | AttachMirrorTopics | BindMirrorSource | FreezeMirrorTopics
-        | UpdateBackfill | StageMirrorTopics | SwapMirrorTopics => Effect::Local,
+        | UpdateBackfill | StageMirrorTopics | SwapMirrorTopics => RequestEffect::Local,
         // This broker always refuses these.
         CreateDelegationToken
         | RenewDelegationToken
         | ExpireDelegationToken
-        | StreamsGroupTopologyDescriptionUpdate => Effect::None,
+        | StreamsGroupTopologyDescriptionUpdate => RequestEffect::None,
         // Queries and logins.
         ApiVersions
         | SaslHandshake
@@ -122,7 +122,7 @@ pub const fn effect(key: ApiKey) -> Effect {
         | CountStopRemovals
         | PreviewMirrorStart
         | PreviewMirrorStop
-        | DescribeStagedTopics => Effect::None,
+        | DescribeStagedTopics => RequestEffect::None,
         InspectStagingLogs
         | ScanMirrorLogs
         | DescribeBootstrapPort
@@ -155,6 +155,6 @@ pub const fn effect(key: ApiKey) -> Effect {
         | RecordSourceClusterId
         | Probe
         | OpenLink
-        | BumpLeaderEpochs => Effect::BetweenNodes,
+        | BumpLeaderEpochs => RequestEffect::BetweenNodes,
     }
 }

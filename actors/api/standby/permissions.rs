@@ -13,22 +13,22 @@ use crate::api::authorization::Divided;
 use crate::api::authorization::mirror_permissions::{
     CommandRefusal, all_or_nothing, check_admin, check_writes,
 };
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 
 /// The records of an attached topic can be replaced with those of any topic of the source.
-pub(crate) fn attach(access: &Access<'_>, request: AttachMirrorTopicsRequest) -> Divided {
+pub(crate) fn attach(access: &CallerAccess<'_>, request: AttachMirrorTopicsRequest) -> Divided {
     let checked = check_admin(access, "The mirror would take over topics of this cluster.");
     all_or_nothing(request.into(), checked)
 }
 
 /// Even a check sends the mirror's password to an address of the caller's choice.
-pub(crate) fn bind(access: &Access<'_>, request: BindMirrorSourceRequest) -> Divided {
+pub(crate) fn bind(access: &CallerAccess<'_>, request: BindMirrorSourceRequest) -> Divided {
     let checked = check_admin(access, "Another cluster would become the mirror's source.");
     all_or_nothing(request.into(), checked)
 }
 
 /// Any action can affect the topics that are staged already, so it needs their permissions too.
-pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> Divided {
+pub(crate) fn stage(access: &CallerAccess<'_>, request: StageMirrorTopicsRequest) -> Divided {
     let image = access.image();
     let mirror = &request.mirror_name;
     let staged = image.staging_topics_of(mirror).map(|(_, staging)| &*staging.live_name);
@@ -39,7 +39,7 @@ pub(crate) fn stage(access: &Access<'_>, request: StageMirrorTopicsRequest) -> D
 
 /// A failback sends this first, and so learns before any change whether it may swap.
 pub(crate) fn describe_staged(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     request: DescribeStagedTopicsRequest,
 ) -> Divided {
     let topics: Vec<_> = request.topics.iter().map(|topic| &*topic.topic_name).collect();
@@ -48,7 +48,7 @@ pub(crate) fn describe_staged(
 }
 
 /// A swap needs the same permissions as a start of its topics.
-pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Divided {
+pub(crate) fn swap(access: &CallerAccess<'_>, request: SwapMirrorTopicsRequest) -> Divided {
     let topics: Vec<_> = request.topics.iter().map(|topic| &*topic.topic_name).collect();
     let checked = check_swap(access, &request.mirror_name, &topics);
     let checked = checked.and_then(|()| check_named_groups(access, &request));
@@ -57,7 +57,7 @@ pub(crate) fn swap(access: &Access<'_>, request: SwapMirrorTopicsRequest) -> Div
 
 /// Setting a group's offset needs READ on the group, unless the source sets that offset anyway.
 fn check_named_groups(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     request: &SwapMirrorTopicsRequest,
 ) -> Result<(), CommandRefusal> {
     if access.allows_on_cluster(Operation::Alter) {
@@ -78,7 +78,11 @@ fn check_named_groups(
     Ok(())
 }
 
-fn check_swap(access: &Access<'_>, mirror: &str, topics: &[&str]) -> Result<(), CommandRefusal> {
+fn check_swap(
+    access: &CallerAccess<'_>,
+    mirror: &str,
+    topics: &[&str],
+) -> Result<(), CommandRefusal> {
     check_writes(access, topics.iter().copied())?;
     let image = access.image();
     let settings = image.configs.settings(ResourceKind::Mirror, mirror);

@@ -28,7 +28,7 @@ use crate::mirrors::history;
 use crate::mirrors::source;
 use crate::mirrors::standby::check::comparison::{self, security};
 use crate::mirrors::standby::check::settings_cache::Freshness;
-use crate::request::access::Access;
+use crate::request::access::CallerAccess;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
@@ -116,7 +116,7 @@ async fn compare(
 
 /// What a finding's remedy needs from the mirror's settings, if the caller may see that.
 fn remedy_argument(
-    access: &Access<'_>,
+    access: &CallerAccess<'_>,
     image: &raft::MetadataImage,
     mirror: &str,
     finding: &Finding,

@@ -13,7 +13,7 @@ use protocol::messages::{ResolveTransactionRequest, ResolveTransactionResponse};
 use tokio::time::timeout;
 
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
-use crate::partition::standby::transactions::{Action, Part};
+use crate::partition::standby::transactions::{ResolveAction, WrittenPart};
 use crate::request::broker::Broker;
 
 /// How long a request waits for a final state. It takes up a place on its link meanwhile.
@@ -40,7 +40,7 @@ async fn resolve_part(
     action: i8,
     requested: RequestedPart,
 ) -> Result<ResolvedPart, ErrorCode> {
-    let action = Action::from_code(action).ok_or(ErrorCode::InvalidRequest)?;
+    let action = ResolveAction::from_code(action).ok_or(ErrorCode::InvalidRequest)?;
     let image = broker.host.image();
     let topic_id =
         image.topics.id_of(&requested.topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
@@ -48,12 +48,13 @@ async fn resolve_part(
     let running = broker.partitions.get(&id);
     let ServingReplica { handle, view, serving } =
         serving_replica(running, &image, id, LeaderEpoch::NONE, AllowedReplicas::Leader)?;
-    let part = Part { host: &broker.host, handle, view, serving, producer };
-    if action == Action::Locate {
+    let part = WrittenPart { host: &broker.host, handle, view, serving, producer };
+    if action == ResolveAction::Locate {
         let first_offset = part.locate().unwrap_or(Offset::NONE).0;
         return Ok(ResolvedPart { first_offset, ..ResolvedPart::default() });
     }
-    let waiting = part.final_state(Offset(requested.first_offset), action == Action::Commit);
+    let waiting =
+        part.final_state(Offset(requested.first_offset), action == ResolveAction::Commit);
     let state = timeout(WAIT_MAX, waiting).await.map_err(|_| ErrorCode::RequestTimedOut)?;
     let state = state.ok_or(ErrorCode::NotLeaderOrFollower)?;
     Ok(ResolvedPart { state: state as i8, ..ResolvedPart::default() })

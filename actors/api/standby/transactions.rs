@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coordinator::transactions::standby::StandbyResponse;
+use coordinator::transactions::standby::TransactionStandbyResponse;
 use protocol::batch::BatchHeader;
 use protocol::transaction::TransactionGuard;
 use raft::MetadataImage;
@@ -59,8 +59,12 @@ pub fn report_old_protocol(host: &Host, transactional_id: &str) {
 
 /// Notes that the id's client is no longer refused, once partitions have joined its forwarded
 /// transaction. Returns the name of the mirror, which is empty after any other response.
-pub fn on_added(host: &Host, transactional_id: &str, response: &StandbyResponse) -> String {
-    let StandbyResponse::Forwarded { mirror } = response else { return String::new() };
+pub fn on_added(
+    host: &Host,
+    transactional_id: &str,
+    response: &TransactionStandbyResponse,
+) -> String {
+    let TransactionStandbyResponse::Forwarded { mirror } = response else { return String::new() };
     host.standby.forwarded_ids.refused.remove(transactional_id);
     mirror.clone()
 }

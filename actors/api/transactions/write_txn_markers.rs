@@ -99,7 +99,7 @@ async fn begin(
         return end_offsets(broker, partition, GroupCommand::EndTransaction { marker, guard });
     }
     let batches = end_transaction_marker(&marker);
-    let account = broker.budgets.append_bytes.account(net::Owner::Process);
+    let account = broker.budgets.append_bytes.account(net::BudgetOwner::Process);
     let written = replica.handle.append(AppendRequest {
         permit: AppendPermit::acquire(account, batches.len()).await,
         batches,

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use net::Owner;
+use net::BudgetOwner;
 use protocol::api::Request;
 
 use super::{Faults, candidates, has_filter};
 use crate::connection::cost::FrameGrant;
-use crate::connection::observation::Observation;
+use crate::connection::observation::ObservedRequest;
 use crate::host::faults::rules::ActiveRule;
 use crate::request::context::RequestContext;
 
@@ -27,11 +27,11 @@ pub(in crate::connection) fn admit(
     frame_grant: &FrameGrant,
 ) -> bool {
     let Some(rule) = awaited_hold(context, request) else { return true };
-    let account = context.broker.budgets.chaos_hold_bytes.account(Owner::Process);
+    let account = context.broker.budgets.chaos_hold_bytes.account(BudgetOwner::Process);
     let Some(grant) = account.try_take(bytes + OVERHEAD_BYTES) else {
         let client_id = context.client_id.as_deref().unwrap_or_default();
         rule.count_overflow(&context.broker.host, request.api_key(), client_id);
-        if let Some(mut observation) = Observation::begin(context, request) {
+        if let Some(mut observation) = ObservedRequest::begin(context, request) {
             observation.note_rule(&rule);
         }
         return false;

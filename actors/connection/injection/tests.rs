@@ -87,7 +87,7 @@ fn context(nodes: &TestNodes, version: i16) -> RequestContext {
         .with_request(version, None)
 }
 
-fn add(nodes: &TestNodes, api: ApiKey, action: Action, filter: impl FnOnce(&mut Rule)) {
+fn add(nodes: &TestNodes, api: ApiKey, action: FaultAction, filter: impl FnOnce(&mut Rule)) {
     let mut rule = Rule::new(api.name(), Effect::Close);
     filter(&mut rule);
     nodes.node(1).host.peers.injected().rules.add(rule, api, action, vec![NodeId(1)]).unwrap();
@@ -120,8 +120,8 @@ async fn an_error_reaches_the_client_in_every_version_of_every_api() {
     for api in client_apis() {
         let mut untested: BTreeSet<i16> = api.versions().collect();
         for (version, request) in samples_with_items(&nodes, api) {
-            add(&nodes, api, Action::Error(CODE, None), |_| ());
-            if let Reply::Response(response) =
+            add(&nodes, api, FaultAction::Error(CODE, None), |_| ());
+            if let ClientReply::Response(response) =
                 begin(context(&nodes, version), request).await.finish().await
             {
                 assert!(errors_in(&response, version) > 0, "v{version} {response:?}");
@@ -232,17 +232,19 @@ fn results(response: Response) -> Vec<(i16, i64)> {
 async fn filtered_errors_hit_their_partitions_and_the_rest_is_written() {
     for version in [9, 13] {
         let (nodes, topic) = with_topic().await;
-        add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.topic = Some("other".into()));
-        add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.client_id = Some("other".into()));
+        add(&nodes, ApiKey::Produce, FaultAction::Close, |rule| rule.topic = Some("other".into()));
+        add(&nodes, ApiKey::Produce, FaultAction::Close, |rule| {
+            rule.client_id = Some("other".into())
+        });
         for (partition, code) in [(0, 6), (2, 7)] {
-            add(&nodes, ApiKey::Produce, Action::Error(code, None), |rule| {
+            add(&nodes, ApiKey::Produce, FaultAction::Error(code, None), |rule| {
                 (rule.topic, rule.partition) = (Some("t".into()), Some(partition));
             });
         }
         let request = as_sent(&records(topic, 3), version).unwrap();
         for expected in [[(6, -1), (0, 0), (7, -1)], [(0, 0), (0, 1), (0, 0)]] {
             let reply = begin(context(&nodes, version), request.clone()).await.finish().await;
-            let Reply::Response(response) = reply else { panic!("{reply:?}") };
+            let ClientReply::Response(response) = reply else { panic!("{reply:?}") };
             assert_eq!(results(response), expected);
         }
     }
@@ -250,11 +252,11 @@ async fn filtered_errors_hit_their_partitions_and_the_rest_is_written() {
 
 #[tokio::test]
 async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
-    let delay = Action::Delay(Duration::from_millis(20));
+    let delay = FaultAction::Delay(Duration::from_millis(20));
     for (action, offsets, log_end) in [
         (delay, [Some(0), Some(1)], 2),
-        (Action::Close, [None, None], 0),
-        (Action::LoseResponse, [None, None], 1),
+        (FaultAction::Close, [None, None], 0),
+        (FaultAction::LoseResponse, [None, None], 1),
     ] {
         let (nodes, topic) = with_topic().await;
         let client = connect(&nodes, "app").await.unwrap();
@@ -269,10 +271,10 @@ async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
 #[tokio::test]
 async fn no_write_overtakes_one_that_is_held() {
     for (action, end, offsets, log_end) in [
-        (Action::Hold, HoldEnd::Released, [Some(0), Some(1)], 2),
-        (Action::Hold, HoldEnd::Dropped, [None, None], 0),
-        (Action::HoldResponse, HoldEnd::Released, [Some(0), Some(1)], 2),
-        (Action::HoldResponse, HoldEnd::Dropped, [None, None], 1),
+        (FaultAction::Hold, HoldEnd::Released, [Some(0), Some(1)], 2),
+        (FaultAction::Hold, HoldEnd::Dropped, [None, None], 0),
+        (FaultAction::HoldResponse, HoldEnd::Released, [Some(0), Some(1)], 2),
+        (FaultAction::HoldResponse, HoldEnd::Dropped, [None, None], 1),
     ] {
         let (nodes, topic) = with_topic().await;
         let client = connect(&nodes, "app").await.unwrap();
@@ -298,11 +300,11 @@ async fn error_that_means_perhaps_done_follows_the_write_and_a_bare_one_does_not
     let code = ErrorCode::RequestTimedOut.code();
     for (consequence, log_end) in [(Consequence::of(code), 1), (None, 0)] {
         let (nodes, topic) = with_topic().await;
-        let action = Action::Error(code, consequence);
+        let action = FaultAction::Error(code, consequence);
         add(&nodes, ApiKey::Produce, action, |rule| rule.partition = Some(0));
         let request = as_sent(&records(topic, 2), 9).unwrap();
         let reply = begin(context(&nodes, 9), request).await.finish().await;
-        let Reply::Response(response) = reply else { panic!("{reply:?}") };
+        let ClientReply::Response(response) = reply else { panic!("{reply:?}") };
         assert_eq!(results(response), [(code, -1), (0, 0)]);
         assert_eq!(nodes.produce(1, at(topic, 0), 1, WAIT_TIMEOUT).await, Ok(log_end));
     }
@@ -317,11 +319,11 @@ async fn journal_has_the_error_in_every_version_of_every_api() {
     let last = chaos_api::RequestFilter { last: Some(1), all: true, ..Default::default() };
     for api in client_apis() {
         for (version, request) in samples_with_items(&nodes, api) {
-            add(&nodes, api, Action::Error(CODE, None), |_| ());
+            add(&nodes, api, FaultAction::Error(CODE, None), |_| ());
             let reply = begin(context(&nodes, version), request).await.finish().await;
             let entry = neighbours.journal().unwrap().requests(&last).entries.remove(0);
             assert_eq!((&*entry.api, entry.version), (api.name(), version));
-            if matches!(reply, Reply::Response(_)) {
+            if matches!(reply, ClientReply::Response(_)) {
                 assert!(entry.error.is_some() && entry.rule.is_some(), "{entry:?}");
             }
             neighbours.injected.clear();
@@ -341,7 +343,7 @@ async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session(
     let partitions = [0, 1].map(|partition| FetchPartition { partition, ..Default::default() });
     let topic = FetchTopic { topic: "t".into(), topic_id: topic.0, partitions: partitions.into() };
     let session = fetch(0, 0, vec![topic]).await.session_id;
-    add(&nodes, ApiKey::Fetch, Action::Error(CODE, None), |rule| rule.partition = Some(1));
+    add(&nodes, ApiKey::Fetch, FaultAction::Error(CODE, None), |rule| rule.partition = Some(1));
     for (epoch, code) in [(1, CODE), (2, 0)] {
         let response = fetch(session, epoch, Vec::new()).await;
         let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
@@ -355,7 +357,7 @@ async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session(
 #[tokio::test]
 async fn probabilistic_rule_hits_its_share_of_requests_and_never_expires() {
     let nodes = TestNodes::start(1, "").await;
-    add(&nodes, ApiKey::Metadata, Action::Close, |rule| rule.share = Some(0.25));
+    add(&nodes, ApiKey::Metadata, FaultAction::Close, |rule| rule.share = Some(0.25));
     for _ in 0..400 {
         begin(context(&nodes, 9), MetadataRequest::default().into()).await;
     }
@@ -368,7 +370,7 @@ async fn probabilistic_rule_hits_its_share_of_requests_and_never_expires() {
 async fn client_faults_on_a_shared_listener_do_not_affect_nodes() {
     let nodes = TestNodes::start(1, "").await;
     let faults = nodes.node(1).host.peers.injected();
-    add(&nodes, ApiKey::ApiVersions, Action::Close, |_| ());
+    add(&nodes, ApiKey::ApiVersions, FaultAction::Close, |_| ());
     let route = faults.route(Party::Node(NodeId(1)), Party::Clients);
     route.inbound.change(|condition| condition.cut = Some(Cut::Silent));
     connect(&nodes, "broker-2").await.unwrap();

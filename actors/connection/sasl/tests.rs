@@ -203,7 +203,7 @@ async fn scram_session_is_renewed_until_its_user_is_deleted() {
 #[tokio::test(start_paused = true)]
 async fn request_before_login_does_not_use_the_shared_memory_budget() {
     let nodes = node().await;
-    let owner = net::Owner::Address([127, 0, 0, 1].into());
+    let owner = net::BudgetOwner::Address([127, 0, 0, 1].into());
     let mut all = nodes.node(1).budgets.client_request_bytes.account(owner).grant();
     all.grow(all.account().room()).await;
     all.grow(all.amount() + 1).await;

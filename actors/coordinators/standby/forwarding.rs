@@ -25,7 +25,7 @@ use raft::{MetadataImage, PartitionImage};
 use tokio::time::timeout;
 
 use crate::host::{Host, leader_client};
-use crate::partition::standby::transactions::Action;
+use crate::partition::standby::transactions::ResolveAction;
 use crate::runtime::retries::Retries;
 
 /// How long a step may take that the client can repeat. Its handler waits a little longer.
@@ -85,12 +85,12 @@ impl Forwarder {
             ForwardingStep::Locate(producer, partitions) => {
                 let unknown = partitions.into_iter().map(|at| (at, Offset::NONE)).collect();
                 let first_offset = |part: &ResolvedPart| Some(Offset(part.first_offset));
-                let located = self.resolve(producer, Action::Locate, unknown, first_offset);
+                let located = self.resolve(producer, ResolveAction::Locate, unknown, first_offset);
                 ForwardingResult::Located(timeout(CLIENT_TIMEOUT, located).await.ok())
             }
             ForwardingStep::Ask(producer, offsets) => {
                 let answer = self.end(&mirror, id, producer, true).await;
-                let parts = self.resolve(producer, Action::Await, offsets, state_of).await;
+                let parts = self.resolve(producer, ResolveAction::Await, offsets, state_of).await;
                 if answer.proves_commit(&parts) {
                     report_losses(producer, &parts);
                 }
@@ -100,7 +100,7 @@ impl Forwarder {
                 ForwardingResult::Aborted(self.end(&mirror, id, producer, false).await)
             }
             ForwardingStep::WriteCommits(producer, offsets) => {
-                let parts = self.resolve(producer, Action::Commit, offsets, state_of).await;
+                let parts = self.resolve(producer, ResolveAction::Commit, offsets, state_of).await;
                 report_losses(producer, &parts);
                 ForwardingResult::CommitsWritten
             }
@@ -128,7 +128,7 @@ impl Forwarder {
     async fn resolve<T>(
         &self,
         producer: Producer,
-        action: Action,
+        action: ResolveAction,
         mut awaited: FirstOffsets,
         read: fn(&ResolvedPart) -> Option<T>,
     ) -> BTreeMap<TopicPartition, T> {
@@ -164,7 +164,7 @@ impl Forwarder {
         &self,
         leader: NodeId,
         producer: Producer,
-        action: Action,
+        action: ResolveAction,
         parts: FirstOffsets,
     ) -> Vec<(TopicPartition, ResolvedPart)> {
         let request = ResolveTransactionRequest {

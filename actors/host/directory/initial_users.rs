@@ -3,7 +3,7 @@
 //! has no effect.
 
 use config::{BrokerConfig, SaltedPassword};
-use raft::envelope::{self, Kind};
+use raft::envelope::{self, EnvelopeKind};
 use raft::{ScramImage, ScramRecord};
 use storage::disk::Disk;
 
@@ -33,7 +33,7 @@ pub fn write(
         .collect();
     let file = path_of(config).join(FILE);
     let write = || {
-        let bytes = envelope::encode(Kind::InitialUsers, VERSION, &records, BYTES_MAX);
+        let bytes = envelope::encode(EnvelopeKind::InitialUsers, VERSION, &records, BYTES_MAX);
         create_durably(disk, path_of(config))?;
         disk.write_atomically(&file, &bytes.map_err(std::io::Error::other)?)
     };
@@ -51,9 +51,12 @@ pub(crate) fn read(disk: &Disk, config: &BrokerConfig) -> Result<ScramImage, Err
     if disk.exists(&file).map_err(failed)? {
         let bytes = disk.read(&file).map_err(failed)?;
         let records: Vec<ScramRecord> =
-            envelope::decode(Kind::InitialUsers, VERSION, &bytes, BYTES_MAX).map_err(|error| {
-                Error::Invalid { path: file.display().to_string(), why: error.to_string() }
-            })?;
+            envelope::decode(EnvelopeKind::InitialUsers, VERSION, &bytes, BYTES_MAX).map_err(
+                |error| Error::Invalid {
+                    path: file.display().to_string(),
+                    why: error.to_string(),
+                },
+            )?;
         records.iter().for_each(|record| users.replay(record));
     }
     Ok(users)

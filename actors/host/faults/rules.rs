@@ -50,7 +50,7 @@ pub const UNTHROTTLED_APIS: [ApiKey; 9] = [
 
 /// A validated [`chaos_api::Effect`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum FaultAction {
     /// The code's number on the wire, and what really happens besides.
     Error(i16, Option<Consequence>),
     Delay(Duration),
@@ -78,7 +78,7 @@ pub struct ActiveRule {
     name: String,
     /// As it was given, except that a missing `count` always means no limit.
     pub spec: Rule,
-    pub action: Action,
+    pub action: FaultAction,
     pub api: ApiKey,
     /// On the clock of the journal.
     pub added_ms: f64,
@@ -101,7 +101,7 @@ impl ActiveRule {
 
     /// Counts a request that it has claimed, and on which it has had its effect.
     pub(crate) fn count_hit(&self, host: &Host, client_id: &str) {
-        if self.action != Action::Count {
+        if self.action != FaultAction::Count {
             let api = self.api.name();
             let client_id = journal::short_name(client_id);
             let text = format!("{} hit {api} from {client_id}: {}", self.name, self.spec.effect);
@@ -130,7 +130,7 @@ impl ActiveRule {
                  their connections: end it sooner, or narrow its rule"
             ));
         }
-        (self.action != Action::Count && *self.hits.borrow() == 0).then(|| {
+        (self.action != FaultAction::Count && *self.hits.borrow() == 0).then(|| {
             format!("the rule '{name}' has hit no {api} request, so its fault has not happened")
         })
     }
@@ -154,14 +154,14 @@ impl ActiveRule {
 
 /// All rules, oldest first.
 #[derive(Debug, Default)]
-pub struct Rules {
+pub struct FaultRules {
     /// How many have not expired. Changed only with the list locked, as are the claims.
     unexpired: AtomicUsize,
     list: Mutex<Vec<Arc<ActiveRule>>>,
     last_number: AtomicU64,
 }
 
-impl Rules {
+impl FaultRules {
     /// Whether any rule can still hit a request. Costs one atomic load.
     pub(crate) fn are_armed(&self) -> bool {
         self.unexpired.load(Ordering::Relaxed) > 0
@@ -175,7 +175,7 @@ impl Rules {
         &self,
         mut spec: Rule,
         api: ApiKey,
-        action: Action,
+        action: FaultAction,
         nodes: Vec<NodeId>,
     ) -> Result<String, Error> {
         let mut list = self.list.lock();
@@ -203,7 +203,7 @@ impl Rules {
             nodes,
             claims: AtomicU64::new(0),
             hits: watch::Sender::new(0),
-            hold: matches!(action, Action::Hold | Action::HoldResponse)
+            hold: matches!(action, FaultAction::Hold | FaultAction::HoldResponse)
                 .then(|| Hold::new(timeout)),
             overflows: AtomicU64::new(0),
             removed: CancellationToken::new(),

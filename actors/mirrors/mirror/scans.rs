@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::source::common_epoch::SourceLog;
+use crate::mirrors::source::common_epoch::SourcePartitionLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::services::SourcePartition;
@@ -40,10 +40,10 @@ const WATCHED_FAILURES: u32 = 2;
 
 /// A query that waits for the next scan.
 #[derive(Debug)]
-pub enum Query {
+pub enum ScanQuery {
     Facts { partition: SourcePartition, reply: Reply<SourceFacts> },
     EpochEnd(EpochQuery),
-    Log { partition: SourcePartition, reply: Reply<SourceLog> },
+    Log { partition: SourcePartition, reply: Reply<SourcePartitionLog> },
     Probe { reply: Reply<()> },
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Scans {
     pub(super) latest: Option<MetadataScan>,
     running: Option<Running>,
     /// Queries that wait for the next scan.
-    waiting: Vec<Query>,
+    waiting: Vec<ScanQuery>,
     /// When the next scan begins, if scheduled.
     next_at: Option<Instant>,
     last_began: Option<Instant>,
@@ -94,27 +94,27 @@ impl Absence {
 
 #[derive(Debug)]
 struct Running {
-    queries: Vec<Query>,
+    queries: Vec<ScanQuery>,
     began: TimestampMs,
     _task: AbortOnDrop,
 }
 
-impl Query {
+impl ScanQuery {
     fn partition(&self) -> Option<&SourcePartition> {
         match self {
-            Query::Facts { partition, .. }
-            | Query::Log { partition, .. }
-            | Query::EpochEnd(EpochQuery { partition, .. }) => Some(partition),
-            Query::Probe { .. } => None,
+            ScanQuery::Facts { partition, .. }
+            | ScanQuery::Log { partition, .. }
+            | ScanQuery::EpochEnd(EpochQuery { partition, .. }) => Some(partition),
+            ScanQuery::Probe { .. } => None,
         }
     }
 
     fn refuse(self, error: SourceError) {
         match self {
-            Query::Facts { reply, .. } => respond(reply, Err(error)),
-            Query::EpochEnd(EpochQuery { reply, .. }) => respond(reply, Err(error)),
-            Query::Log { reply, .. } => respond(reply, Err(error)),
-            Query::Probe { reply } => respond(reply, Err(error)),
+            ScanQuery::Facts { reply, .. } => respond(reply, Err(error)),
+            ScanQuery::EpochEnd(EpochQuery { reply, .. }) => respond(reply, Err(error)),
+            ScanQuery::Log { reply, .. } => respond(reply, Err(error)),
+            ScanQuery::Probe { reply } => respond(reply, Err(error)),
         }
     }
 }
@@ -158,7 +158,7 @@ impl Scans {
 }
 
 impl MirrorState {
-    pub(super) fn enqueue(&mut self, query: Query) {
+    pub(super) fn enqueue(&mut self, query: ScanQuery) {
         self.scans.waiting.push(query);
         self.request_scan();
     }
@@ -223,7 +223,7 @@ impl MirrorState {
 
     fn begin_scan(&mut self) {
         let queries = std::mem::take(&mut self.scans.waiting);
-        let needs_mirrors = queries.iter().any(|q| matches!(q, Query::Facts { .. }));
+        let needs_mirrors = queries.iter().any(|q| matches!(q, ScanQuery::Facts { .. }));
         let image = self.host.image();
         let topics = self.topics_to_scan(&queries);
         let ours = image.cluster.id().filter(|_| needs_mirrors).map(str::to_owned);
@@ -244,7 +244,7 @@ impl MirrorState {
     }
 
     /// Active topics with a partition led here, and those being fetched or queried.
-    fn topics_to_scan(&self, queries: &[Query]) -> Vec<TopicName> {
+    fn topics_to_scan(&self, queries: &[ScanQuery]) -> Vec<TopicName> {
         let image = self.host.image();
         let me = self.host.node_id();
         let active = image.active_topics(&self.shared.name);
@@ -274,7 +274,7 @@ impl MirrorState {
         }
     }
 
-    fn on_source_responded(&mut self, scan: MetadataScan, queries: Vec<Query>) {
+    fn on_source_responded(&mut self, scan: MetadataScan, queries: Vec<ScanQuery>) {
         self.scans.failures = 0;
         self.shared.offsets.clear(std::mem::take(&mut self.scans.delayed).into_iter());
         // Partitions that failed under the previous settings try again at once.
@@ -306,7 +306,7 @@ impl MirrorState {
     }
 
     /// A refused login is logged once, like an unreachable source, although it is tried again.
-    fn on_source_refused(&mut self, error: &SourceError, queries: Vec<Query>) {
+    fn on_source_refused(&mut self, error: &SourceError, queries: Vec<ScanQuery>) {
         self.scans.failures = 0;
         self.on_source_reached();
         queries.into_iter().for_each(|query| self.refuse(query, error.clone()));
@@ -323,7 +323,7 @@ impl MirrorState {
         self.fail_unassigned(error);
     }
 
-    fn on_source_unreachable(&mut self, why: &str, began: TimestampMs, queries: Vec<Query>) {
+    fn on_source_unreachable(&mut self, why: &str, began: TimestampMs, queries: Vec<ScanQuery>) {
         self.scans.failures = self.scans.failures.saturating_add(1);
         self.shared.set_refusal(None);
         let since = self.mark_unreachable(began);
@@ -337,28 +337,30 @@ impl MirrorState {
         self.request_scan_in(PROBE_BACKOFF.delay(self.scans.failures, seed));
     }
 
-    fn respond_to(&mut self, query: Query) {
+    fn respond_to(&mut self, query: ScanQuery) {
         let Some(scan) = &self.scans.latest else {
             return query.refuse(SourceError::NotLeader);
         };
         match query {
-            Query::Probe { reply } => respond(reply, Ok(())),
-            Query::Facts { partition, reply } => match scan.facts(&partition) {
+            ScanQuery::Probe { reply } => respond(reply, Ok(())),
+            ScanQuery::Facts { partition, reply } => match scan.facts(&partition) {
                 // Our cluster id was unknown, so the scan left out the source's mirrors.
                 Ok(_) if !scan.knows_mirrors() && self.host.image().cluster.id().is_some() => {
-                    self.enqueue(Query::Facts { partition, reply });
+                    self.enqueue(ScanQuery::Facts { partition, reply });
                 }
                 Ok(facts) => respond(reply, Ok(facts)),
-                Err(fault) => self.respond_with_fault(fault, Query::Facts { partition, reply }),
+                Err(fault) => {
+                    self.respond_with_fault(fault, ScanQuery::Facts { partition, reply })
+                }
             },
-            Query::EpochEnd(query) => match self.source_log(scan, &query.partition) {
+            ScanQuery::EpochEnd(query) => match self.source_log(scan, &query.partition) {
                 Ok(Some(source)) => self.query_epoch_end(source, query),
                 Ok(None) => respond(query.reply, Err(SourceError::NotLeader)),
-                Err(fault) => self.respond_with_fault(fault, Query::EpochEnd(query)),
+                Err(fault) => self.respond_with_fault(fault, ScanQuery::EpochEnd(query)),
             },
-            Query::Log { partition, reply } => match self.source_log(scan, &partition) {
+            ScanQuery::Log { partition, reply } => match self.source_log(scan, &partition) {
                 Ok(source) => respond(reply, source.ok_or(SourceError::NotLeader)),
-                Err(fault) => self.respond_with_fault(fault, Query::Log { partition, reply }),
+                Err(fault) => self.respond_with_fault(fault, ScanQuery::Log { partition, reply }),
             },
         }
     }
@@ -368,9 +370,9 @@ impl MirrorState {
         &self,
         scan: &MetadataScan,
         partition: &SourcePartition,
-    ) -> Result<Option<SourceLog>, TopicFault> {
+    ) -> Result<Option<SourcePartitionLog>, TopicFault> {
         let Some(leader) = scan.leader(partition)?.broker else { return Ok(None) };
-        Ok(Some(SourceLog {
+        Ok(Some(SourcePartitionLog {
             client: self.context().client,
             partition: SourcePartition {
                 source_id: scan.source_id(partition),
@@ -384,7 +386,7 @@ impl MirrorState {
 
     /// A missing topic is checked again before it counts as deleted. Until then the result is
     /// `NotLeader`, which callers retry without failing.
-    fn respond_with_fault(&mut self, fault: TopicFault, query: Query) {
+    fn respond_with_fault(&mut self, fault: TopicFault, query: ScanQuery) {
         match fault {
             TopicFault::Failed(error) => self.refuse(query, error),
             TopicFault::Missing => match query.partition() {
@@ -397,7 +399,7 @@ impl MirrorState {
         }
     }
 
-    fn refuse(&mut self, query: Query, error: SourceError) {
+    fn refuse(&mut self, query: ScanQuery, error: SourceError) {
         if let (Some(partition), SourceError::Temporary { .. }) = (query.partition(), &error) {
             self.note_delay(partition.id(), &error);
         }
@@ -416,7 +418,7 @@ impl MirrorState {
         self.schedule_scan(Instant::now() + MISSING_PAUSE);
     }
 
-    fn query_epoch_end(&mut self, source: SourceLog, query: EpochQuery) {
+    fn query_epoch_end(&mut self, source: SourcePartitionLog, query: EpochQuery) {
         let EpochQuery { partition, epoch, log, reply } = query;
         let id = partition.id();
         let MirrorContext { host, shared, .. } = self.context();

@@ -22,7 +22,7 @@ use crate::partition::standby::forwarded_batch::ForwardedBatch;
 
 /// The messages that a mirror gets only for a standby.
 #[derive(Debug)]
-pub enum StandbyMsg {
+pub enum MirrorStandbyMsg {
     /// Send a client's batch to the source.
     Forward(ForwardedBatch),
 }
@@ -58,9 +58,9 @@ pub(super) fn start(mirror: &mut MirrorState) {
     mirror.spawn(watch::run(Arc::clone(&mirror.host), Arc::clone(&mirror.shared)));
 }
 
-pub(super) fn on_message(mirror: &mut MirrorState, message: StandbyMsg) {
+pub(super) fn on_message(mirror: &mut MirrorState, message: MirrorStandbyMsg) {
     match message {
-        StandbyMsg::Forward(batch) => on_forward(mirror, batch),
+        MirrorStandbyMsg::Forward(batch) => on_forward(mirror, batch),
     }
 }
 

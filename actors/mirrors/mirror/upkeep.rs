@@ -23,7 +23,7 @@ use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::sync;
 use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
-use crate::partition::Partitions;
+use crate::partition::RunningPartitions;
 use crate::partition::mirror::MirrorInput;
 use crate::runtime::mailbox::{respond, send_after};
 
@@ -271,7 +271,7 @@ fn changed_names(before: &HiddenSettings, after: &HiddenSettings) -> BTreeSet<St
 /// Sends each partition of a mirror that is led here the input for its leader epoch.
 pub(in crate::mirrors) fn notify_partitions(
     host: &Host,
-    partitions: &Partitions,
+    partitions: &RunningPartitions,
     mirror: &str,
     input: fn(LeaderEpoch) -> MirrorInput,
 ) {

@@ -24,7 +24,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
-use crate::mirrors::source::common_epoch::{SourceLog, has_large_batch};
+use crate::mirrors::source::common_epoch::{SourcePartitionLog, has_large_batch};
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{CallError, find_newer_leader};
 use crate::runtime::runtimes::AbortOnDrop;
@@ -81,7 +81,7 @@ impl MirrorFetcherState {
         self.history.last_query += 1;
         let query = self.history.last_query;
         assigned.history = HistoryCheck::Running(query);
-        let source = SourceLog {
+        let source = SourcePartitionLog {
             client: self.client.clone(),
             partition: assigned.partition.clone(),
             leader: self.id.broker,
@@ -160,7 +160,7 @@ impl MirrorFetcherState {
 
 /// The leader that has replaced the one of `epoch`, if our log suggests that there is one.
 async fn successor(
-    source: &SourceLog,
+    source: &SourcePartitionLog,
     epoch: LeaderEpoch,
     view: &ReadView,
 ) -> Option<SourceLeader> {
@@ -172,7 +172,7 @@ async fn successor(
 
 /// Lets partitions with new records go first, if many large batches have to be read.
 async fn wait_for_turn<'a>(
-    source: &SourceLog,
+    source: &SourcePartitionLog,
     view: &Arc<ReadView>,
     permits: &'a Semaphore,
 ) -> Option<SemaphorePermit<'a>> {
@@ -188,7 +188,7 @@ async fn wait_for_turn<'a>(
 
 /// Why our log cannot be continued, as far as the next fetch would not show it.
 async fn find_obstacle(
-    source: &SourceLog,
+    source: &SourcePartitionLog,
     view: &Arc<ReadView>,
     reaches: &[CompactionReach],
 ) -> Result<Option<FetchEvent>, CallError> {

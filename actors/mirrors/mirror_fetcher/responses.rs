@@ -21,7 +21,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::mirrors::batches;
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{self, CallError};
-use crate::partition::standby::message::StandbyMsg;
+use crate::partition::standby::message::PartitionStandbyMsg;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};
 use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::mailbox::respond;
@@ -372,7 +372,7 @@ impl MirrorFetcherState {
         if first {
             self.running.notify(id, leader_epoch, FetchEvent::Succeeded);
             if let Some(partition) = self.running.get(&id) {
-                partition.standby(StandbyMsg::SourceEnd(high_watermark));
+                partition.standby(PartitionStandbyMsg::SourceEnd(high_watermark));
             }
         }
         if news {

@@ -8,7 +8,7 @@ use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
 use super::parallel::Transfer;
 use super::parallel::parts::PartFetch;
-use super::parallel::plan::{Part, Plan, PlanLimits};
+use super::parallel::plan::{FetchPart, FetchPlan, PlanLimits};
 use super::{MirrorFetcherState, SourceResponse, standby};
 use crate::replicas::fetch_session::FetchLimits;
 
@@ -44,7 +44,8 @@ impl MirrorFetcherState {
     /// The limits of the session's next request, and the parts that go with it. Reserves memory
     /// for all of them, which together stay within `allowance`.
     pub(super) fn split(&mut self, allowance: usize) -> (FetchLimits, Vec<PartFetch>) {
-        let (Plan { parts, share_bytes }, connections) = self.plan(allowance).unwrap_or_default();
+        let (FetchPlan { parts, share_bytes }, connections) =
+            self.plan(allowance).unwrap_or_default();
         let partitions = parts.iter().flat_map(|part| &part.partitions);
         self.session.fetch_elsewhere(partitions.copied().collect());
         if parts.is_empty() {
@@ -64,7 +65,7 @@ impl MirrorFetcherState {
         (limits, fetches.collect())
     }
 
-    fn plan(&mut self, allowance: usize) -> Option<(Plan, Vec<Connection>)> {
+    fn plan(&mut self, allowance: usize) -> Option<(FetchPlan, Vec<Connection>)> {
         let capacity = self.parallel.capacity()?;
         let reserved = self.reserve(with_margin(capacity.bytes).min(allowance));
         let config = &self.config;
@@ -92,7 +93,7 @@ impl MirrorFetcherState {
             && standby::may_split(self, id)
     }
 
-    fn part_request(&self, part: &Part) -> FetchRequest {
+    fn part_request(&self, part: &FetchPart) -> FetchRequest {
         let max_bytes = i32::try_from(part.bytes).unwrap_or(i32::MAX);
         let partition = |id: &TopicIdPartition| {
             let position = self.session.position(*id)?;

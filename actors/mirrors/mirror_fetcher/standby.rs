@@ -26,7 +26,7 @@ use crate::runtime::runtimes::AbortOnDrop;
 
 /// The messages that a fetcher gets only for a standby.
 #[derive(Debug)]
-pub enum StandbyMsg {
+pub enum FetcherStandbyMsg {
     /// A partition's copy limit may have risen.
     CopyLimitTimeout(AwaitedLimit),
     /// A client's batch is on its way to the source.
@@ -35,8 +35,8 @@ pub enum StandbyMsg {
     ReaderProgressed,
 }
 
-impl From<StandbyMsg> for MirrorFetcherMsg {
-    fn from(message: StandbyMsg) -> MirrorFetcherMsg {
+impl From<FetcherStandbyMsg> for MirrorFetcherMsg {
+    fn from(message: FetcherStandbyMsg) -> MirrorFetcherMsg {
         MirrorFetcherMsg::Standby(message)
     }
 }
@@ -44,7 +44,7 @@ impl From<StandbyMsg> for MirrorFetcherMsg {
 impl MirrorFetcherHandle {
     /// Announces a batch that the source is about to get.
     pub fn announce(&self, partition: TopicIdPartition, batch: BatchHeader) {
-        if self.actor.cast(StandbyMsg::Forwarded(partition, batch).into()).is_err() {
+        if self.actor.cast(FetcherStandbyMsg::Forwarded(partition, batch).into()).is_err() {
             tracing::trace!("the fetcher is restarting");
         }
     }
@@ -69,20 +69,20 @@ impl FetcherStandby {
 
 /// The standby's part of the state of one assigned partition.
 #[derive(Debug, Default)]
-pub(super) struct PartitionStandby {
+pub(super) struct FetchedPartitionStandby {
     /// Set while it is fetched from above its log end.
     pub(super) gap: Option<PendingGap>,
     streak: Streak,
 }
 
-pub(super) fn on_message(fetcher: &mut MirrorFetcherState, message: StandbyMsg) {
+pub(super) fn on_message(fetcher: &mut MirrorFetcherState, message: FetcherStandbyMsg) {
     match message {
-        StandbyMsg::CopyLimitTimeout(awaited) => {
+        FetcherStandbyMsg::CopyLimitTimeout(awaited) => {
             offset_topics::on_copy_limit_timeout(fetcher, awaited);
         }
-        StandbyMsg::Forwarded(id, batch) => read_ahead::on_forwarded(fetcher, id, batch),
+        FetcherStandbyMsg::Forwarded(id, batch) => read_ahead::on_forwarded(fetcher, id, batch),
         // The batch is appended by `after_message`.
-        StandbyMsg::ReaderProgressed => {}
+        FetcherStandbyMsg::ReaderProgressed => {}
     }
 }
 

@@ -18,9 +18,9 @@ use uuid::Uuid;
 use super::*;
 use crate::mirrors::fake_source::{self, BROKER};
 use crate::partition::mirror::MirrorInput;
-use crate::partition::standby::message::StandbyMsg;
+use crate::partition::standby::message::PartitionStandbyMsg;
 use crate::partition::{PartitionHandle, PartitionMsg, PartitionShared};
-use crate::supervision::registry::Registry;
+use crate::supervision::registry::ActorRegistry;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, record, stored};
 
 async fn next<M>(messages: &mut mpsc::UnboundedReceiver<M>) -> M {
@@ -67,7 +67,7 @@ impl Fetcher {
             copy_compacted(&host, &lease, offset).await;
         }
         let (log, appends) = record().await;
-        let running = Registry::default();
+        let running = ActorRegistry::default();
         running.insert(partition.id(), PartitionHandle::new(log, Arc::new(shared)));
         let (mirror, reports) = record::<FetcherReport>().await;
         let rate = Arc::new(ThrottledRate::new(0));
@@ -112,7 +112,7 @@ impl Fetcher {
     async fn event(&mut self, expected: FetchEvent) {
         loop {
             let message = next(&mut self.appends).await;
-            if matches!(message, PartitionMsg::Standby(StandbyMsg::SourceEnd(_))) {
+            if matches!(message, PartitionMsg::Standby(PartitionStandbyMsg::SourceEnd(_))) {
                 continue;
             }
             let PartitionMsg::Mirror(MirrorInput::Event { event, .. }) = message else {
@@ -175,7 +175,7 @@ impl Fetcher {
 
 /// Adds a record to a log. Compaction may have read the records below 50 at the source.
 async fn copy_compacted(host: &Host, lease: &Lease, offset: i64) {
-    let append = storage::Append {
+    let append = storage::LogAppend {
         batches: records(offset, 1).records.unwrap(),
         leader_epoch: LeaderEpoch(5),
         origin: storage::Origin::Mirror,

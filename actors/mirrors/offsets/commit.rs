@@ -138,7 +138,7 @@ fn due_offsets(
 ) -> GroupOffsets {
     let StoredOffsets { offsets: known, origins, .. } = stored;
     let image = context.host.image();
-    let rules = standby::rewinds::Rules::new(&image, context.mirror(), origins, shares);
+    let rules = standby::rewinds::RewindRules::new(&image, context.mirror(), origins, shares);
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
         let known = known.get(group)?;

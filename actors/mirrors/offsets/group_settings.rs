@@ -36,7 +36,7 @@ const DECISIVE: [&str; 2] = ["share.auto.offset.reset", "share.isolation.level"]
 
 /// What a copy of settings reports as errors.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::mirrors) enum Report {
+pub(in crate::mirrors) enum ErrorReporting {
     /// Only the requests that failed.
     Failures,
     /// Also the values that still differ afterwards, so that the summary of a stop names them.
@@ -95,7 +95,7 @@ pub(super) async fn note_readers(context: &MirrorContext, source: &SourceGroups)
         }
     }
     // If this fails, the next sync tries again and reports the error.
-    drop(copy(context, &new_groups, Report::Failures).await);
+    drop(copy(context, &new_groups, ErrorReporting::Failures).await);
 }
 
 /// Copies the settings of all known share groups. The settings of topics belong to the same step,
@@ -103,7 +103,7 @@ pub(super) async fn note_readers(context: &MirrorContext, source: &SourceGroups)
 pub(in crate::mirrors) async fn sync(
     context: &MirrorContext,
     topics_result: Result<(), Error>,
-    report: Report,
+    report: ErrorReporting,
 ) -> StepResult {
     let mut names = Vec::new();
     if context.host.image().active_topics(context.mirror()).next().is_some() {
@@ -114,7 +114,11 @@ pub(in crate::mirrors) async fn sync(
     Ok(None)
 }
 
-async fn copy(context: &MirrorContext, names: &[String], report: Report) -> Result<(), Error> {
+async fn copy(
+    context: &MirrorContext,
+    names: &[String],
+    report: ErrorReporting,
+) -> Result<(), Error> {
     let mut plans = Vec::new();
     let mut errors = Vec::new();
     for SourceGroupSettings { group, settings } in read(context, names).await? {
@@ -129,7 +133,7 @@ async fn copy(context: &MirrorContext, names: &[String], report: Report) -> Resu
     let mut resources = Vec::new();
     for plan in plans {
         let is_copied = allowed.contains(&plan.group);
-        if report == Report::Differences {
+        if report == ErrorReporting::Differences {
             for difference in differences(context, &plan.group, &plan.at_source, is_copied) {
                 errors.push(
                     Problem::GroupSettingDiffers {

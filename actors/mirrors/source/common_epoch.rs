@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
-use mirror::overlap::{Conclusion, Probe, Sample, Search};
+use mirror::overlap::{Conclusion, OverlapSearch, Probe, ProbeSample};
 use mirror::truncation::CommonPrefix;
-use net::{Client, Dialect, PEEK_BYTES, Position};
+use net::{Client, Dialect, PEEK_BYTES, ReadPosition};
 use protocol::batch;
 use protocol::ids::{LeaderEpoch, Offset, TopicPartition};
 use protocol::messages::fetch_response::PartitionData;
@@ -30,7 +30,7 @@ use crate::runtime::runtimes::run_blocking;
 
 /// A partition's log at the source.
 #[derive(Debug, Clone)]
-pub struct SourceLog {
+pub struct SourcePartitionLog {
     /// The client to the source.
     pub client: Client,
     pub partition: SourcePartition,
@@ -42,7 +42,7 @@ pub struct SourceLog {
     pub samples: Arc<SamplePermits>,
 }
 
-impl SourceLog {
+impl SourcePartitionLog {
     /// Compares `log` with the source's, from `epoch` down. Where either has deleted the records,
     /// the result is only a limit: a log places the end of a deleted epoch at its own start.
     ///
@@ -96,7 +96,7 @@ impl SourceLog {
                 && let Some(offsets) =
                     same_epochs::offsets_of(log, EpochEnd { end_offset: end, ..ours })
             {
-                let mut search = Search::new(offsets);
+                let mut search = OverlapSearch::new(offsets);
                 while let Some(probe) = search.probe() {
                     search.record(self.compare(log, probe).await?);
                 }
@@ -115,7 +115,7 @@ impl SourceLog {
     /// Whether the source's leader epochs say that it has all of `log`.
     ///
     /// # Errors
-    /// As [`SourceLog::common_prefix`].
+    /// As [`SourcePartitionLog::common_prefix`].
     pub async fn continues(&self, log: &ReadView) -> Result<bool, CallError> {
         if log.log_start() == log.log_end() {
             return Ok(true);
@@ -129,9 +129,9 @@ impl SourceLog {
     /// Some batches from `offset` on; `None` if the source's log does not have that offset.
     ///
     /// # Errors
-    /// As [`SourceLog::common_prefix`].
+    /// As [`SourcePartitionLog::common_prefix`].
     pub async fn read(&self, offset: Offset) -> Result<Option<bytes::Bytes>, CallError> {
-        let SourceLog { client, partition, leader, timeout, samples } = self;
+        let SourcePartitionLog { client, partition, leader, timeout, samples } = self;
         let _permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
         let request = source::sample_request(partition, offset);
         let response = client.call_bulk(*leader, request, *timeout).await?;
@@ -141,13 +141,13 @@ impl SourceLog {
     /// The high watermark at the source.
     ///
     /// # Errors
-    /// As [`SourceLog::common_prefix`].
+    /// As [`SourcePartitionLog::common_prefix`].
     pub async fn end(&self) -> Result<Offset, CallError> {
         self.list_offset(source::LATEST).await
     }
 
     async fn list_offset(&self, timestamp: i64) -> Result<Offset, CallError> {
-        let SourceLog { client, partition, leader, timeout, .. } = self;
+        let SourcePartitionLog { client, partition, leader, timeout, .. } = self;
         let found =
             source::list_partition(client, partition, *leader, timestamp, *timeout).await?;
         Ok(Offset(found.offset))
@@ -156,9 +156,9 @@ impl SourceLog {
     /// Where an epoch ends at the source; `None` if the source has no epoch this old.
     ///
     /// # Errors
-    /// As [`SourceLog::common_prefix`].
+    /// As [`SourcePartitionLog::common_prefix`].
     pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, CallError> {
-        let SourceLog { client, partition, leader, timeout, .. } = self;
+        let SourcePartitionLog { client, partition, leader, timeout, .. } = self;
         let request = OffsetForLeaderEpochRequest {
             replica_id: -1,
             topics: vec![OffsetForLeaderTopic {
@@ -197,14 +197,14 @@ impl SourceLog {
         &self,
         log: &Arc<ReadView>,
         probe: Probe,
-    ) -> Result<Option<Sample>, CallError> {
+    ) -> Result<Option<ProbeSample>, CallError> {
         let Some((theirs, _permit)) = self.sample(log, probe.from).await? else { return Ok(None) };
         let theirs = theirs.records.unwrap_or_default();
         let first = batch::split(theirs.clone()).next().and_then(Result::ok);
         let first_batch = first.map(|first| first.header.base_offset..first.header.next_offset());
         let overlap = same_epochs::compare(log, theirs, probe.offsets).await;
         let overlap = overlap.map_err(|error| CallError::other(error.to_string()))?;
-        Ok(Some(Sample { overlap, first_batch }))
+        Ok(Some(ProbeSample { overlap, first_batch }))
     }
 
     /// The first batches that end above `from`, with the permit for their memory. Many partitions
@@ -214,12 +214,12 @@ impl SourceLog {
         log: &Arc<ReadView>,
         from: Offset,
     ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
-        let SourceLog { client, partition, leader, timeout, samples } = self;
+        let SourcePartitionLog { client, partition, leader, timeout, samples } = self;
         let is_large = has_large_batch(log, from).await;
         if !is_large && samples.fetches.available_permits() == 0 {
             let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
             let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
-            let at = Position { partition: id, topic_id: partition.topic_id, offset: from.0 };
+            let at = ReadPosition { partition: id, topic_id: partition.topic_id, offset: from.0 };
             if let Some(found) = client.peek(*leader, at, 0, *timeout).await {
                 return Ok(source::check_sample(partition, found)?.map(|sample| (sample, permit)));
             }
@@ -238,7 +238,7 @@ impl SourceLog {
     /// agree. Only the last records that both still have there are compared.
     ///
     /// # Errors
-    /// As [`SourceLog::common_prefix`].
+    /// As [`SourcePartitionLog::common_prefix`].
     pub async fn contradicts(&self, log: &Arc<ReadView>) -> Result<bool, CallError> {
         let offsets = match self.epoch_end(log.last_epoch()).await {
             Ok(Some(theirs)) => own_log::epoch_end(log, theirs.epoch)
@@ -251,7 +251,7 @@ impl SourceLog {
             }
             Err(failure) => return Err(failure),
         };
-        let Some(mut search) = offsets.map(Search::new) else { return Ok(false) };
+        let Some(mut search) = offsets.map(OverlapSearch::new) else { return Ok(false) };
         while let Some(probe) = search.probe().filter(|_| !search.has_found_difference()) {
             search.record(self.compare(log, probe).await?);
         }

@@ -24,7 +24,7 @@ use protocol::messages::{
 use protocol::queries::{EARLIEST, LATEST};
 use tokio::time::Instant;
 
-pub use self::samples::Sample;
+pub use self::samples::RangeSample;
 use super::{CallError, SourceSettings, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
@@ -62,7 +62,7 @@ pub struct CopyRange {
     /// The size of the log on the leader's disk, if the source reports it.
     local_bytes: Option<i64>,
     /// What the first batches of the range show, if they were read.
-    pub sample: Option<Sample>,
+    pub sample: Option<RangeSample>,
 }
 
 impl CopyRange {
@@ -76,8 +76,10 @@ impl CopyRange {
     pub fn bytes(&self) -> Option<i64> {
         let local = self.local_bytes.map(|bytes| (bytes, self.end - self.local_start));
         let sampled = match self.sample {
-            Some(Sample::Batches { bytes, offsets }) if self.is_tiered() => Some((bytes, offsets)),
-            Some(Sample::Batches { .. } | Sample::OldFormat { .. }) | None => None,
+            Some(RangeSample::Batches { bytes, offsets }) if self.is_tiered() => {
+                Some((bytes, offsets))
+            }
+            Some(RangeSample::Batches { .. } | RangeSample::OldFormat { .. }) | None => None,
         };
         let (bytes, offsets) = local.into_iter().chain(sampled).max_by_key(|(_, span)| *span)?;
         if offsets <= 0 {

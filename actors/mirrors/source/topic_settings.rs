@@ -196,7 +196,7 @@ fn settings_of(
     for config in result.configs {
         let Some(value) = config.value else { continue };
         settings.effective.insert(config.name.clone(), value.clone());
-        if config.config_source == config::Source::DynamicTopic.id() {
+        if config.config_source == config::SettingSource::DynamicTopic.id() {
             settings.explicit.insert(config.name, value);
         }
     }

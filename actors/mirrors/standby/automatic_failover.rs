@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use mirror::problem::Problem;
-use mirror::standby::automatic_failover::observation::Observation;
+use mirror::standby::automatic_failover::observation::SourceObservation;
 use mirror::standby::automatic_failover::{
-    Decision, Monitor, Report, State, Status, Tick, Trigger,
+    FailoverDecision, Monitor, PollReport, State, Status, Tick, Trigger,
 };
 use net::Client;
 use protocol::ids::NodeId;
@@ -129,7 +129,7 @@ impl Runner {
         let rows = topics
             .iter()
             .flat_map(|topic| topic.partitions.iter().map(|row| (topic.topic_name.as_str(), row)));
-        let observation = Observation::new(rows, profile.is_replaced);
+        let observation = SourceObservation::new(rows, profile.is_replaced);
         shared.standby.failover.lock().evidence.observe(&observation, &members);
         let limitation = observation.limitation(&profile.tolerances);
         shared.standby.failover.lock().limitation = limitation;
@@ -194,15 +194,15 @@ impl Runner {
         is_missing.then_some(Problem::TransactionCoordinatorsMissing)
     }
 
-    async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<Report> {
+    async fn ask(&self, broker: NodeId, request: PollSourceSilenceRequest) -> Option<PollReport> {
         let call = leader_client::call(&self.host, broker, request.into(), CALL_TIMEOUT, |_| true);
         let PollSourceSilenceResponse { error_code, silent_ms, has_direct_writers } =
             call.await.ok()?.try_into().ok()?;
-        (error_code == 0).then_some(Report { silent_ms, has_direct_writers })
+        (error_code == 0).then_some(PollReport { silent_ms, has_direct_writers })
     }
 
     /// A request that fails is not repeated without another poll.
-    async fn fail_over(&self, polled: &MetadataImage, decision: &Decision) {
+    async fn fail_over(&self, polled: &MetadataImage, decision: &FailoverDecision) {
         let mirror = &self.shared.name;
         let trigger = decision.status.trigger.map(tracing::field::debug);
         tracing::warn!(%mirror, trigger, "the source has failed: requesting a failover");

@@ -44,12 +44,12 @@ struct LossCheck {
 
 /// A scan of all topics that the caller has just made.
 #[derive(Clone, Copy)]
-pub(in crate::mirrors) struct Listing<'a> {
+pub(in crate::mirrors) struct TopicScan<'a> {
     pub(in crate::mirrors) image_before: &'a MetadataImage,
     pub(in crate::mirrors) scan: &'a MetadataScan,
 }
 
-impl Listing<'_> {
+impl TopicScan<'_> {
     /// Whether it says as much as a new scan of these topics would. It does not distinguish
     /// missing topics from forbidden ones, and a later image may have a newer loss or restore.
     fn suffices(self, image: &MetadataImage, names: &[TopicName]) -> bool {
@@ -65,7 +65,7 @@ impl Listing<'_> {
 /// The source does not respond, or a loss could not be decided or recorded.
 pub(in crate::mirrors) async fn update(
     context: &MirrorContext,
-    listing: Option<Listing<'_>>,
+    listing: Option<TopicScan<'_>>,
 ) -> Result<(), Error> {
     Box::pin(check_and_record(context, listing)).await.map(drop)
 }
@@ -92,7 +92,7 @@ pub(in crate::mirrors) async fn rule_out(context: &MirrorContext) -> Result<(), 
 
 async fn check_and_record(
     context: &MirrorContext,
-    mut listing: Option<Listing<'_>>,
+    mut listing: Option<TopicScan<'_>>,
 ) -> Result<LossCheck, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let image = context.host.image();
@@ -144,7 +144,7 @@ impl LossCheck {
     async fn read(
         context: &MirrorContext,
         image: &MetadataImage,
-        listing: Option<Listing<'_>>,
+        listing: Option<TopicScan<'_>>,
     ) -> Result<LossCheck, Error> {
         let topics = image.mirror_topics(context.mirror());
         let topics: Vec<_> =

@@ -14,7 +14,7 @@ use crate::runtime::clock::Clock;
 
 /// The standby's part of a mirror's shared state.
 #[derive(Debug)]
-pub(crate) struct StandbyShared {
+pub(crate) struct MirrorStandbyShared {
     /// One comparison with the source at a time, however many clients ask for a check.
     pub(crate) comparisons: Semaphore,
     /// Notifies the watcher that the mirror's state may have changed.
@@ -33,9 +33,9 @@ pub(crate) struct StandbyShared {
     pub(crate) failover: Mutex<Monitor>,
 }
 
-impl StandbyShared {
-    pub(in crate::mirrors) fn new() -> StandbyShared {
-        StandbyShared {
+impl MirrorStandbyShared {
+    pub(in crate::mirrors) fn new() -> MirrorStandbyShared {
+        MirrorStandbyShared {
             comparisons: Semaphore::new(1),
             changed: Notify::new(),
             coordinators: Mutex::default(),

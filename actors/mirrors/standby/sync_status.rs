@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::check::settings_cache::SettingsCache;
 use super::delayed_settings::DelayedSettings;
-use crate::mirrors::offsets::standby::round_state::Round;
+use crate::mirrors::offsets::standby::round_state::OffsetRound;
 
 /// The standby's part of the results for one topic.
 #[derive(Debug, Clone, Default)]
@@ -25,9 +25,9 @@ pub struct StandbyTopicStatus {
 #[derive(Debug, Default)]
 pub(in crate::mirrors) struct StandbySyncStatus {
     /// The offsets that wait for their records.
-    pub pending_round: Mutex<Option<Round>>,
+    pub pending_round: Mutex<Option<OffsetRound>>,
     /// The latest round, if its records had all been copied.
-    pub released_round: Mutex<Option<Round>>,
+    pub released_round: Mutex<Option<OffsetRound>>,
     pub settings_cache: Mutex<SettingsCache>,
     /// Why the source has refused forwarded commits, as of the last copy of offsets.
     pub refused_commits: Mutex<Vec<Problem>>,

@@ -6,7 +6,7 @@ use protocol::ids::{PartitionIndex, TopicPartition};
 
 use crate::coordinators::standby::unfinished;
 use crate::host::Host;
-use crate::runtime::batcher::{Batch, Batcher};
+use crate::runtime::batcher::{Batcher, RequestBatch};
 
 /// The partition of `__transaction_state` whose coordinator a stopping partition still waits for.
 type AwaitedCoordinator = Option<PartitionIndex>;
@@ -30,7 +30,10 @@ impl TransactionChecks {
 }
 
 /// Queries all brokers for unfinished forwarded transactions in the partitions of a batch.
-async fn check_batch(host: Arc<Host>, mut batch: Batch<(), AwaitedCoordinator, TopicPartition>) {
+async fn check_batch(
+    host: Arc<Host>,
+    mut batch: RequestBatch<(), AwaitedCoordinator, TopicPartition>,
+) {
     let stopping: Vec<_> = batch.items().into_iter().map(|(partition, ())| partition).collect();
     let awaited = unfinished::check_everywhere(&host, &stopping).await.awaited_coordinators;
     for (partition, coordinator) in stopping.into_iter().zip(awaited) {

@@ -27,7 +27,7 @@ const ANY: i8 = 1;
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
 /// What a mirror's rules make of the source's ACLs.
-pub(in crate::mirrors) struct Selection {
+pub(in crate::mirrors) struct AclSelection {
     pub(in crate::mirrors) selected: Vec<SourceAcl>,
     /// The denials that the rules leave out.
     omitted: Vec<Acl>,
@@ -70,7 +70,7 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
     let mirror = context.mirror();
     let rules = before.acl_rules(mirror);
     let selection = AclRules::parse(&rules)?;
-    let Selection { selected: acls, omitted, invalid } =
+    let AclSelection { selected: acls, omitted, invalid } =
         select(describe(context).await?, &selection)?;
     let theirs: BTreeSet<_> = acls.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
     let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
@@ -133,7 +133,7 @@ pub(in crate::mirrors) async fn describe(
 pub(in crate::mirrors) fn select(
     response: DescribeAclsResponse,
     rules: &AclRules,
-) -> Result<Selection, Error> {
+) -> Result<AclSelection, Error> {
     let mut selected = Vec::new();
     let mut invalid = 0;
     let mut bytes = 0;
@@ -170,5 +170,5 @@ pub(in crate::mirrors) fn select(
             }
         }
     }
-    Ok(Selection { selected, omitted, invalid })
+    Ok(AclSelection { selected, omitted, invalid })
 }

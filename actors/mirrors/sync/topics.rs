@@ -16,7 +16,7 @@ use protocol::messages::{
 };
 use raft::{ExplicitSettings, Listing, MetadataImage};
 
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext, send_to_controller};
 use crate::mirrors::error::{Error, expect, join_errors, refusal};
 use crate::mirrors::settings::{effective, to_copy};
@@ -124,7 +124,8 @@ async fn create(
             Some(TopicConfigs { topic: topic.topic_name.clone(), configs })
         })
         .collect();
-    let forwarding = Forwarding { for_mirror: true, topic_configs, ..Forwarding::default() };
+    let forwarding =
+        ForwardingInfo { for_mirror: true, topic_configs, ..ForwardingInfo::default() };
     let response: StartMirroringResponse =
         expect(controller_client::forward(host, forwarding, &request.into()).await)?;
     // The next steps of this sync include the new topics.

@@ -74,7 +74,7 @@ impl AddressGate {
         }
         let quota = host.image().quotas.of_address(address);
         if let Some(quota) = quota {
-            match broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0) {
+            match broker.budgets.quota_usage.try_spend(&net::BudgetOwner::Process, quota, 1.0) {
                 Some(wait) => sleep(wait).await,
                 None => return refuse(quota.key.name()),
             }
@@ -128,7 +128,7 @@ async fn wait_for_broker_rate(broker: &Broker) -> bool {
         let Some(rate) = broker.host.settings().broker().connection_rate_max else { return true };
         let group = QuotaGroup::Clients { user: None, client_id: None };
         let quota = Quota { key: QuotaKey::ConnectionCreationRate, value: f64::from(rate), group };
-        let wait = broker.budgets.quota_usage.try_spend(&net::Owner::Process, quota, 1.0);
+        let wait = broker.budgets.quota_usage.try_spend(&net::BudgetOwner::Process, quota, 1.0);
         sleep(wait.unwrap_or(windows.single)).await;
         if wait.is_some() {
             return true;

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 
 use super::*;
 use crate::host::peers::{LinkMode, Peers};
-use crate::host::{Host, HostParts, Identity};
+use crate::host::{Host, HostParts, NodeIdentity};
 use crate::node::Wiring;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::clock::Clock;
@@ -35,7 +35,7 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
     let properties = config::parse_properties(&text).unwrap();
     let settings = config::BrokerConfig::from_settings(properties, config::Profile::Dev).unwrap();
     let host = Host::new(HostParts {
-        identity: Identity {
+        identity: NodeIdentity {
             instance_id: None,
             initial_voters: None,
             metadata_directory_id: DirectoryId(uuid::Uuid::from_u128(1)),

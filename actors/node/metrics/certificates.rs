@@ -1,16 +1,16 @@
 //! The metrics of a node's keystores and truststores.
 
-use super::families::{Definition, Families};
+use super::families::{Families, MetricDefinition};
 use crate::host::Host;
 use crate::mirrors::certificates;
 
-const REMAINING: Definition = Definition {
+const REMAINING: MetricDefinition = MetricDefinition {
     name: "heliograph_certificate_remaining_seconds",
     help: "Time until a keystore or truststore expires; negative once it has expired.",
     labels: &["store"],
 };
 
-const NEEDS_RENEWAL: Definition = Definition {
+const NEEDS_RENEWAL: MetricDefinition = MetricDefinition {
     name: "heliograph_certificate_needs_renewal",
     help: "1 if that store expires soon or has expired, else 0.",
     labels: &["store"],

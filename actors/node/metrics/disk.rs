@@ -4,23 +4,23 @@ use std::io;
 
 use storage::{Disk, disk_space};
 
-use super::families::{Definition, Families};
+use super::families::{Families, MetricDefinition};
 use crate::host::Host;
 use crate::runtime::runtimes::run_blocking;
 
-const FREE: Definition = Definition {
+const FREE: MetricDefinition = MetricDefinition {
     name: "heliograph_disk_free_bytes",
     help: "Free bytes on the disk that holds this node's data.",
     labels: &[],
 };
 
-const SIZE: Definition = Definition {
+const SIZE: MetricDefinition = MetricDefinition {
     name: "heliograph_disk_size_bytes",
     help: "Size of the disk that holds this node's data.",
     labels: &[],
 };
 
-const FULL: Definition = Definition {
+const FULL: MetricDefinition = MetricDefinition {
     name: "heliograph_disk_full",
     help: "1 while that disk has no space for new records, else 0.",
     labels: &[],

@@ -8,12 +8,12 @@ use prometheus::proto::{
 };
 use protocol::ids::PartitionIndex;
 
-use super::topics::{Aggregation, Detail, Sample, SeriesKey, TopicCounters};
+use super::topics::{Aggregation, Detail, PartitionSample, SeriesKey, TopicCounters};
 use crate::request::totals::Latencies;
 
 /// What a metric is called and means.
 #[derive(Debug)]
-pub struct Definition {
+pub struct MetricDefinition {
     /// Its name. By Prometheus's convention, counters end with `_total`.
     pub name: &'static str,
     /// What it means, for those who read the text.
@@ -39,12 +39,12 @@ pub struct PartitionMetric {
 #[derive(Debug, Default)]
 pub struct Families {
     by_name: BTreeMap<&'static str, MetricFamily>,
-    by_topic: BTreeMap<SeriesKey, (&'static PartitionMetric, Vec<Sample>)>,
+    by_topic: BTreeMap<SeriesKey, (&'static PartitionMetric, Vec<PartitionSample>)>,
 }
 
 impl Families {
     /// Adds a value with the values of its labels, in the order of the definition.
-    pub fn add(&mut self, definition: &Definition, labels: &[&str], value: f64) {
+    pub fn add(&mut self, definition: &MetricDefinition, labels: &[&str], value: f64) {
         self.push_value(definition, labelled(definition, labels, None), value);
     }
 
@@ -64,7 +64,7 @@ impl Families {
     fn push_partitions(&mut self, detail: Detail, counters: &mut TopicCounters) {
         for (key, (metric, samples)) in std::mem::take(&mut self.by_topic) {
             let &PartitionMetric { name, help, labels, aggregation } = metric;
-            let definition = Definition { name, help, labels };
+            let definition = MetricDefinition { name, help, labels };
             let labels: Vec<&str> = key.1.iter().map(String::as_str).collect();
             let series = match detail {
                 Detail::Topic => vec![(None, aggregation.apply(&key, &samples, counters))],
@@ -80,7 +80,7 @@ impl Families {
         counters.remove_expired();
     }
 
-    fn push_value(&mut self, definition: &Definition, mut metric: Metric, value: f64) {
+    fn push_value(&mut self, definition: &MetricDefinition, mut metric: Metric, value: f64) {
         if definition.name.ends_with("_total") {
             let mut counter = Counter::default();
             counter.set_value(value);
@@ -95,7 +95,12 @@ impl Families {
     }
 
     /// Adds a histogram of times, in seconds.
-    pub fn add_times(&mut self, definition: &Definition, labels: &[&str], times: &Latencies) {
+    pub fn add_times(
+        &mut self,
+        definition: &MetricDefinition,
+        labels: &[&str],
+        times: &Latencies,
+    ) {
         let mut buckets = Vec::new();
         let mut count = 0;
         for (bound, in_bucket) in times.buckets() {
@@ -116,7 +121,7 @@ impl Families {
         self.push(definition, MetricType::HISTOGRAM, metric);
     }
 
-    fn push(&mut self, definition: &Definition, kind: MetricType, metric: Metric) {
+    fn push(&mut self, definition: &MetricDefinition, kind: MetricType, metric: Metric) {
         let family = self.by_name.entry(definition.name).or_insert_with(|| {
             let mut family = MetricFamily::default();
             family.set_name(definition.name.to_owned());
@@ -143,7 +148,7 @@ impl Families {
 }
 
 fn labelled(
-    definition: &Definition,
+    definition: &MetricDefinition,
     labels: &[&str],
     partition: Option<PartitionIndex>,
 ) -> Metric {
@@ -165,8 +170,8 @@ mod tests {
 
     #[test]
     fn values_are_grouped_and_sorted_by_name() {
-        let sent = Definition { name: "sent_total", help: "Sent.", labels: &["to", "by"] };
-        let held = Definition { name: "held", help: "Held.", labels: &[] };
+        let sent = MetricDefinition { name: "sent_total", help: "Sent.", labels: &["to", "by"] };
+        let held = MetricDefinition { name: "held", help: "Held.", labels: &[] };
         let mut families = Families::default();
         families.add(&sent, &["a\"b", "x"], 3.0);
         families.add(&held, &[], 0.25);

@@ -13,7 +13,7 @@ use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
-use super::families::{Definition, Families, PartitionMetric};
+use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::topics::Aggregation;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::{ShardKind, locate};
@@ -43,7 +43,7 @@ const LAG: PartitionMetric = PartitionMetric {
     aggregation: Aggregation::Sum,
 };
 
-const COMPLETE: Definition = Definition {
+const COMPLETE: MetricDefinition = MetricDefinition {
     name: "heliograph_consumer_metrics_complete",
     help: "0 if groups of this node are missing from this scrape.",
     labels: &[],

@@ -8,7 +8,7 @@ use mirror::MirroringState;
 use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
-use super::families::{Definition, Families, PartitionMetric};
+use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::standby;
 use super::topics::Aggregation;
 use crate::api::mirrors::describe;
@@ -87,31 +87,31 @@ const FAILOVER_SECONDS: PartitionMetric = PartitionMetric {
     aggregation: Aggregation::Maximum,
 };
 
-const DELETED: Definition = Definition {
+const DELETED: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_topic_deleted",
     help: "1 for a topic that was deleted at the source, while its copy is kept.",
     labels: OF_TOPIC,
 };
 
-const SOURCE_UP: Definition = Definition {
+const SOURCE_UP: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_source_up",
     help: "0 while no broker of the source answers this node, else 1.",
     labels: &["mirror"],
 };
 
-const LEADERS_DOWN: Definition = Definition {
+const LEADERS_DOWN: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_unreachable_partitions",
     help: "Partitions whose leader at the source cannot be reached, although the source answers.",
     labels: &["mirror"],
 };
 
-const SYNC_SUCCESS: Definition = Definition {
+const SYNC_SUCCESS: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_sync_last_success_timestamp_seconds",
     help: "When a periodic sync last succeeded.",
     labels: &["mirror", "sync"],
 };
 
-const SYNC_ERRORS: Definition = Definition {
+const SYNC_ERRORS: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_sync_errors_total",
     help: "Failed runs of a periodic sync.",
     labels: &["mirror", "sync"],

@@ -1,99 +1,102 @@
 //! The metrics that Kafka's operators expect of any broker: partitions, the controller, requests.
 
-use super::families::{Definition, Families, PartitionMetric};
+use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::topics::Aggregation;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::replicas::internal_topics::lacking_replicas;
 use crate::request::broker::Broker;
 
-const PARTITIONS: Definition =
-    Definition { name: "heliograph_partitions", help: "Replicas on this node.", labels: &[] };
+const PARTITIONS: MetricDefinition = MetricDefinition {
+    name: "heliograph_partitions",
+    help: "Replicas on this node.",
+    labels: &[],
+};
 
-const LEADER_PARTITIONS: Definition = Definition {
+const LEADER_PARTITIONS: MetricDefinition = MetricDefinition {
     name: "heliograph_leader_partitions",
     help: "Partitions that this node leads.",
     labels: &[],
 };
 
-const REASSIGNING: Definition = Definition {
+const REASSIGNING: MetricDefinition = MetricDefinition {
     name: "heliograph_reassigning_partitions",
     help: "Partitions led here that are being reassigned.",
     labels: &[],
 };
 
-const UNDER_REPLICATED: Definition = Definition {
+const UNDER_REPLICATED: MetricDefinition = MetricDefinition {
     name: "heliograph_under_replicated_partitions",
     help: "Partitions led here with a replica that is not in sync.",
     labels: &[],
 };
 
-const UNDER_MIN_ISR: Definition = Definition {
+const UNDER_MIN_ISR: MetricDefinition = MetricDefinition {
     name: "heliograph_under_min_isr_partitions",
     help: "Partitions led here with too few replicas in sync for writes with acks=all.",
     labels: &[],
 };
 
-const LACKING_REPLICAS: Definition = Definition {
+const LACKING_REPLICAS: MetricDefinition = MetricDefinition {
     name: "heliograph_internal_partitions_lacking_replicas",
     help: "Partitions of an internal topic with too few replicas for a cluster of this size.",
     labels: &["topic"],
 };
 
-const DAMAGED_PARTITIONS: Definition = Definition {
+const DAMAGED_PARTITIONS: MetricDefinition = MetricDefinition {
     name: "heliograph_damaged_partitions",
     help: "Replicas on this node with a damaged batch that no other replica has replaced yet.",
     labels: &[],
 };
 
-const DAMAGED_FILES: Definition = Definition {
+const DAMAGED_FILES: MetricDefinition = MetricDefinition {
     name: "heliograph_damaged_files_total",
     help: "Segment files that were set aside because of damage.",
     labels: &[],
 };
 
-const RECORDS_SET_ASIDE: Definition = Definition {
+const RECORDS_SET_ASIDE: MetricDefinition = MetricDefinition {
     name: "heliograph_set_aside_records_total",
     help: "Records that followers set aside, because their leaders lacked committed ones.",
     labels: &[],
 };
 
-const ACTIVE_CONTROLLER: Definition = Definition {
+const ACTIVE_CONTROLLER: MetricDefinition = MetricDefinition {
     name: "heliograph_active_controller",
     help: "1 if this node is the active controller, else 0.",
     labels: &[],
 };
 
-const OFFLINE_PARTITIONS: Definition = Definition {
+const OFFLINE_PARTITIONS: MetricDefinition = MetricDefinition {
     name: "heliograph_offline_partitions",
     help: "Partitions of the cluster without a leader. Only the active controller reports it.",
     labels: &[],
 };
 
-const THROTTLE_SECONDS: Definition = Definition {
+const THROTTLE_SECONDS: MetricDefinition = MetricDefinition {
     name: "heliograph_throttle_seconds_total",
     help: "Time for which quotas muted connections.",
     labels: &["request"],
 };
 
-const REQUESTS: Definition = Definition {
+const REQUESTS: MetricDefinition = MetricDefinition {
     name: "heliograph_requests_total",
     help: "Requests received over sockets.",
     labels: &["request"],
 };
 
-const REQUEST_BYTES: Definition = Definition {
+const REQUEST_BYTES: MetricDefinition = MetricDefinition {
     name: "heliograph_request_bytes_total",
     help: "Bytes of the requests received over sockets.",
     labels: &["request"],
 };
 
-const RESPONSE_BYTES: Definition = Definition {
+const RESPONSE_BYTES: MetricDefinition = MetricDefinition {
     name: "heliograph_response_bytes_total",
     help: "Bytes of the responses to these requests.",
     labels: &["request"],
 };
 
-const REQUEST_SECONDS: Definition = Definition {
+const REQUEST_SECONDS: MetricDefinition = MetricDefinition {
     name: "heliograph_request_duration_seconds",
     help: "Time from taking up a request until its response is ready to be sent.",
     labels: &["request"],
@@ -106,7 +109,7 @@ const LOG_SIZE: PartitionMetric = PartitionMetric {
     aggregation: Aggregation::Sum,
 };
 
-const TASKS: Definition = Definition {
+const TASKS: MetricDefinition = MetricDefinition {
     name: "heliograph_tasks",
     help: "Live asynchronous tasks: actors, connections, timers and requests in progress.",
     labels: &["runtime"],

@@ -3,28 +3,28 @@
 
 use rustix::process::{Resource, getrlimit};
 
-use super::families::{Definition, Families};
+use super::families::{Families, MetricDefinition};
 use crate::limits::memory::NodeMemory;
 
-const RESIDENT_MEMORY: Definition = Definition {
+const RESIDENT_MEMORY: MetricDefinition = MetricDefinition {
     name: "process_resident_memory_bytes",
     help: "Resident memory of the process.",
     labels: &[],
 };
 
-const MEMORY_LIMIT: Definition = Definition {
+const MEMORY_LIMIT: MetricDefinition = MetricDefinition {
     name: "heliograph_memory_limit_bytes",
     help: "The memory limit of the process, from its cgroup or memory.limit.bytes.",
     labels: &[],
 };
 
-const OPEN_DESCRIPTORS: Definition = Definition {
+const OPEN_DESCRIPTORS: MetricDefinition = MetricDefinition {
     name: "process_open_fds",
     help: "Open file descriptors of the process.",
     labels: &[],
 };
 
-const DESCRIPTORS_MAX: Definition = Definition {
+const DESCRIPTORS_MAX: MetricDefinition = MetricDefinition {
     name: "process_max_fds",
     help: "The maximum number of open file descriptors.",
     labels: &[],

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::families::{Definition, Families, PartitionMetric};
+use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::groups::GROUP_ID_BYTES_MAX;
 use super::topics::Aggregation;
 use crate::request::broker::Broker;
@@ -10,7 +10,7 @@ use crate::request::broker::Broker;
 /// How long a scrape waits for the share partitions to report their totals.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-const SESSIONS: Definition = Definition {
+const SESSIONS: MetricDefinition = MetricDefinition {
     name: "heliograph_share_sessions",
     help: "Members of share groups that fetch from this node.",
     labels: &[],

@@ -10,7 +10,7 @@ use protocol::ids::PartitionIndex;
 use protocol::messages::DescribeMirrorDetailsRequest;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
 
-use super::families::{Definition, Families, PartitionMetric};
+use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::mirrors::{OF_TOPIC, seconds};
 use super::topics::Aggregation;
 use crate::api::mirrors::describe::describe;
@@ -32,53 +32,53 @@ const DIRECT_RECORDS: PartitionMetric = PartitionMetric {
     aggregation: Aggregation::Counter,
 };
 
-const STATE: Definition = Definition {
+const STATE: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_state",
     help: "1 for the mirror's verdict: ready, not-ready, kafka-unavailable, kafka-lost-data, \
            failed-over or failing-back.",
     labels: &["mirror", "state"],
 };
 
-const SINCE: Definition = Definition {
+const SINCE: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_state_since_timestamp_seconds",
     help: "When the copy was interrupted, the source became unavailable, or the mirror failed \
            over.",
     labels: &["mirror"],
 };
 
-const BEHIND: Definition = Definition {
+const BEHIND: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_behind_seconds",
     help: "The time since the copy was last known to have all records of the source.",
     labels: &["mirror"],
 };
 
-const SOURCE_IN_USE: Definition = Definition {
+const SOURCE_IN_USE: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_source_in_use",
     help: "1 after a failover if the source has grown in the last ten minutes, or a backfill \
            has finished.",
     labels: &["mirror"],
 };
 
-const SOURCE_CONTROLLERS_DOWN: Definition = Definition {
+const SOURCE_CONTROLLERS_DOWN: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_source_controllers_down",
     help: "1 while the source's brokers respond, but its controllers do not.",
     labels: &["mirror"],
 };
 
-const ZERO_RECOVERY_POINT: Definition = Definition {
+const ZERO_RECOVERY_POINT: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_zero_recovery_point",
     help: "While the mirror forwards writes: 1 if it is copying and knows of no direct writer.",
     labels: &["mirror"],
 };
 
-const AUTOMATIC_FAILOVER: Definition = Definition {
+const AUTOMATIC_FAILOVER: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_automatic_failover",
     help: "1 for the state of automatic failover: armed, not-armed, disarmed, refused or \
            failed-over.",
     labels: &["mirror", "state"],
 };
 
-const BLOCKERS: Definition = Definition {
+const BLOCKERS: MetricDefinition = MetricDefinition {
     name: "heliograph_mirror_check_blockers",
     help: "Blockers that the last check found, apart from the state and the lag.",
     labels: &["mirror"],

@@ -36,7 +36,7 @@ pub enum Aggregation {
 pub type SeriesKey = (&'static str, Vec<String>);
 
 /// A partition and its value, if that is known.
-pub type Sample = (PartitionIndex, Option<f64>);
+pub type PartitionSample = (PartitionIndex, Option<f64>);
 
 /// Keeps the counters of topics from one scrape to the next.
 ///
@@ -57,7 +57,7 @@ impl Aggregation {
     pub fn apply(
         self,
         key: &SeriesKey,
-        samples: &[Sample],
+        samples: &[PartitionSample],
         counters: &mut TopicCounters,
     ) -> Option<f64> {
         let values = samples.iter().map(|(_, value)| *value);
@@ -70,7 +70,7 @@ impl Aggregation {
 }
 
 impl TopicCounters {
-    fn update(&mut self, key: &SeriesKey, samples: &[Sample]) -> f64 {
+    fn update(&mut self, key: &SeriesKey, samples: &[PartitionSample]) -> f64 {
         let updated_at = Instant::now();
         let new = TopicCounter { total: 0.0, last_values: BTreeMap::new(), updated_at };
         let counter = self.0.entry(key.clone()).or_insert(new);

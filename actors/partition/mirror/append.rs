@@ -67,7 +67,7 @@ impl PartitionState {
         let shared = Arc::clone(&self.shared);
         let bytes = batches.len() as u64;
         let origin = Origin::Mirror;
-        let command = storage::Append {
+        let command = storage::LogAppend {
             batches,
             leader_epoch,
             origin,

@@ -11,7 +11,7 @@ use protocol::ids::Offset;
 use raft::ResourceKind;
 use storage::Follows;
 
-use super::{LogChange, MirrorInput, MirrorRunner, Outcome, own_log};
+use super::{LeadershipOutcome, LogChange, MirrorInput, MirrorRunner, own_log};
 use crate::partition::{PartitionMsg, PartitionState, send};
 use crate::runtime::crash_point::crash_point_of;
 use crate::runtime::mailbox::send_after;
@@ -161,12 +161,14 @@ impl MirrorRunner {
     pub(super) fn start_timer(&mut self) {
         if self.timer.needs_start() {
             let send = self.sender();
-            self.timer.start(self.host.clock.now(), move |number| send(Outcome::Timer(number)));
+            self.timer.start(self.host.clock.now(), move |number| {
+                send(LeadershipOutcome::Timer(number))
+            });
         }
     }
 
     /// Sends this leadership an outcome at a later time.
-    pub(super) fn send_after_ms(&self, wait_ms: i64, outcome: Outcome) {
+    pub(super) fn send_after_ms(&self, wait_ms: i64, outcome: LeadershipOutcome) {
         let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0));
         let input = MirrorInput::Outcome { generation: self.generation, outcome };
         send_after(&self.partition, wait, PartitionMsg::Mirror(input));
@@ -179,18 +181,18 @@ impl MirrorRunner {
     /// The function that a task calls with the result of an effect.
     pub(super) fn reporter<E: Into<MirrorEvent>>(&self) -> impl Fn(E) + Send + 'static + use<E> {
         let send = self.sender();
-        move |event: E| send(Outcome::Event(event.into()))
+        move |event: E| send(LeadershipOutcome::Event(event.into()))
     }
 
     /// Like [`MirrorRunner::reporter`], for a result that holds only once the whole log is
     /// committed.
     pub(super) fn reporter_once_committed(&self) -> impl Fn(MirrorEvent) + Send + 'static + use<> {
         let send = self.sender();
-        move |event| send(Outcome::OnceCommitted(event))
+        move |event| send(LeadershipOutcome::OnceCommitted(event))
     }
 
     /// The function that a task calls to send this leadership an outcome.
-    pub(super) fn sender(&self) -> impl Fn(Outcome) + Send + 'static + use<> {
+    pub(super) fn sender(&self) -> impl Fn(LeadershipOutcome) + Send + 'static + use<> {
         let partition = self.partition.clone();
         let generation = self.generation;
         move |outcome| {

@@ -11,7 +11,7 @@ use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::DelayedDeletion;
 use raft::ResourceKind;
 
-use super::{LogChange, MirrorRunner, Outcome};
+use super::{LeadershipOutcome, LogChange, MirrorRunner};
 
 /// The longest that a waiting deletion goes unchecked: the delay may have been changed.
 const CHECK_INTERVAL_MS: i64 = 10_000;
@@ -27,7 +27,7 @@ pub(super) struct SourceStart {
     logged: Option<Offset>,
     /// Whether the source has reported it since copying last resumed.
     is_confirmed: bool,
-    /// Whether an [`Outcome::DeletionTimeout`] is on its way.
+    /// Whether a [`LeadershipOutcome::DeletionTimeout`] is on its way.
     has_timer: bool,
 }
 
@@ -130,7 +130,7 @@ impl MirrorRunner {
         let is_waiting = source.delayed.newest().is_some();
         self.shared.delays_deletion.store(is_waiting, Ordering::Relaxed);
         if is_waiting && !std::mem::replace(&mut source.has_timer, true) {
-            self.send_after_ms(self.next_check().0 - now.0, Outcome::DeletionTimeout);
+            self.send_after_ms(self.next_check().0 - now.0, LeadershipOutcome::DeletionTimeout);
         }
     }
 
@@ -160,7 +160,7 @@ impl MirrorRunner {
             Ok(start) => tracing::debug!(partition = %id, %topic, %start, "the log start rose"),
             // The log was truncated meanwhile.
             Err(storage::Error::OffsetOutOfRange { end, .. }) => {
-                send(Outcome::LogStartRefused { wanted, high_watermark: end });
+                send(LeadershipOutcome::LogStartRefused { wanted, high_watermark: end });
             }
             Err(error) => {
                 tracing::warn!(

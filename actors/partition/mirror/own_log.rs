@@ -271,13 +271,13 @@ mod tests {
     use protocol::control::mirror_pid_reset;
     use protocol::ids::{PartitionIndex, TimestampMs};
     use storage::{
-        Append, Disk, Driver, Lease, LogConfig, LogDir, LogDirOptions, LogId, MemoryDisk, Origin,
-        Reply,
+        Disk, Driver, Lease, LogAppend, LogConfig, LogDir, LogDirOptions, LogId, LogReply,
+        MemoryDisk, Origin,
     };
 
     use super::*;
 
-    fn run<T: Send + 'static>(dir: &LogDir, command: impl FnOnce(Reply<T>)) -> T {
+    fn run<T: Send + 'static>(dir: &LogDir, command: impl FnOnce(LogReply<T>)) -> T {
         let (sender, receiver) = mpsc::channel();
         command(Box::new(move |result| sender.send(result).unwrap()));
         dir.run_pending();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     fn append(dir: &LogDir, lease: &Lease, origin: Origin, batches: bytes::Bytes) {
-        let append = Append {
+        let append = LogAppend {
             batches,
             leader_epoch: LeaderEpoch(0),
             origin,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mirror::problem::Problem;
-use mirror::removal::{Commit, RecordCount, StartPlan, StartRemoval};
+use mirror::removal::{CommitMarker, RecordCount, StartPlan, StartRemoval};
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
 use storage::{ReadMode, ReadUpTo, ReadView, RetentionConfig};
@@ -47,7 +47,7 @@ pub async fn of_start(
 ) -> Result<StartRemoval, Problem> {
     let log = MirrorLog::new(host, view);
     let count = move || log.start_removal(plan, until);
-    let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
+    let counted = host.mirror_permits.record_counts.run(net::BudgetOwner::Process, count).await;
     counted.ok_or(Problem::CountInterrupted)?.map_err(Problem::other)
 }
 
@@ -61,7 +61,7 @@ pub async fn of_copying_again(
     until: Instant,
 ) -> Result<StartRemoval, Problem> {
     let count = move || own_log::records_in(&view, &(view.log_start()..view.log_end()), until);
-    let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
+    let counted = host.mirror_permits.record_counts.run(net::BudgetOwner::Process, count).await;
     let counted = counted.ok_or(Problem::CountInterrupted)?;
     let copied_again = counted.map_err(Problem::other)?;
     Ok(StartRemoval { copied_again, ..StartRemoval::default() })
@@ -167,7 +167,7 @@ impl MirrorLog {
         (since, end): (TimestampMs, Offset),
         until: Instant,
         is_wanted: impl Fn(ProducerId) -> bool,
-        mut visit: impl FnMut(ProducerId, Commit),
+        mut visit: impl FnMut(ProducerId, CommitMarker),
     ) -> Result<bool, storage::Error> {
         let view = &self.view;
         let first = view.offset_for_timestamp(since, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
@@ -186,7 +186,7 @@ impl MirrorLog {
                         batch.map(|header| (header.producer_epoch, header.max_timestamp));
                     let epoch = header.producer_epoch;
                     let time = header.max_timestamp;
-                    visit(producer, Commit { epoch, time, last_batch });
+                    visit(producer, CommitMarker { epoch, time, last_batch });
                 }
             }
             Ok(Instant::now() < until)

@@ -14,16 +14,16 @@ use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, TopicPar
 use tokio::time::Instant;
 
 use super::MirrorRunner;
-use crate::partition::standby::message::StandbyMsg;
-use crate::partition::standby::report::StandbyReport;
+use crate::partition::standby::message::PartitionStandbyMsg;
+use crate::partition::standby::report::PartitionStandbyReport;
 use crate::partition::{Acks, PartitionMsg, PartitionState, send};
 use crate::runtime::retries::Retries;
 
 /// How long one attempt waits for the transaction coordinators.
 const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) fn report(partition: &PartitionState) -> StandbyReport {
-    StandbyReport {
+pub(super) fn report(partition: &PartitionState) -> PartitionStandbyReport {
+    PartitionStandbyReport {
         backfill_phase: partition.standby.backfill_phase,
         forwarding: partition.forwarding_status(),
     }
@@ -50,7 +50,8 @@ pub(super) fn may_commit_transactions(runner: &MirrorRunner) -> bool {
     image.has_transactional_ids(&runner.mirror) || may_have_some
 }
 
-/// Spawns a task that waits for those coordinators, and sends [`StandbyMsg::CoordinatorsChecked`].
+/// Spawns a task that waits for those coordinators, and sends
+/// [`PartitionStandbyMsg::CoordinatorsChecked`].
 pub(super) fn await_coordinators(runner: &MirrorRunner) {
     let at = TopicPartition::new(runner.shared.topic.clone(), runner.shared.partition.0);
     let services = Arc::clone(&runner.services);
@@ -66,7 +67,8 @@ pub(super) fn await_coordinators(runner: &MirrorRunner) {
                 break awaited;
             }
         };
-        let checked = StandbyMsg::CoordinatorsChecked { generation, leader_epoch, awaited };
+        let checked =
+            PartitionStandbyMsg::CoordinatorsChecked { generation, leader_epoch, awaited };
         send(&partition, PartitionMsg::Standby(checked));
     });
 }

@@ -12,12 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use mirror::WriteAccess;
 use mirror::problem::Problem;
-use mirror::standby::forwarding::effects::{Effect, Failure};
+use mirror::standby::forwarding::effects::{ForwardingEffect, WriteFailure};
 use mirror::standby::forwarding::events::{
-    self, ClientRequest, CopyEvent, Event, IsrSize, LeaderFacts, LoggedSequences, Write, WriteId,
+    self, ClientRequest, ClientWrite, CopyEvent, ForwardingEvent, IsrSize, LeaderFacts,
+    LoggedSequences, WriteId,
 };
 use mirror::standby::forwarding::outcome::SourceAppend;
-use mirror::standby::forwarding::{Context, Forwarding};
+use mirror::standby::forwarding::{ForwardingContext, WriteForwarding};
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
@@ -25,9 +26,9 @@ use raft::{MetadataImage, MirrorName, ResourceKind};
 use storage::ReadView;
 use tokio::time::Instant;
 
-use self::caller::Caller;
+use self::caller::ProduceCaller;
 use super::forwarded_batch::ForwardedBatch;
-use super::message::StandbyMsg;
+use super::message::PartitionStandbyMsg;
 use crate::error::{ActorRefusal, Error};
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::{
@@ -39,7 +40,7 @@ use crate::runtime::mailbox::respond;
 #[derive(Debug)]
 pub(super) struct ForwardingRunner {
     mirror: MirrorName,
-    machine: Forwarding<WaitingRequest>,
+    machine: WriteForwarding<WaitingRequest>,
 }
 
 /// A client's request, which keeps its append permit until the response is sent.
@@ -47,7 +48,7 @@ pub(super) struct ForwardingRunner {
 pub(super) struct WaitingRequest {
     append: AppendRequest,
     reply: AppendReply,
-    caller: Arc<Caller>,
+    caller: Arc<ProduceCaller>,
 }
 
 impl ClientRequest for WaitingRequest {
@@ -79,7 +80,7 @@ impl PartitionState {
         };
         let now = self.host.clock.now();
         let runner = self.standby.forwarding.get_or_insert_with(|| {
-            let machine = Forwarding::new(self.host.entropy.next_u64(), now);
+            let machine = WriteForwarding::new(self.host.entropy.next_u64(), now);
             Box::new(ForwardingRunner { mirror: mirror.clone(), machine })
         });
         runner.mirror = mirror.clone();
@@ -103,7 +104,7 @@ impl PartitionState {
         mut append: AppendRequest,
         reply: AppendReply,
         batch: RecordBatch,
-        caller: Arc<Caller>,
+        caller: Arc<ProduceCaller>,
         facts: LeaderFacts,
     ) {
         // The source would store a batch that cannot be copied back, and so not be acknowledged.
@@ -116,14 +117,14 @@ impl PartitionState {
             Acks::All | Acks::AllFailFast => events::Acks::All,
         };
         let taken = append.taken.take();
-        let write = Write {
+        let write = ClientWrite {
             batch: Arc::new(batch),
             acks,
             connection: caller.connection.number,
             timeout_ms: if caller.hold_permit.is_some() { caller.timeout_ms } else { 0 },
             request: WaitingRequest { append, reply, caller },
         };
-        self.run_forwarding(Event::Write(write), facts);
+        self.run_forwarding(ForwardingEvent::Write(write), facts);
         if let Some(taken) = taken {
             // This starts the request's timeout. The send fails harmlessly if the caller already
             // has its response.
@@ -132,7 +133,7 @@ impl PartitionState {
     }
 
     /// Passes an event to the state machine, if this leader forwards writes.
-    pub(super) fn on_forwarding(&mut self, event: Event<WaitingRequest>) {
+    pub(super) fn on_forwarding(&mut self, event: ForwardingEvent<WaitingRequest>) {
         if let Some(facts) = self.forwarding_facts() {
             self.run_forwarding(event, facts);
         }
@@ -208,11 +209,12 @@ impl PartitionState {
         (!machine.is_ordinary_write(&batch.header, facts, &log)).then_some(batch)
     }
 
-    fn run_forwarding(&mut self, event: Event<WaitingRequest>, facts: LeaderFacts) {
+    fn run_forwarding(&mut self, event: ForwardingEvent<WaitingRequest>, facts: LeaderFacts) {
         let Some(runner) = &mut self.standby.forwarding else { return };
         let log = |batch: &BatchHeader| logged_sequences(&self.lease.view, batch);
         let now = self.host.clock.now();
-        let mut context = Context { facts, log: &log, order: &mut self.producer_order, now };
+        let mut context =
+            ForwardingContext { facts, log: &log, order: &mut self.producer_order, now };
         runner.machine.handle(event, &mut context);
         while let Some(runner) = &mut self.standby.forwarding
             && let Some(effect) = runner.machine.next_effect()
@@ -221,26 +223,28 @@ impl PartitionState {
         }
     }
 
-    fn execute_forwarding(&mut self, effect: Effect<WaitingRequest>) {
+    fn execute_forwarding(&mut self, effect: ForwardingEffect<WaitingRequest>) {
         match effect {
-            Effect::Send { id, batch, acks } => self.send_to_source(id, &batch, acks),
-            Effect::Pause { sender, pause_ms } => {
+            ForwardingEffect::Send { id, batch, acks } => self.send_to_source(id, &batch, acks),
+            ForwardingEffect::Pause { sender, pause_ms } => {
                 let pause = Duration::from_millis(pause_ms.unsigned_abs());
                 self.myself.send_after(pause, move || {
-                    PartitionMsg::Standby(StandbyMsg::RepeatTimeout(sender))
+                    PartitionMsg::Standby(PartitionStandbyMsg::RepeatTimeout(sender))
                 });
             }
-            Effect::RaiseCopyLimit(offset) => self.shared.copy_limit.raise(offset),
-            Effect::Acknowledge { request, appended } => {
+            ForwardingEffect::RaiseCopyLimit(offset) => self.shared.copy_limit.raise(offset),
+            ForwardingEffect::Acknowledge { request, appended } => {
                 request.caller.connection.last_success.set(self.host.clock.now());
                 respond(request.reply, Ok(appended.into()));
             }
-            Effect::CompareRecords { request, batch, appended } => {
+            ForwardingEffect::CompareRecords { request, batch, appended } => {
                 request.caller.connection.last_success.set(self.host.clock.now());
                 confirmation::spawn(self, Arc::unwrap_or_clone(batch), appended.into(), request);
             }
-            Effect::AppendLocally(request) => self.append_here(request.append, request.reply),
-            Effect::Fail { request, failure } => {
+            ForwardingEffect::AppendLocally(request) => {
+                self.append_here(request.append, request.reply)
+            }
+            ForwardingEffect::Fail { request, failure } => {
                 self.note_refusal();
                 respond(request.reply, Err(self.forwarding_error(failure)));
             }
@@ -263,19 +267,22 @@ impl PartitionState {
             records: Arc::downgrade(batch),
             acks,
             reply: Some(Box::new(move |outcome| {
-                send(&myself, PartitionMsg::Standby(StandbyMsg::Forwarded { id, outcome }));
+                send(
+                    &myself,
+                    PartitionMsg::Standby(PartitionStandbyMsg::Forwarded { id, outcome }),
+                );
             })),
         };
         self.mirror_services.forward(&runner.mirror, forwarded);
     }
 
-    fn forwarding_error(&self, failure: Failure) -> Error {
+    fn forwarding_error(&self, failure: WriteFailure) -> Error {
         match failure {
-            Failure::Refused(refusal) => Error::with_message(refusal.code, refusal.message),
-            Failure::EarlierBatchMissing => ActorRefusal::EarlierBatchRefused.into(),
-            Failure::OutdatedBatch => ActorRefusal::OutdatedBatch.into(),
-            Failure::TooFewInSync(isr) => self.too_few_in_sync(isr.in_sync, isr.required),
-            Failure::Retry { reason, is_in_doubt } => {
+            WriteFailure::Refused(refusal) => Error::with_message(refusal.code, refusal.message),
+            WriteFailure::EarlierBatchMissing => ActorRefusal::EarlierBatchRefused.into(),
+            WriteFailure::OutdatedBatch => ActorRefusal::OutdatedBatch.into(),
+            WriteFailure::TooFewInSync(isr) => self.too_few_in_sync(isr.in_sync, isr.required),
+            WriteFailure::Retry { reason, is_in_doubt } => {
                 ActorRefusal::ForwardingFailed { reason, is_in_doubt }.into()
             }
         }

@@ -1,17 +1,17 @@
 //! The messages that a partition gets only on a standby.
 
 use coordinator::transactions::Producer;
-use mirror::standby::forwarding::events::{Sender, WriteId};
+use mirror::standby::forwarding::events::{WriteId, WriteSender};
 use mirror::standby::forwarding::outcome::ForwardOutcome;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 
 /// What [`crate::partition::PartitionMsg::Standby`] carries.
 #[derive(Debug)]
-pub(crate) enum StandbyMsg {
+pub(crate) enum PartitionStandbyMsg {
     /// The source has responded to a forwarded write, or failed to.
     Forwarded { id: WriteId, outcome: ForwardOutcome },
     /// The pause before a forwarded write is repeated is over.
-    RepeatTimeout(Sender),
+    RepeatTimeout(WriteSender),
     /// The source's high watermark in a mirror fetcher's first response.
     SourceEnd(Offset),
     /// The coordinator has committed a forwarded transaction whose marker was not copied.

@@ -5,7 +5,7 @@ use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
 /// The standby's part of a [`crate::partition::mirror::MirrorReport`].
 #[derive(Debug, Clone)]
-pub struct StandbyReport {
+pub struct PartitionStandbyReport {
     /// How far a stopped partition has been backfilled.
     pub backfill_phase: Option<BackfillPhase>,
     pub forwarding: ForwardingStatus,

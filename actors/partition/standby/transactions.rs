@@ -10,7 +10,7 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::Offset;
 use storage::{ReadUpTo, ReadView, Serving};
 
-use super::message::StandbyMsg;
+use super::message::PartitionStandbyMsg;
 use crate::host::Host;
 use crate::partition::PartitionHandle;
 use crate::partition::mirror::own_log;
@@ -19,21 +19,21 @@ use crate::runtime::runtimes::run_blocking;
 /// What a ResolveTransaction request asks for, with its number on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
-pub(crate) enum Action {
+pub(crate) enum ResolveAction {
     Locate = 0,
     Await = 1,
     Commit = 2,
 }
 
-impl Action {
-    pub(crate) fn from_code(code: i8) -> Option<Action> {
+impl ResolveAction {
+    pub(crate) fn from_code(code: i8) -> Option<ResolveAction> {
         [Self::Locate, Self::Await, Self::Commit].into_iter().find(|action| *action as i8 == code)
     }
 }
 
 /// What one transaction has written to a partition that this node leads.
 #[derive(Debug)]
-pub(crate) struct Part<'a> {
+pub(crate) struct WrittenPart<'a> {
     pub(crate) host: &'a Host,
     pub(crate) handle: PartitionHandle,
     pub(crate) view: Arc<ReadView>,
@@ -42,7 +42,7 @@ pub(crate) struct Part<'a> {
     pub(crate) producer: Producer,
 }
 
-impl Part<'_> {
+impl WrittenPart<'_> {
     /// The first offset of the transaction, if it is open.
     pub(crate) fn locate(&self) -> Option<Offset> {
         self.admit_marker();
@@ -66,7 +66,8 @@ impl Part<'_> {
                 match self.state(first).await {
                     Some(PartState::Open) if commits => {
                         if !std::mem::replace(&mut is_marker_requested, true) {
-                            self.handle.standby(StandbyMsg::CommitForwarded(self.producer));
+                            self.handle
+                                .standby(PartitionStandbyMsg::CommitForwarded(self.producer));
                         }
                     }
                     Some(state) => found = Some((state, view.written_end())),

@@ -34,7 +34,7 @@ use super::groups::TestedGroup;
 use super::test_client::{Deadline, TestClient, not_yet};
 use super::{Chaos, resolve};
 use crate::api::admin::wait_until_seen;
-use crate::host::controller_client::{self, Forwarding};
+use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::typed;
 use crate::process::cluster::ClusterHandle;
 use crate::process::dev::spec::DevSpec;
@@ -202,12 +202,12 @@ impl Controls {
     where
         T: TryFrom<Response, Error = protocol::Error> + Send + 'static,
     {
-        self.submit_as(Forwarding::default(), request).await
+        self.submit_as(ForwardingInfo::default(), request).await
     }
 
     async fn submit_as<T>(
         &self,
-        sender: Forwarding,
+        sender: ForwardingInfo,
         request: impl Into<Request>,
     ) -> Result<T, Error>
     where

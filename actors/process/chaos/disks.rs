@@ -1,7 +1,7 @@
 //! Sets the faults of the disks that hold logs. A node's metadata store is not affected.
 
 use chaos_api::{DiskFault, Error, ErrorKind, NodeRef};
-use storage::disk::Fault;
+use storage::disk::InjectedFault;
 
 use super::{checked_delay, resolve};
 use crate::process::cluster::ClusterHandle;
@@ -17,12 +17,14 @@ pub async fn apply(
     delay_ms: Option<u32>,
 ) -> Result<Vec<String>, Error> {
     let fault = match fault {
-        DiskFault::Slow => Some(Fault::Slow(checked_delay(delay_ms.unwrap_or(DEFAULT_DELAY_MS))?)),
+        DiskFault::Slow => {
+            Some(InjectedFault::Slow(checked_delay(delay_ms.unwrap_or(DEFAULT_DELAY_MS))?))
+        }
         _ if delay_ms.is_some() => {
             return Err(ErrorKind::Invalid.because("only a slow disk has a delay"));
         }
-        DiskFault::Full => Some(Fault::Full),
-        DiskFault::Failing => Some(Fault::Failing),
+        DiskFault::Full => Some(InjectedFault::Full),
+        DiskFault::Failing => Some(InjectedFault::Failing),
         DiskFault::Ok => None,
     };
     let mut ids = resolve::in_process(cluster, node).await?;
@@ -55,7 +57,7 @@ pub async fn apply(
 pub fn end_delays(cluster: &ClusterHandle) {
     for id in cluster.node_ids() {
         let disk = cluster.neighbours().injected.disk(id);
-        if matches!(disk.get(), Some(Fault::Slow(_))) {
+        if matches!(disk.get(), Some(InjectedFault::Slow(_))) {
             disk.set(None);
         }
     }

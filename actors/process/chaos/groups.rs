@@ -8,7 +8,7 @@ use chaos_api::{
     Error, ErrorKind, EventFilter, PartitionEntry, Report, RequestEntry, RequestFilter,
 };
 use client::admin::group::description::GroupDescription;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use client::text::plural;
 use coordinator::groups::{Disruption, STREAMS_ASSIGNOR};
 use coordinator::{GroupCommand, GroupResponse};
@@ -96,7 +96,7 @@ impl<'a> TestedGroup<'a> {
     }
 
     /// Its committed offsets.
-    pub async fn commits(&self, group: &GroupDescription) -> Result<Offsets, Error> {
+    pub async fn commits(&self, group: &GroupDescription) -> Result<OffsetMap, Error> {
         let handle = self.client.admin.group(self.id).of_type(group.group_type);
         let commits = Box::pin(handle.committed(false)).await.map_err(not_yet)?;
         Ok(commits.into_iter().map(|(partition, commit)| (partition, commit.offset)).collect())
@@ -302,7 +302,7 @@ impl<'a> TestedGroup<'a> {
     }
 
     /// For each partition, the first of the last `count` records that the group has committed.
-    async fn rewind_targets(&self, count: usize) -> Result<Offsets, Error> {
+    async fn rewind_targets(&self, count: usize) -> Result<OffsetMap, Error> {
         let group = self.running(None).await?;
         if group.group_type == "share" {
             return Err(ErrorKind::Invalid.because("a share group has no offsets to lower"));
@@ -312,7 +312,7 @@ impl<'a> TestedGroup<'a> {
         let starts = self.client.offsets(&partitions, OffsetSpec::Earliest).await?;
         let committed = OffsetSpec::Latest(client::admin::fetch::Isolation::Committed);
         let ends = self.client.offsets(&partitions, committed).await?;
-        let mut targets = Offsets::new();
+        let mut targets = OffsetMap::new();
         for (at, commit) in commits.iter().filter(|(at, _)| starts.contains_key(at)) {
             let start = starts[at];
             let end = ends[at].min(*commit);
@@ -338,7 +338,7 @@ impl<'a> TestedGroup<'a> {
         Some(targets).filter(|targets| !targets.is_empty()).ok_or_else(nothing)
     }
 
-    fn rewind(&self, targets: &Offsets) -> Result<Disruption, Error> {
+    fn rewind(&self, targets: &OffsetMap) -> Result<Disruption, Error> {
         let image = self.client.image()?;
         let mut topics = BTreeMap::new();
         for (at, offset) in targets {
@@ -360,7 +360,7 @@ impl<'a> TestedGroup<'a> {
     }
 
     /// A rewind as the commit that it is, so that a record's story has the group going back.
-    fn rewind_entry(&self, targets: &Offsets, time_ms: f64) -> Result<RequestEntry, Error> {
+    fn rewind_entry(&self, targets: &OffsetMap, time_ms: f64) -> Result<RequestEntry, Error> {
         let entry = |(at, offset): (&TopicPartition, &i64)| PartitionEntry {
             topic: at.topic.to_string(),
             partition: Some(at.partition.0),
@@ -387,7 +387,7 @@ impl<'a> TestedGroup<'a> {
     /// `awaited` has the offsets that no member has fetched yet, and the position in the journal.
     async fn check_redelivery(
         &self,
-        awaited: &Mutex<(Offsets, u64)>,
+        awaited: &Mutex<(OffsetMap, u64)>,
         since_ms: f64,
         journal: &Journal,
     ) -> Result<(), Error> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chaos_api::{Endpoint, Error, ErrorKind};
-use net::route::{Condition, Cut};
+use net::route::{Cut, LinkCondition};
 
 use super::resolve;
 use crate::host::faults::Party;
@@ -79,7 +79,7 @@ pub async fn apply(
             LinkAction::Cut { reset: true, .. } => condition.cut = Some(Cut::Reset),
             LinkAction::Cut { reset: false, .. } => condition.cut = Some(Cut::Silent),
             LinkAction::Slow(delay) => condition.delay = delay,
-            LinkAction::Heal => *condition = Condition::default(),
+            LinkAction::Heal => *condition = LinkCondition::default(),
         });
     }
     Ok(hit)

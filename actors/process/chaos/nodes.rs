@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::resolve;
-use crate::process::cluster::{self, ClusterHandle, Member};
+use crate::process::cluster::{self, ClusterHandle, ClusterMember};
 
 /// How long a started node may take to register, beyond the session of its last incarnation.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(5);
@@ -183,7 +183,7 @@ async fn change_one(cluster: &ClusterHandle, action: NodeAction, id: NodeId) -> 
     Ok(())
 }
 
-fn state_of(node: &Member) -> NodeState {
+fn state_of(node: &ClusterMember) -> NodeState {
     match node.broker() {
         Some(broker) if broker.host.runtimes.is_frozen() => NodeState::Frozen,
         Some(_) => NodeState::Running,

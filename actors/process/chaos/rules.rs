@@ -13,7 +13,9 @@ use super::{checked_delay, resolve};
 use crate::connection::injection::client_apis;
 use crate::host::faults::consequences::Consequence;
 use crate::host::faults::holds::{HeldRequest, Hold, HoldEnd};
-use crate::host::faults::rules::{Action, Edit, Rules, TRANSACTIONAL_APIS, UNTHROTTLED_APIS};
+use crate::host::faults::rules::{
+    Edit, FaultAction, FaultRules, TRANSACTIONAL_APIS, UNTHROTTLED_APIS,
+};
 use crate::process::cluster::ClusterHandle;
 use crate::runtime::clock::wire_millis;
 
@@ -28,7 +30,7 @@ const TEXT_BYTES_MAX: usize = 1024;
 /// Adds a rule, and reports its name.
 pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Error> {
     let (api, action) = validate(&rule)?;
-    if matches!(action, Action::Edit(_)) && cluster.neighbours().journal().is_none() {
+    if matches!(action, FaultAction::Edit(_)) && cluster.neighbours().journal().is_none() {
         return Err(ErrorKind::Forbidden.because("responses are edited only with 'chaos.enable'"));
     }
     let nodes = resolve::in_process(cluster, rule.node.as_ref().unwrap_or(&NodeRef::All)).await?;
@@ -58,7 +60,7 @@ pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Erro
 }
 
 /// Ends a hold, and describes its requests.
-pub async fn end_hold(rules: &Rules, name: &str, end: HoldEnd) -> Result<Report, Error> {
+pub async fn end_hold(rules: &FaultRules, name: &str, end: HoldEnd) -> Result<Report, Error> {
     let rule = rules.get(name).ok_or_else(|| no_rule(name))?;
     let hold = rule.hold.as_ref().ok_or_else(|| invalid(format!("rule '{name}' is no hold")))?;
     let requests = hold.end(end).map_err(|earlier| {
@@ -95,7 +97,7 @@ fn expiry(name: &str, hold: &Hold) -> String {
 }
 
 /// A hold that a test has forgotten is a likely reason for a timeout.
-pub fn mention_holds(rules: &Rules, error: Error) -> Error {
+pub fn mention_holds(rules: &FaultRules, error: Error) -> Error {
     match holds_note(rules).filter(|_| error.kind == ErrorKind::TimedOut) {
         Some(note) => error.kind.because(format!("{} ({note})", error.message)),
         None => error,
@@ -103,7 +105,7 @@ pub fn mention_holds(rules: &Rules, error: Error) -> Error {
 }
 
 /// Names the holds that have requests, if there are any.
-pub fn holds_note(rules: &Rules) -> Option<String> {
+pub fn holds_note(rules: &FaultRules) -> Option<String> {
     let names = rules.holding();
     (!names.is_empty()).then(|| format!("requests are being held by {}", names.join(", ")))
 }
@@ -111,7 +113,7 @@ pub fn holds_note(rules: &Rules) -> Option<String> {
 /// Waits until a rule has `hits`. A hit counts when its request arrives, or for an error with a
 /// consequence, an edit or a hold, when that has happened.
 pub async fn wait(
-    rules: &Rules,
+    rules: &FaultRules,
     name: String,
     hits: Option<u64>,
     timeout_ms: Option<u32>,
@@ -141,7 +143,7 @@ pub async fn wait(
 }
 
 /// Removes a rule, which also releases the requests that it delays.
-pub fn remove(rules: &Rules, name: &str) -> Result<Vec<String>, Error> {
+pub fn remove(rules: &FaultRules, name: &str) -> Result<Vec<String>, Error> {
     let removed = rules.remove(|other| other == name);
     if removed.is_empty() { Err(no_rule(name)) } else { Ok(removed) }
 }
@@ -151,7 +153,7 @@ pub fn find_api(name: &str) -> Result<ApiKey, Error> {
     find("API of clients", name, client_apis().map(|api| (api.name().into(), api)))
 }
 
-fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
+fn validate(rule: &Rule) -> Result<(ApiKey, FaultAction), Error> {
     let api = find_api(&rule.api)?;
     let texts = [&rule.name, &rule.client_id, &rule.topic, &rule.group, &rule.transactional_id];
     if texts.into_iter().flatten().any(|text| text.len() > TEXT_BYTES_MAX) {
@@ -178,8 +180,9 @@ fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
     let action = action(api, rule)?;
     let mut possible = api.filters().to_vec();
     possible.extend(TRANSACTIONAL_APIS.contains(&api).then_some("transactional id"));
-    possible
-        .extend(matches!(action, Action::Edit(Edit::PartitionError(_))).then_some("partition"));
+    possible.extend(
+        matches!(action, FaultAction::Edit(Edit::PartitionError(_))).then_some("partition"),
+    );
     let used = [
         rule.topic.as_ref().map(|_| "topic"),
         rule.partition.map(|_| "partition"),
@@ -195,33 +198,33 @@ fn validate(rule: &Rule) -> Result<(ApiKey, Action), Error> {
     Ok((api, action))
 }
 
-fn action(api: ApiKey, rule: &Rule) -> Result<Action, Error> {
+fn action(api: ApiKey, rule: &Rule) -> Result<FaultAction, Error> {
     Ok(match &rule.effect {
         Effect::Error(code) | Effect::BareError(code)
             if api == ApiKey::Metadata && rule.partition.is_some() =>
         {
-            Action::Edit(Edit::PartitionError(error_code(api, code)?))
+            FaultAction::Edit(Edit::PartitionError(error_code(api, code)?))
         }
         Effect::Error(code) => {
-            error_code(api, code).map(|code| Action::Error(code, Consequence::of(code)))?
+            error_code(api, code).map(|code| FaultAction::Error(code, Consequence::of(code)))?
         }
-        Effect::BareError(code) => Action::Error(error_code(api, code)?, None),
-        Effect::DelayMs(millis) => Action::Delay(checked_delay(*millis)?),
-        Effect::Close => Action::Close,
-        Effect::LoseResponse => Action::LoseResponse,
-        Effect::Hold => Action::Hold,
-        Effect::HoldResponse => Action::HoldResponse,
+        Effect::BareError(code) => FaultAction::Error(error_code(api, code)?, None),
+        Effect::DelayMs(millis) => FaultAction::Delay(checked_delay(*millis)?),
+        Effect::Close => FaultAction::Close,
+        Effect::LoseResponse => FaultAction::LoseResponse,
+        Effect::Hold => FaultAction::Hold,
+        Effect::HoldResponse => FaultAction::HoldResponse,
         Effect::ThrottleMs(_) if UNTHROTTLED_APIS.contains(&api) => {
             return Err(invalid(format!("the response to {} has no throttle time", api.name())));
         }
         Effect::ThrottleMs(millis) => {
-            Action::Edit(Edit::Throttle(wire_millis(checked_delay(*millis)?)))
+            FaultAction::Edit(Edit::Throttle(wire_millis(checked_delay(*millis)?)))
         }
         Effect::Corrupt if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) => {
-            Action::Edit(Edit::Corrupt)
+            FaultAction::Edit(Edit::Corrupt)
         }
         Effect::Corrupt => return Err(invalid("only Fetch and ShareFetch return batches")),
-        Effect::Count => Action::Count,
+        Effect::Count => FaultAction::Count,
     })
 }
 
@@ -281,7 +284,7 @@ mod tests {
     fn apis_and_codes_are_found_in_any_spelling() {
         for code in ["NOT_COORDINATOR", "NotCoordinator", "16"] {
             let found = validate(&error("offset-commit", code));
-            assert_eq!(found, Ok((ApiKey::OffsetCommit, Action::Error(16, None))));
+            assert_eq!(found, Ok((ApiKey::OffsetCommit, FaultAction::Error(16, None))));
         }
         assert_eq!(error_code(ApiKey::DeleteMirror, "UNKNOWN_MIRROR"), Ok(137));
     }
@@ -305,9 +308,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn rules_are_bounded_and_a_wait_ends_with_its_rule() {
-        let rules = Rules::default();
-        let add =
-            || rules.add(error("Fetch", "6"), ApiKey::Fetch, Action::Error(6, None), Vec::new());
+        let rules = FaultRules::default();
+        let add = || {
+            rules.add(error("Fetch", "6"), ApiKey::Fetch, FaultAction::Error(6, None), Vec::new())
+        };
         assert_eq!((0..=RULES_MAX).filter_map(|_| add().ok()).count(), RULES_MAX);
         let wait = |hits| wait(&rules, "rule-1".to_owned(), hits, None);
         assert_eq!(wait(Some(2)).await.unwrap_err().kind, ErrorKind::Invalid);

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use chaos_api::{Error, ErrorKind};
 use client::admin::Admin;
-use client::admin::fetch::{self, Isolation, Position};
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::fetch::{self, Isolation, ReadPosition};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use client::topic::{PartitionReader, Topic};
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::error_code::ErrorCode;
@@ -189,9 +189,9 @@ impl TestClient {
         &self,
         of: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<Offsets, Error> {
+    ) -> Result<OffsetMap, Error> {
         if of.is_empty() {
-            return Ok(Offsets::new());
+            return Ok(OffsetMap::new());
         }
         let offsets = Box::pin(self.admin.offsets(of, spec)).await.map_err(not_yet)?;
         match of.iter().find(|partition| !offsets.contains_key(partition)) {
@@ -238,7 +238,7 @@ impl TestClient {
         offsets: Range<i64>,
         visit: &mut (dyn FnMut(Record) -> Result<bool, Error> + Send),
     ) -> Result<(), Error> {
-        let position = Position {
+        let position = ReadPosition {
             partition: at.clone(),
             topic_id: TopicId::default(),
             offset: offsets.start,

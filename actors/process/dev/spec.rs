@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use config::{BrokerConfig, Fault, HostPort, Profile, Properties, Secret, SecurityProtocol};
+use config::{BrokerConfig, ConfigFault, HostPort, Profile, Properties, Secret, SecurityProtocol};
 use protocol::ids::NodeId;
-use raft::consensus::{MemoryStore, Store};
+use raft::consensus::{MemoryStore, StoreLocation};
 use storage::Driver;
 use storage::disk::{Disk, SYNCS_ARE_SLOW};
 
@@ -125,7 +125,8 @@ impl DevSpec {
         let config = node_config(&spec, node.unwrap_or(self.first_id), &self.dir)?;
         let mut faults = replication_faults(&config, self.nodes);
         if let Err(ignored) = config.check_strict() {
-            let is_refused = |fault: &&Fault| strict || matches!(fault, Fault::UnknownKey { .. });
+            let is_refused =
+                |fault: &&ConfigFault| strict || matches!(fault, ConfigFault::UnknownKey { .. });
             faults.extend(ignored.faults().iter().filter(is_refused).cloned());
         }
         config::Error::from_faults(faults).map(|()| config.ignored_warning())
@@ -134,7 +135,7 @@ impl DevSpec {
 
 /// Replication factors above the number of nodes. Without this check they would surface only when
 /// the first topic is created.
-fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<Fault> {
+fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<ConfigFault> {
     let factors = [
         ("default.replication.factor", config.default_replication_factor),
         ("offsets.topic.replication.factor", config.groups.offsets_topic_replication_factor),
@@ -147,7 +148,7 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<Fault> {
         .filter(|(_, factor)| replicas(*factor) > nodes)
         .map(|(key, factor)| {
             let noun = if nodes == 1 { "node" } else { "nodes" };
-            Fault::Conflict(format!(
+            ConfigFault::Conflict(format!(
                 "'{key}' is {factor}, and the cluster has {nodes} {noun}: start more nodes or \
                  lower it"
             ))
@@ -192,7 +193,7 @@ pub(in crate::process) fn node_args(
         World::Machine { data_threads, temporary } => (
             if *temporary { Disk::temporary() } else { Disk::os() },
             Driver::Thread,
-            Store::Sled { dir: dir.join("metadata"), sync: !temporary },
+            StoreLocation::Sled { dir: dir.join("metadata"), sync: !temporary },
             Clock::System,
             Entropy::System,
             Some(*data_threads),
@@ -200,7 +201,7 @@ pub(in crate::process) fn node_args(
         World::Simulation { seed, disks, stores, .. } => (
             disks.get(&id).cloned().unwrap_or_else(Disk::memory),
             Driver::Inline,
-            Store::Memory(stores.get(&id).cloned().unwrap_or_default()),
+            StoreLocation::Memory(stores.get(&id).cloned().unwrap_or_default()),
             Clock::simulated(protocol::ids::TimestampMs(1_700_000_000_000)),
             Entropy::seeded(seed.wrapping_mul(31).wrapping_add(index)),
             None,

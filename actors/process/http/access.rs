@@ -18,7 +18,7 @@ const READ_ONLY: &str = "this token is read-only: it shows no records, and allow
 
 /// The connection of a request.
 #[derive(Debug, Clone)]
-pub(super) struct Caller {
+pub(super) struct HttpCaller {
     pub address: IpAddr,
     /// Cancelled once the request has passed an access check.
     pub admitted: CancellationToken,

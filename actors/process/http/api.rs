@@ -84,7 +84,7 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
 
 async fn check_access(
     State((check, config, audit)): State<(Check, Arc<BrokerConfig>, Arc<HttpAudit>)>,
-    Extension(caller): Extension<access::Caller>,
+    Extension(caller): Extension<access::HttpCaller>,
     request: Request,
     next: Next,
 ) -> Response {

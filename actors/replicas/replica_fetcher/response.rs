@@ -20,7 +20,7 @@ use super::{APPEND_TIMEOUT, Applied, Follower, RoundOutcome};
 use crate::error::Error;
 use crate::host::Host;
 use crate::partition::{
-    Divergence, FollowerPosition, PartitionHandle, Partitions, ReplicaAppend, same_epochs,
+    Divergence, FollowerPosition, PartitionHandle, ReplicaAppend, RunningPartitions, same_epochs,
 };
 use crate::replicas::leader_log::{self, check_transfer};
 
@@ -28,7 +28,7 @@ use crate::replicas::leader_log::{self, check_transfer};
 pub(super) async fn apply(
     host: &Arc<Host>,
     leader: NodeId,
-    partitions: &Partitions,
+    partitions: &RunningPartitions,
     followers: &OrdMap<TopicIdPartition, Follower>,
     response: FetchResponse,
 ) -> RoundOutcome {

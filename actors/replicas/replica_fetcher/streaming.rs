@@ -13,7 +13,7 @@ use bytes::Bytes;
 use net::Outbox;
 use protocol::ids::{LeaderEpoch, TopicIdPartition};
 use protocol::replication_stream::{
-    Append, Follow, FollowNumber, Hello, LogBounds, ToFollower, ToLeader,
+    AppendHeader, Follow, FollowNumber, Hello, LogBounds, ToFollower, ToLeader,
 };
 use storage::ReadView;
 use tokio::time::Instant;
@@ -258,8 +258,8 @@ impl ReplicaFetcherState {
 }
 
 impl StreamedPartition {
-    fn append(&self, append: &Append, batches: Bytes, replies: &Arc<Replies>) {
-        let Append { number, awaits_ack, from, high_watermark, log_start, .. } = *append;
+    fn append(&self, append: &AppendHeader, batches: Bytes, replies: &Arc<Replies>) {
+        let AppendHeader { number, awaits_ack, from, high_watermark, log_start, .. } = *append;
         let command = ReplicaAppend {
             fetched_from: from,
             leader_epoch: self.leader_epoch,

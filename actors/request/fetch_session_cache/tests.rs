@@ -23,8 +23,8 @@ fn partition(index: i32, offset: i64) -> SessionPartition {
     }
 }
 
-fn session(partitions: i32) -> Session {
-    Session::new(false, (0..partitions).map(|index| partition(index, 0)))
+fn session(partitions: i32) -> CachedSession {
+    CachedSession::new(false, (0..partitions).map(|index| partition(index, 0)))
 }
 
 fn open(sessions: &FetchSessions, now: i64, replica: bool, partitions: i32) -> Option<i32> {
@@ -36,7 +36,7 @@ fn open(sessions: &FetchSessions, now: i64, replica: bool, partitions: i32) -> O
         next
     };
     let session = Arc::new(Mutex::new(session(partitions)));
-    sessions.open(random, Owner::Process, follower, TimestampMs(now), session)
+    sessions.open(random, BudgetOwner::Process, follower, TimestampMs(now), session)
 }
 
 fn resume(sessions: &FetchSessions, id: i32, epoch: i32, now: i64) -> Result<(), ErrorCode> {
@@ -120,7 +120,7 @@ fn each_fetcher_of_a_follower_keeps_one_session() {
         next += 1;
         let follower = Some((NodeId(node), FetcherNumber { index, count }));
         let session = Arc::new(Mutex::new(session(1)));
-        sessions.open(|| next, Owner::Process, follower, TimestampMs(0), session).unwrap()
+        sessions.open(|| next, BudgetOwner::Process, follower, TimestampMs(0), session).unwrap()
     };
     let exist = |ids: [i32; 3]| ids.map(|id| !sessions.partitions(id).is_empty());
     let ids = [open_as(1, 0, 2), open_as(1, 1, 2), open_as(2, 0, 2)];
@@ -141,13 +141,13 @@ fn a_replica_that_went_idle_makes_room_for_a_client() {
 }
 
 /// The due partitions and their offsets, in read order.
-fn due(session: &mut Session) -> Vec<(i32, i64)> {
+fn due(session: &mut CachedSession) -> Vec<(i32, i64)> {
     let due = session.due().into_iter().map(|due| due.partition);
     due.map(|due| (due.partition.partition.0, due.spec.offset.0)).collect()
 }
 
 /// Records an outcome for every due partition.
-fn respond(session: &mut Session, had_records: bool, has_more: bool) {
+fn respond(session: &mut CachedSession, had_records: bool, has_more: bool) {
     let reported = Some(LastReported { high_watermark: Offset(5), log_start: Offset(0) });
     for due in session.due() {
         session.on_read(&due, ReadOutcome { reported, had_records, has_more });
@@ -169,7 +169,7 @@ fn served_partition_moves_to_the_end_and_a_changed_one_keeps_its_turn() {
 fn an_idle_partition_is_due_again_when_it_moves_or_its_request_changes() {
     let mut session = session(3);
     let partitions: Vec<Arc<Waiters>> = (0..3).map(|_| Arc::default()).collect();
-    let subscribe = |session: &mut Session| {
+    let subscribe = |session: &mut CachedSession| {
         for due in session.due() {
             let at = usize::try_from(due.partition.partition.partition.0).unwrap();
             session.subscribe(due.number, &partitions[at], ReadUpTo::LogEnd);
@@ -228,7 +228,7 @@ fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
     let sessions = FetchSessions::new(4, Budget::new(12));
     assert!((0..4).all(|now| open(&sessions, now, false, 3).is_some()));
     let opened = [1_000, 2_000, 3_000].map(|id| {
-        let owner = Owner::Principal("other".into());
+        let owner = BudgetOwner::Principal("other".into());
         let session = Arc::new(session(1).into());
         sessions.open(|| id, owner, None, TimestampMs(5), session).is_some()
     });
@@ -240,7 +240,8 @@ fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
 fn incremental_request_pays_for_due_partitions_and_long_names() {
     let sessions = FetchSessions::new(1, Budget::new(usize::MAX));
     let session = Arc::new(Mutex::new(session(3)));
-    let id = sessions.open(|| 1, Owner::Process, None, TimestampMs(0), session.clone()).unwrap();
+    let id =
+        sessions.open(|| 1, BudgetOwner::Process, None, TimestampMs(0), session.clone()).unwrap();
     assert_eq!(sessions.implied_entries(id, 1), 3);
     respond(&mut session.lock(), false, false);
     assert_eq!([1, -1].map(|epoch| sessions.implied_entries(id, epoch)), [0, 3]);

@@ -29,8 +29,8 @@ fn read(more: &str) -> Result<BrokerConfig, Error> {
 
 fn keystore(listener: &ListenerTls) -> &str {
     match &listener.tls.keystore.as_ref().unwrap().store {
-        Store::File { path, .. } => path,
-        Store::Pem(text) => text.reveal(),
+        TlsStore::File { path, .. } => path,
+        TlsStore::Pem(text) => text.reveal(),
     }
 }
 

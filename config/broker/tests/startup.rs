@@ -164,7 +164,7 @@ fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
         assert!(known.iter().chain(&unknown).all(|name| text.contains(name)), "{text}");
         assert!(text.contains("num.partitions") && !text.contains("hunter2"), "{text}");
     }
-    let is_unknown = |fault: &&Fault| matches!(fault, Fault::UnknownKey { .. });
+    let is_unknown = |fault: &&ConfigFault| matches!(fault, ConfigFault::UnknownKey { .. });
     assert_eq!(error.faults().iter().filter(is_unknown).count(), unknown.len());
     DynamicConfig::with_changes(&config, Properties::new(), Properties::new()).unwrap();
 }

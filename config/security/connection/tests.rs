@@ -51,9 +51,9 @@ fn tls_settings_are_parsed() {
     assert!(!tls.check_hostname && !format!("{tls:?}").contains("hunter2"), "{tls:?}");
     let password = Some(Secret::new("hunter2"));
     let path = "/certs/trust.p12".to_owned();
-    let truststore = Store::File { path, format: None, password: password.clone() };
+    let truststore = TlsStore::File { path, format: None, password: password.clone() };
     assert_eq!(tls.truststore, Some(truststore));
-    let store = Store::Pem(Secret::new("key\nchain"));
+    let store = TlsStore::Pem(Secret::new("key\nchain"));
     assert_eq!(tls.keystore, Some(KeyStore { store, key_password: password }));
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{LoginModule, Token, module, tokens};
-use crate::error::Fault;
+use crate::error::ConfigFault;
 use crate::syntax::properties::Properties;
 
 /// The class name of Kafka's login module for PLAIN.
@@ -92,23 +92,25 @@ impl JaasFile {
     ///
     /// # Errors
     /// The text is malformed, or has two sections with the same name.
-    pub fn parse(text: &str) -> Result<JaasFile, Fault> {
-        let malformed = || Fault::conflict("Each section needs the form Name { login modules };");
-        let mut tokens = tokens(text, true).map_err(Fault::conflict)?.into_iter().peekable();
+    pub fn parse(text: &str) -> Result<JaasFile, ConfigFault> {
+        let malformed =
+            || ConfigFault::conflict("Each section needs the form Name { login modules };");
+        let mut tokens = tokens(text, true).map_err(ConfigFault::conflict)?.into_iter().peekable();
         let mut sections = BTreeMap::new();
         while let Some(first) = tokens.next() {
             let (Token::Word(name) | Token::Quoted(name)) = first else {
                 return Err(malformed());
             };
             tokens.next_if_eq(&Token::Open).ok_or_else(malformed)?;
-            let invalid = |why| Fault::conflict(format!("A module of {name} is not valid: {why}"));
+            let invalid =
+                |why| ConfigFault::conflict(format!("A module of {name} is not valid: {why}"));
             let mut modules = Vec::new();
             while tokens.next_if_eq(&Token::Close).is_none() {
                 modules.push(module(&mut tokens).map_err(invalid)?);
             }
             tokens.next_if_eq(&Token::Semicolon).ok_or_else(malformed)?;
             if sections.insert(name.clone(), modules).is_some() {
-                return Err(Fault::conflict(format!("The section {name} is given twice")));
+                return Err(ConfigFault::conflict(format!("The section {name} is given twice")));
             }
         }
         Ok(JaasFile { sections })
@@ -123,7 +125,7 @@ impl JaasFile {
         &self,
         login: &MissingLogin,
         system: &Properties,
-    ) -> Result<Option<(String, String)>, Fault> {
+    ) -> Result<Option<(String, String)>, ConfigFault> {
         let section = match &login.listener {
             Some(name) => self
                 .sections
@@ -141,7 +143,9 @@ impl JaasFile {
         let mut text = format!("{} required", login.module_class());
         for (name, value) in options {
             let value = expand(value.reveal(), system).ok_or_else(|| {
-                Fault::conflict(format!("'{name}' refers to a property that no -D option sets"))
+                ConfigFault::conflict(format!(
+                    "'{name}' refers to a property that no -D option sets"
+                ))
             })?;
             let escaped = value.replace('\\', "\\\\").replace('"', "\\\"");
             text += &format!(" {name}=\"{escaped}\"");

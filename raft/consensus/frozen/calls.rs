@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{EntryLayout, Freeze, LogIdLayout, VoteLayout};
 use crate::consensus::raft_id::RaftId;
-use crate::consensus::type_config::{Entry, LogId, TypeConfig, Vote};
+use crate::consensus::type_config::{LogId, QuorumEntry, TypeConfig, Vote};
 use crate::metadata::numbered::numbered;
 
 #[derive(Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl Freeze for AppendEntriesRequest<TypeConfig> {
         AppendRequestLayout {
             vote: self.vote.freeze(),
             prev_log_id: self.prev_log_id.freeze(),
-            entries: self.entries.iter().map(Entry::freeze).collect(),
+            entries: self.entries.iter().map(QuorumEntry::freeze).collect(),
             leader_commit: self.leader_commit.freeze(),
         }
     }
@@ -91,7 +91,11 @@ impl Freeze for AppendEntriesRequest<TypeConfig> {
         Ok(AppendEntriesRequest {
             vote: Vote::thaw(layout.vote)?,
             prev_log_id: Option::thaw(layout.prev_log_id)?,
-            entries: layout.entries.into_iter().map(Entry::thaw).collect::<Result<_, E>>()?,
+            entries: layout
+                .entries
+                .into_iter()
+                .map(QuorumEntry::thaw)
+                .collect::<Result<_, E>>()?,
             leader_commit: Option::thaw(layout.leader_commit)?,
         })
     }

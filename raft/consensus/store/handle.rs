@@ -14,10 +14,10 @@ use std::thread;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::super::options::Store;
+use super::super::options::StoreLocation;
 use super::super::progress::{Progress, ProgressFile, ProgressPath};
 use super::sled::SledStore;
-use super::{Error, MetadataStore, Write};
+use super::{Error, MetadataStore, StoreWrite};
 
 /// Maximum number of writes that share one flush.
 const GROUP_MAX: usize = 256;
@@ -29,7 +29,7 @@ type Task = Box<dyn FnOnce(&mut dyn MetadataStore, &StoreFailure) + Send>;
 
 enum Command {
     /// Write, flush, record the progress, then call `done`.
-    Write { writes: Vec<Write>, progress: Option<Progress>, done: Done },
+    Write { writes: Vec<StoreWrite>, progress: Option<Progress>, done: Done },
     /// Anything else.
     Run(Task),
 }
@@ -79,7 +79,7 @@ impl TrackedStore {
         self.progress.as_ref().map(ProgressFile::latest).unwrap_or_default()
     }
 
-    fn write(&mut self, writes: Vec<Write>, progress: Option<Progress>) -> Result<(), Error> {
+    fn write(&mut self, writes: Vec<StoreWrite>, progress: Option<Progress>) -> Result<(), Error> {
         if let (Some(file), Some(progress)) = (&mut self.progress, progress) {
             // Only a truncation lowers it: entries about to be removed must not stay on record.
             file.lower(progress.last)?;
@@ -176,21 +176,21 @@ impl StoreHandle {
     /// Opens the store, on its own thread if it is on disk. `progress` is the file to record its
     /// progress in.
     pub(crate) async fn open(
-        store: &Store,
+        store: &StoreLocation,
         progress: Option<&ProgressPath>,
     ) -> Result<OpenStore, Error> {
         let abort = Abort::default();
         let (closed, receiver) = watch::channel(false);
         let closed = CloseSignal(closed);
         let (access, last_progress) = match store {
-            Store::Memory(memory) => {
+            StoreLocation::Memory(memory) => {
                 let store = TrackedStore::new(Box::new(memory.open()?), progress)?;
                 let failure = StoreFailure::default();
                 let last_progress = store.last_progress();
                 let in_place = InPlace { store, failure, _closed: closed };
                 (Access::InPlace(Mutex::new(in_place)), last_progress)
             }
-            Store::Sled { dir, sync } => {
+            StoreLocation::Sled { dir, sync } => {
                 let (commands, queue) = mpsc::channel();
                 let (opened, is_open) = oneshot::channel();
                 let dir = dir.clone();
@@ -227,7 +227,7 @@ impl StoreHandle {
 
     /// Submits writes and calls `done` when they are durable. Does not wait for a store with its
     /// own thread. `progress` is how far the store has progressed with these writes.
-    pub(crate) fn write(&self, writes: Vec<Write>, progress: Option<Progress>, done: Done) {
+    pub(crate) fn write(&self, writes: Vec<StoreWrite>, progress: Option<Progress>, done: Done) {
         match &*self.access {
             Access::Thread(commands) => {
                 if let Err(mpsc::SendError(command)) =
@@ -252,7 +252,7 @@ impl StoreHandle {
     /// Submits writes and returns when they are durable.
     pub(crate) async fn write_durably(
         &self,
-        writes: Vec<Write>,
+        writes: Vec<StoreWrite>,
         progress: Option<Progress>,
     ) -> Result<(), Error> {
         let (sender, receiver) = oneshot::channel();
@@ -261,7 +261,7 @@ impl StoreHandle {
     }
 
     /// Submits writes that become durable some time later; a failure shows at the next call.
-    pub(crate) fn write_lazily(&self, writes: Vec<Write>) {
+    pub(crate) fn write_lazily(&self, writes: Vec<StoreWrite>) {
         self.run(Box::new(|store, failure| {
             if failure.check().is_ok() {
                 let _ = failure.note(store.write(writes));

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{Error, Key, MetadataStore, Write};
+use super::{Error, MetadataStore, StoreKey, StoreWrite};
 
 /// A metadata directory in memory. Clones share the directory: keep one to open it again.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ struct Directory {
 
 #[derive(Clone, Debug, Default)]
 struct Contents {
-    values: BTreeMap<Key, Vec<u8>>,
+    values: BTreeMap<StoreKey, Vec<u8>>,
     entries: BTreeMap<u64, Vec<u8>>,
     snapshots: BTreeMap<String, Bytes>,
 }
@@ -127,7 +127,7 @@ impl Drop for OpenMemoryStore {
 }
 
 impl MetadataStore for OpenMemoryStore {
-    fn get(&self, key: Key) -> Result<Option<Vec<u8>>, Error> {
+    fn get(&self, key: StoreKey) -> Result<Option<Vec<u8>>, Error> {
         self.with(|directory| directory.live.values.get(&key).cloned())
     }
 
@@ -143,7 +143,7 @@ impl MetadataStore for OpenMemoryStore {
         })
     }
 
-    fn write(&mut self, writes: Vec<Write>) -> Result<(), Error> {
+    fn write(&mut self, writes: Vec<StoreWrite>) -> Result<(), Error> {
         self.with(|directory| {
             for write in writes {
                 directory.live.apply(write);
@@ -197,15 +197,15 @@ impl MetadataStore for OpenMemoryStore {
 }
 
 impl Contents {
-    fn apply(&mut self, write: Write) {
+    fn apply(&mut self, write: StoreWrite) {
         match write {
-            Write::Put(key, value) => {
+            StoreWrite::Put(key, value) => {
                 self.values.insert(key, value);
             }
-            Write::Entry(index, entry) => {
+            StoreWrite::Entry(index, entry) => {
                 self.entries.insert(index, entry);
             }
-            Write::RemoveEntries(from, to) => {
+            StoreWrite::RemoveEntries(from, to) => {
                 self.entries.retain(|index, _| *index < from || *index >= to);
             }
         }

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Error, Key, MetadataStore, Write};
+use super::{Error, MetadataStore, StoreKey, StoreWrite};
 
 /// sled's page cache. Entries are read from memory first, so a small one is enough.
 const CACHE_BYTES: u64 = 1 << 20;
@@ -81,7 +81,7 @@ impl SledStore {
         let file = file.transpose().map_err(|e| io_error(dir, "opening sled's file", &e))?;
         let marked = dir.join(MARKER).exists();
         let mut store = SledStore { dir: dir.to_owned(), db, entries, file, marked };
-        if marked && store.get(Key::Identity)?.is_none() {
+        if marked && store.get(StoreKey::Identity)?.is_none() {
             return Err(Error::Corrupt {
                 dir: dir.to_owned(),
                 reason: String::from("sled finds no data, but there was a member here"),
@@ -105,7 +105,7 @@ impl SledStore {
 
     /// Creates the marker once the store has an identity.
     fn mark(&mut self) -> Result<(), Error> {
-        if self.marked || self.get(Key::Identity)?.is_none() {
+        if self.marked || self.get(StoreKey::Identity)?.is_none() {
             return Ok(());
         }
         let write = || -> io::Result<()> {
@@ -147,7 +147,7 @@ fn entry_key(index: u64, piece: u32) -> [u8; KEY_BYTES] {
 }
 
 impl MetadataStore for SledStore {
-    fn get(&self, key: Key) -> Result<Option<Vec<u8>>, Error> {
+    fn get(&self, key: StoreKey) -> Result<Option<Vec<u8>>, Error> {
         let value = self.guarded(|| self.db.get(key.name()))?;
         Ok(value.map(|bytes| bytes.to_vec()))
     }
@@ -171,20 +171,20 @@ impl MetadataStore for SledStore {
 
     /// Writes the small values first, then all entries in one atomic batch: after a purge, sled's
     /// log has the new start of the Raft log before the entries are removed.
-    fn write(&mut self, writes: Vec<Write>) -> Result<(), Error> {
+    fn write(&mut self, writes: Vec<StoreWrite>) -> Result<(), Error> {
         self.guarded(|| {
             let mut batch = ::sled::Batch::default();
             for write in writes {
                 match write {
-                    Write::Put(key, value) => {
+                    StoreWrite::Put(key, value) => {
                         self.db.insert(key.name(), value)?;
                     }
-                    Write::Entry(index, entry) => {
+                    StoreWrite::Entry(index, entry) => {
                         for (number, piece) in (0_u32..).zip(entry.chunks(PIECE_BYTES)) {
                             batch.insert(&entry_key(index, number), piece);
                         }
                     }
-                    Write::RemoveEntries(from, to) => {
+                    StoreWrite::RemoveEntries(from, to) => {
                         let range = entry_key(from, 0)..entry_key(to.max(from), 0);
                         for key in self.entries.range(range).keys() {
                             batch.remove(key?);

@@ -127,7 +127,7 @@ async fn quorum_that_lost_all_unflushed_bytes_lost_nothing_acknowledged() {
     }
     drop(leader);
     for (id, consensus) in nodes {
-        let Store::Memory(memory) = &cluster.stores[&id] else { panic!("a memory store") };
+        let StoreLocation::Memory(memory) = &cluster.stores[&id] else { panic!("a memory store") };
         let guard = consensus.crash();
         memory.crash();
         cluster.links.up.lock().remove(&id);
@@ -339,7 +339,7 @@ async fn emptied_directory_joins_as_a_new_member() {
     let victim = nodes.keys().copied().find(|id| *id != leader.node_id()).unwrap();
     let old_id = cluster.raft_id(victim);
     stop(&cluster, nodes.remove(&victim).unwrap()).await;
-    cluster.empty(victim, Store::Memory(MemoryStore::new()));
+    cluster.empty(victim, StoreLocation::Memory(MemoryStore::new()));
     let new_id = cluster.raft_id(victim);
     let joined = cluster.start(victim).await;
     assert!(!joined.is_initialised().await.unwrap());
@@ -381,7 +381,7 @@ async fn failed_flush_stops_the_member_and_says_why() {
     let cluster = TestCluster::new(On::Memory, 3);
     let nodes = cluster.form().await;
     let leader = cluster.leader(&nodes).await;
-    let Store::Memory(memory) = &cluster.stores[&leader.node_id()] else {
+    let StoreLocation::Memory(memory) = &cluster.stores[&leader.node_id()] else {
         panic!("a memory store")
     };
     memory.fail_flush_after(0);
@@ -447,7 +447,9 @@ async fn a_leader_without_others_rests_until_there_is_one() {
 fn damaged_sled_files_give_a_sentence() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = TestCluster::new(On::Sled, 1);
-    let Store::Sled { dir, .. } = cluster.stores[&node(1)].clone() else { panic!("a sled store") };
+    let StoreLocation::Sled { dir, .. } = cluster.stores[&node(1)].clone() else {
+        panic!("a sled store")
+    };
     runtime.block_on(async {
         let nodes = cluster.form().await;
         let leader = cluster.leader(&nodes).await;
@@ -493,7 +495,9 @@ async fn large_entries_come_back_whole() {
     leader.propose(batch()).await.unwrap();
     propose(&leader, "small", 1).await;
     leader.propose(batch()).await.unwrap();
-    let Store::Sled { dir, .. } = &cluster.stores[&node(1)] else { panic!("a sled store") };
+    let StoreLocation::Sled { dir, .. } = &cluster.stores[&node(1)] else {
+        panic!("a sled store")
+    };
     let blobs = std::fs::read_dir(dir.join("raft").join("blobs")).unwrap().count();
     assert_eq!(blobs, 0, "sled never syncs blobs");
     let expected = leader.image();

@@ -14,10 +14,10 @@ use crate::consensus::log_storage::encode_value;
 use crate::consensus::rpc::{Call, Request, Response, SnapshotChunk};
 use crate::consensus::test_cluster::member;
 use crate::consensus::type_config::{
-    CommittedLeader, Entry, LogId, SnapshotMeta, StoredMembership, Vote,
+    CommittedLeader, LogId, QuorumEntry, SnapshotMeta, StoredMembership, Vote,
 };
 use crate::consensus::*;
-use crate::envelope::{self, HEADER_BYTES, Kind};
+use crate::envelope::{self, EnvelopeKind, HEADER_BYTES};
 use crate::{FeatureLevel, MetadataRecord};
 
 /// The directory and address of every test member.
@@ -27,7 +27,7 @@ fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeader::new(term), index)
 }
 
-fn entries() -> [Entry; 3] {
+fn entries() -> [QuorumEntry; 3] {
     let records = vec![MetadataRecord::FeatureLevel(FeatureLevel {
         name: String::from("metadata.version"),
         level: 25,
@@ -40,9 +40,9 @@ fn entries() -> [Entry; 3] {
     ]);
     let membership = Membership::new(vec![voters], nodes).unwrap();
     [
-        Entry::new(log_id(0, 0), EntryPayload::Membership(membership)),
-        Entry::new(log_id(1, 1), EntryPayload::Blank),
-        Entry::new(log_id(1, 300), EntryPayload::Normal(MetadataBatch::new(records))),
+        QuorumEntry::new(log_id(0, 0), EntryPayload::Membership(membership)),
+        QuorumEntry::new(log_id(1, 1), EntryPayload::Blank),
+        QuorumEntry::new(log_id(1, 300), EntryPayload::Normal(MetadataBatch::new(records))),
     ]
 }
 
@@ -55,16 +55,26 @@ fn payload(bytes: &[u8]) -> String {
 fn entries_and_small_values_keep_their_bytes() {
     let mut lines = Vec::new();
     for entry in entries() {
-        let bytes = envelope::encode(Kind::Entry, 1, &entry.freeze(), 1 << 20).unwrap();
-        let Frozen::<Entry>(read) = envelope::decode(Kind::Entry, 1, &bytes, 1 << 20).unwrap();
+        let bytes = envelope::encode(EnvelopeKind::Entry, 1, &entry.freeze(), 1 << 20).unwrap();
+        let Frozen::<QuorumEntry>(read) =
+            envelope::decode(EnvelopeKind::Entry, 1, &bytes, 1 << 20).unwrap();
         assert_eq!(read, entry);
         lines.push(format!("entry {}", payload(&bytes)));
     }
     let vote = Vote::new_committed(3, RaftId(11));
-    lines.push(format!("vote {}", payload(&encode_value(Kind::Vote, &vote.freeze()).unwrap())));
+    lines.push(format!(
+        "vote {}",
+        payload(&encode_value(EnvelopeKind::Vote, &vote.freeze()).unwrap())
+    ));
     let last = log_id(7, 1_000);
-    lines.push(format!("log id {}", payload(&encode_value(Kind::LogId, &last.freeze()).unwrap())));
-    lines.push(format!("member {}", payload(&encode_value(Kind::Identity, &RaftId(9)).unwrap())));
+    lines.push(format!(
+        "log id {}",
+        payload(&encode_value(EnvelopeKind::LogId, &last.freeze()).unwrap())
+    ));
+    lines.push(format!(
+        "member {}",
+        payload(&encode_value(EnvelopeKind::Identity, &RaftId(9)).unwrap())
+    ));
     let expected = [
         &*format!("entry 00000201020b16030b02{MEMBER}1604{MEMBER}21fb5802{MEMBER}"),
         "entry 010100",
@@ -83,7 +93,7 @@ fn calls_keep_their_bytes() {
     let append = AppendEntriesRequest {
         vote: Vote::new_committed(3, RaftId(11)),
         prev_log_id: last,
-        entries: vec![Entry::new(log_id(3, 41), EntryPayload::Blank)],
+        entries: vec![QuorumEntry::new(log_id(3, 41), EntryPayload::Blank)],
         leader_commit: None,
     };
     let nodes = BTreeMap::from([(RaftId(11), member(NodeId(1)))]);
@@ -138,10 +148,11 @@ fn responses_keep_their_bytes() {
 
 #[tokio::test]
 async fn store_with_an_unknown_record_is_not_reported_as_damaged() {
-    let opened = StoreHandle::open(&Store::Memory(MemoryStore::default()), None).await.unwrap();
+    let opened =
+        StoreHandle::open(&StoreLocation::Memory(MemoryStore::default()), None).await.unwrap();
     // Term 0, index 0, a batch of one record, whose number is 200.
-    let entry = envelope::encode(Kind::Entry, 1, &[0_u8, 0, 1, 1, 200], 100).unwrap();
-    opened.handle.write_durably(vec![store::Write::Entry(0, entry)], None).await.unwrap();
+    let entry = envelope::encode(EnvelopeKind::Entry, 1, &[0_u8, 0, 1, 1, 200], 100).unwrap();
+    opened.handle.write_durably(vec![store::StoreWrite::Entry(0, entry)], None).await.unwrap();
     let log = LogStorage::open(opened.handle, RaftId(1), "here".into(), opened.last_progress);
     let error = log.await.err().unwrap();
     assert!(matches!(error, Error::UnknownFormat { .. }), "{error}");

@@ -9,7 +9,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 
 use crate::consensus::test_cluster::*;
-use crate::consensus::type_config::{CommittedLeader, Entry, LogId, Vote};
+use crate::consensus::type_config::{CommittedLeader, LogId, QuorumEntry, Vote};
 use crate::consensus::*;
 
 /// Longer than several elections take.
@@ -19,9 +19,9 @@ async fn propose(leader: &Consensus, value: i16) {
     leader.propose(vec![record("kept", value)]).await.unwrap();
 }
 
-fn backup(cluster: &TestCluster, node: NodeId) -> Store {
-    let Store::Memory(store) = &cluster.stores[&node] else { panic!("a memory store") };
-    Store::Memory(store.backup())
+fn backup(cluster: &TestCluster, node: NodeId) -> StoreLocation {
+    let StoreLocation::Memory(store) = &cluster.stores[&node] else { panic!("a memory store") };
+    StoreLocation::Memory(store.backup())
 }
 
 #[tokio::test]
@@ -120,13 +120,13 @@ async fn outdated_voters_elect_who_has_what_they_lost() {
     }
 }
 
-async fn open(store: &Store, progress: &ProgressPath) -> LogStorage {
+async fn open(store: &StoreLocation, progress: &ProgressPath) -> LogStorage {
     let opened = StoreHandle::open(store, Some(progress)).await.unwrap();
     LogStorage::open(opened.handle, RaftId(1), PathBuf::new(), opened.last_progress).await.unwrap()
 }
 
-fn entry(term: u64, index: u64) -> Entry {
-    Entry::new_blank(LogId { leader_id: CommittedLeader::new(term), index })
+fn entry(term: u64, index: u64) -> QuorumEntry {
+    QuorumEntry::new_blank(LogId { leader_id: CommittedLeader::new(term), index })
 }
 
 #[tokio::test]
@@ -134,7 +134,7 @@ async fn a_lost_vote_is_remembered_and_a_legal_truncation_is_no_loss() {
     let memory = MemoryStore::new();
     let disk = storage::disk::Disk::memory();
     let progress = ProgressPath { disk, path: PathBuf::from("/progress") };
-    let store = Store::Memory(memory.clone());
+    let store = StoreLocation::Memory(memory.clone());
     let mut log = open(&store, &progress).await;
     let before = memory.backup();
     let vote = Vote::new(4, RaftId(2));
@@ -145,7 +145,7 @@ async fn a_lost_vote_is_remembered_and_a_legal_truncation_is_no_loss() {
     let log = open(&store, &progress).await;
     assert!(!log.is_outdated());
     drop(log);
-    let mut log = open(&Store::Memory(before), &progress).await;
+    let mut log = open(&StoreLocation::Memory(before), &progress).await;
     assert_eq!(log.read_vote().await.unwrap(), Some(vote));
     assert_eq!(log.lost(), Some((None, 2)));
     log.blocking_append((0..2).map(|index| entry(1, index))).await.unwrap();

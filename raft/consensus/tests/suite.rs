@@ -14,7 +14,7 @@ struct Memory;
 
 impl StoreBuilder<TypeConfig, LogStorage, StateMachine, ()> for Memory {
     async fn build(&self) -> Result<((), LogStorage, StateMachine), StorageError<TypeConfig>> {
-        let (log, state_machine) = open(&Store::Memory(MemoryStore::new())).await;
+        let (log, state_machine) = open(&StoreLocation::Memory(MemoryStore::new())).await;
         Ok(((), log, state_machine))
     }
 }
@@ -27,12 +27,12 @@ impl StoreBuilder<TypeConfig, LogStorage, StateMachine, TempDir> for Sled {
     ) -> Result<(TempDir, LogStorage, StateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
         let (log, state_machine) =
-            open(&Store::Sled { dir: dir.path().to_owned(), sync: false }).await;
+            open(&StoreLocation::Sled { dir: dir.path().to_owned(), sync: false }).await;
         Ok((dir, log, state_machine))
     }
 }
 
-async fn open(store: &Store) -> (LogStorage, StateMachine) {
+async fn open(store: &StoreLocation) -> (LogStorage, StateMachine) {
     let progress = ProgressPath { disk: Disk::memory(), path: PathBuf::from("/progress") };
     let OpenStore { handle, last_progress, .. } =
         StoreHandle::open(store, Some(&progress)).await.unwrap();

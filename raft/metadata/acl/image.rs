@@ -17,7 +17,7 @@ pub(super) const EVERYONE: &str = "User:*";
 
 /// Whose permissions are looked up.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller<'a> {
+pub struct AclCaller<'a> {
     /// Type and name, such as `User:alice`.
     pub principal: &'a str,
     /// In canonical form: not an IPv4 address that is mapped to IPv6.
@@ -71,7 +71,7 @@ impl AclsImage {
     /// What the ACLs allow a caller on a resource; `None` if it has no ACL for anyone.
     pub fn operations(
         &self,
-        caller: Caller<'_>,
+        caller: AclCaller<'_>,
         resource_type: ResourceType,
         name: &str,
     ) -> Option<Operations> {
@@ -81,7 +81,7 @@ impl AclsImage {
     /// Whether the ACLs allow an operation on some resource of a type, existing or not (KIP-679).
     pub fn allows_on_any(
         &self,
-        caller: Caller<'_>,
+        caller: AclCaller<'_>,
         resource_type: ResourceType,
         operation: Operation,
     ) -> bool {
@@ -173,7 +173,7 @@ fn prefixes_of<'a>(
 
 /// What is allowed and not denied; `None` without any entries.
 fn allowed<'a>(
-    caller: Caller<'_>,
+    caller: AclCaller<'_>,
     patterns: impl Iterator<Item = &'a Entries>,
 ) -> Option<Operations> {
     let mut has_entries = false;

@@ -36,8 +36,8 @@ fn image_of(acls: &[AclCreation]) -> MetadataImage {
     image
 }
 
-fn alice(address: &str) -> Caller<'static> {
-    Caller { principal: "User:alice", address: address.parse().unwrap() }
+fn alice(address: &str) -> AclCaller<'static> {
+    AclCaller { principal: "User:alice", address: address.parse().unwrap() }
 }
 
 fn allowed(acls: &[AclCreation], topic: &str) -> Option<Operations> {

@@ -9,7 +9,7 @@ use protocol::messages::create_topics_request::CreatableTopic;
 use super::{ReplicaAssignment, TopicDefaults, check_new_partitions};
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::placement::Placement;
+use crate::metadata::placement::ReplicaPlacer;
 
 impl MetadataImage {
     pub(super) fn new_assignments(
@@ -53,7 +53,7 @@ impl MetadataImage {
         seed: u64,
     ) -> Result<Vec<ReplicaAssignment>, Error> {
         check_new_partitions(i64::from(partitions))?;
-        let mut placement = Placement::new(&self.cluster, seed)?;
+        let mut placement = ReplicaPlacer::new(&self.cluster, seed)?;
         let place = |_| {
             let replicas = placement.place(replication_factor)?;
             let isr = self.active(&replicas);

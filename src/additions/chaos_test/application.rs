@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::history::event::{Change, Event};
 use crate::history::{now_ms, time_of_day};
-use crate::launcher::{Launcher, Running};
+use crate::launcher::{Launcher, RunningInstance};
 use crate::logs::Logs;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
@@ -39,15 +39,15 @@ struct Instance {
 enum State {
     /// It starts at this time.
     Due(Instant),
-    Running(Running),
-    Frozen(Running),
+    Running(RunningInstance),
+    Frozen(RunningInstance),
     /// It has been asked to stop, and is not started again by itself.
-    Stopping(Running),
+    Stopping(RunningInstance),
     Down,
 }
 
 impl State {
-    fn process(&mut self) -> Option<&mut Running> {
+    fn process(&mut self) -> Option<&mut RunningInstance> {
         match self {
             State::Running(process) | State::Frozen(process) | State::Stopping(process) => {
                 Some(process)
@@ -95,7 +95,7 @@ impl Application {
     /// Kills the newest instance for good.
     pub fn remove_instance(&mut self) -> Result<()> {
         let Some(mut instance) = self.instances.pop() else { return Ok(()) };
-        instance.state.process().map_or(Ok(()), Running::kill)?;
+        instance.state.process().map_or(Ok(()), RunningInstance::kill)?;
         self.note(instance.number, Change::Killed);
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Application {
     pub fn kill(&mut self) -> Result<()> {
         // Dropping a process waits for its end, during which the others would go on.
         for index in self.targeted() {
-            self.instances[index].state.process().map_or(Ok(()), Running::kill)?;
+            self.instances[index].state.process().map_or(Ok(()), RunningInstance::kill)?;
         }
         self.change(usize::MAX, |mut state| {
             (State::Down, Ok(state.process().map(|_| Change::Killed)))

@@ -17,9 +17,9 @@ use tools::progress::with_spinner;
 use crate::dependencies::Dependency;
 use crate::launcher::Addresses;
 use crate::plan::{DependencyKind, Plan, Requests};
-use crate::process::{Cleanup, Finished, Process};
+use crate::process::{ChildProcess, Cleanup, Finished};
 use gateway::Gateway;
-use model::{Endpoint, Model};
+use model::{Model, ServiceEndpoint};
 
 /// The name under which containers reach this process.
 pub const HOST: &str = "heliograph";
@@ -48,7 +48,7 @@ pub struct Project {
     directory: PathBuf,
     removal: Cleanup,
     /// For each dependency of the plan, the service whose place its relay or stub takes.
-    replaced: Vec<Option<Endpoint>>,
+    replaced: Vec<Option<ServiceEndpoint>>,
 }
 
 impl Project {
@@ -158,7 +158,7 @@ impl Project {
         let mut addresses = Addresses { bootstrap: bootstrap.join(","), ..Addresses::default() };
         let kafkas = self.model.brokers.clone();
         let registries = self.model.registries.clone();
-        let mut expose = async |ports: &[u16], replaced: Option<&Endpoint>, name: &str| {
+        let mut expose = async |ports: &[u16], replaced: Option<&ServiceEndpoint>, name: &str| {
             let address = format!("{HOST}:{}", gateway.expose(0, ports).await?);
             if let Some(endpoint) = replaced {
                 let mut has_ports = true;
@@ -257,14 +257,14 @@ fn unused_override(files: &[String]) -> Option<String> {
 }
 
 async fn run(command: &mut Command) -> Result<String> {
-    let finished = Process::run_within(command, DOCKER_TIMEOUT).await;
+    let finished = ChildProcess::run_within(command, DOCKER_TIMEOUT).await;
     let finished = finished.context("cannot run Docker, which --compose needs")?;
     Ok(String::from_utf8(Finished::check(finished)?)?)
 }
 
 /// The user names a service as its containers do, or by a port that the team's file publishes.
 /// Returns the service that each dependency stands for.
-fn point_at_project(model: &mut Model, plan: &mut Plan) -> Result<Vec<Option<Endpoint>>> {
+fn point_at_project(model: &mut Model, plan: &mut Plan) -> Result<Vec<Option<ServiceEndpoint>>> {
     if let Some(Requests::Post { url, .. }) = &mut plan.requests {
         let rest = url.trim_start_matches("http://");
         let authority = rest.split(['/', '?']).next().unwrap_or_default();

@@ -21,7 +21,7 @@ use crate::history::event::{Event, FaultKind};
 use crate::history::now_ms;
 use crate::ids::Ids;
 use crate::plan::{DependencyKind, Plan, PlannedDependency};
-use crate::process::{Cleanup, Finished, Process};
+use crate::process::{ChildProcess, Cleanup, Finished};
 use crate::recorder::Recorder;
 use gate::{Fate, Gate, Notice};
 
@@ -111,7 +111,7 @@ impl Dependency {
         note_fault(recorder, "The test ran --break.".to_owned());
         // A command that fails, or is interrupted, may have done half of its work.
         self.mending.replace(Some(Cleanup::prepare(&shell(mending))?));
-        let finished = Process::run_and_leave(&mut shell(breaking)).await;
+        let finished = ChildProcess::run_and_leave(&mut shell(breaking)).await;
         finished.and_then(Finished::check).map(drop).context("--break failed")
     }
 

@@ -14,15 +14,15 @@ use serde_json::Value;
 
 /// The schema of a topic's keys or values.
 #[derive(Debug)]
-pub struct Encoder {
+pub struct SchemaEncoder {
     id: i32,
     schema: Arc<Schema>,
     message: Option<String>,
 }
 
-impl Encoder {
+impl SchemaEncoder {
     /// Looks up what the cluster has registered for a declared schema.
-    pub fn new(cluster: &Cluster, declared: &TopicSchema) -> Result<Encoder> {
+    pub fn new(cluster: &Cluster, declared: &TopicSchema) -> Result<SchemaEncoder> {
         let registry = cluster.registry().context("the schema registry does not run")?;
         let subject = declared.subject.clone();
         let latest = registry.read(move |state| {
@@ -32,7 +32,7 @@ impl Encoder {
         let latest = cluster.block_on(async || latest.await)?;
         let (id, schema) =
             latest.with_context(|| format!("{} has no schema", declared.subject))?;
-        Ok(Encoder { id, schema, message: declared.message.clone() })
+        Ok(SchemaEncoder { id, schema, message: declared.message.clone() })
     }
 
     /// Encodes JSON. If the schema is that of a string, the text needs no quotes.
@@ -50,12 +50,12 @@ impl Encoder {
 /// The schemas that some records name. An id has none if the registry does not know it: a plain
 /// number can also begin with the bytes of an id.
 #[derive(Debug, Default)]
-pub struct Decoder {
+pub struct SchemaDecoder {
     schemas: BTreeMap<i32, Option<Arc<Schema>>>,
     ids: BTreeMap<Guid, i32>,
 }
 
-impl Decoder {
+impl SchemaDecoder {
     /// If a header names a known schema by its guid, puts that schema's id before the key or the
     /// value, as in the usual format. It can fail during a fault.
     pub async fn resolve_guids(&mut self, cluster: &Cluster, record: &mut Record) -> Result<()> {

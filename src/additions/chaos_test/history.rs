@@ -10,12 +10,12 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chaos_api::{PartitionEntry, RequestEntry};
-use client::admin::offsets::Offsets;
+use client::admin::offsets::OffsetMap;
 use protocol::ids::TopicPartition;
 
 use crate::ids::{Ids, Number};
 use crate::plan::{Plan, Sink};
-use event::{Call, Change, Entry, Event, FaultKind, InputKind, Place};
+use event::{Call, Change, Entry, Event, FaultKind, InputKind, ResultPlace};
 use habits::Habits;
 use requests::{ended_ms, entries_for, is_commit, is_delivery};
 use results::{Appearances, Results};
@@ -41,7 +41,7 @@ pub struct History {
     pub dead_letters: BTreeSet<Number>,
     /// The samples for which a request has ever got a promise.
     pub accepted_samples: BTreeSet<usize>,
-    pub commits: Offsets,
+    pub commits: OffsetMap,
     /// Where the application has last fetched.
     pub positions: BTreeMap<TopicPartition, Option<i64>>,
     /// In each partition of the input, the last record that has its results.
@@ -197,7 +197,7 @@ impl History {
             Event::Refusing(record) => self.round.refused = Some(record),
             Event::DeadLetterDue(record) => self.round.due_dead_letter = Some(record),
             Event::OutageEnded { .. } => self.has_had_outage = true,
-            Event::Skipped(offsets) => self.skip(&offsets.into_iter().collect::<Offsets>()),
+            Event::Skipped(offsets) => self.skip(&offsets.into_iter().collect::<OffsetMap>()),
             Event::Moved => self.leave_cluster(),
             Event::Excused(records) => self.set_excused(&records, true),
             Event::Reinstated(records) => self.set_excused(&records, false),
@@ -265,7 +265,7 @@ impl History {
         }
     }
 
-    fn sight(&mut self, topic: String, records: Vec<Number>, places: &[Place]) {
+    fn sight(&mut self, topic: String, records: Vec<Number>, places: &[ResultPlace]) {
         if self.passages().any(|passage| *passage == topic) {
             for (record, (partition, offset)) in records.iter().zip(places) {
                 let at = TopicPartition::new(&*topic, *partition);
@@ -303,7 +303,13 @@ impl History {
         self.plan.output_topics().into_iter().chain(self.passages().cloned()).collect()
     }
 
-    fn set_results(&mut self, sink: usize, record: Number, found: (u32, Place), time_ms: f64) {
+    fn set_results(
+        &mut self,
+        sink: usize,
+        record: Number,
+        found: (u32, ResultPlace),
+        time_ms: f64,
+    ) {
         let Results { by_record, grown_ms, .. } = &mut self.results[sink];
         let (count, first) = found;
         if !by_record.contains_key(&record) {
@@ -351,7 +357,7 @@ impl History {
         self.habits.usual_topics.clone_from(&self.habits.written_topics);
     }
 
-    fn skip(&mut self, offsets: &Offsets) {
+    fn skip(&mut self, offsets: &OffsetMap) {
         let is_skipped =
             |number: Number| self.inputs[number].is_below(offsets) && !self.is_committed(number);
         let has_skipped_valid = self.current().any(is_skipped);
@@ -424,8 +430,8 @@ impl History {
     }
 
     /// The offsets that follow some records.
-    pub fn ends<'a>(inputs: impl Iterator<Item = &'a Input>) -> Offsets {
-        let mut ends = Offsets::new();
+    pub fn ends<'a>(inputs: impl Iterator<Item = &'a Input>) -> OffsetMap {
+        let mut ends = OffsetMap::new();
         for input in inputs.flat_map(|input| input.parts.iter().chain([input])) {
             let offset = input.offset.filter(|_| !input.is_request());
             ends.extend(offset.map(|offset| (input.at.clone(), offset + 1)));
@@ -535,7 +541,7 @@ impl Input {
         is_delivery(fetch) && self.offset.is_some_and(has)
     }
 
-    fn is_below(&self, offsets: &Offsets) -> bool {
+    fn is_below(&self, offsets: &OffsetMap) -> bool {
         self.offset.zip(offsets.get(&self.at)).is_some_and(|(own, other)| own < *other)
     }
 }

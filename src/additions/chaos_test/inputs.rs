@@ -9,8 +9,8 @@ use std::cell::Cell;
 use anyhow::Result;
 
 use crate::stage::Stage;
-use requests::Caller;
-use topic::Writer;
+use requests::InputCaller;
+use topic::InputWriter;
 
 /// How fast a stream of records is, if the application keeps up.
 #[derive(Debug, Clone, Copy)]
@@ -31,9 +31,9 @@ impl Stage<'_> {
         let is_over = Cell::new(false);
         let work = async { work.await.inspect(|_| is_over.set(true)) };
         let stream = async {
-            match Caller::of(self) {
+            match InputCaller::of(self) {
                 Some(caller) => caller.stream(&is_over).await,
-                None => Writer::new(self).await?.stream(pace, &is_over).await,
+                None => InputWriter::new(self).await?.stream(pace, &is_over).await,
             }
         };
         Ok(tokio::try_join!(Box::pin(work), Box::pin(stream))?.0)
@@ -41,10 +41,10 @@ impl Stage<'_> {
 
     /// Gives it so many valid records, which take the samples in turn.
     pub async fn write_valid(&self, count: usize) -> Result<()> {
-        if let Some(caller) = Caller::of(self) {
+        if let Some(caller) = InputCaller::of(self) {
             return Box::pin(caller.send_accepted(count)).await;
         }
-        let mut writer = Writer::new(self).await?;
+        let mut writer = InputWriter::new(self).await?;
         writer.write(&writer.valid(count)).await
     }
 
@@ -54,7 +54,7 @@ impl Stage<'_> {
         if self.plan.requests.is_some() {
             return self.write_valid(count).await;
         }
-        let mut writer = Writer::new(self).await?;
+        let mut writer = InputWriter::new(self).await?;
         let mut orders = writer.valid(count);
         let mut partitions = self.history(|history| {
             let inputs = history.inputs[history.round.first..].iter();

@@ -18,9 +18,9 @@ use crate::history::event::{Entry, Event};
 use crate::ids::Number;
 use crate::plan::FindingKind;
 use case::Case;
-use findings::Finding;
-use outcome::{Failure, Outcome, ScenarioResult};
-use story::Story;
+use findings::TestFinding;
+use outcome::{ScenarioOutcome, ScenarioResult, Violation};
+use story::InputStory;
 
 const AFTER_RESTART: &str = "Its result came only after the test had restarted the application";
 
@@ -28,12 +28,12 @@ const AFTER_RESTART: &str = "Its result came only after the test had restarted t
 #[derive(Debug, Default)]
 pub struct Judge {
     history: History,
-    outcome: Outcome,
+    outcome: ScenarioOutcome,
     /// The scenario that is running.
     current: Option<ScenarioResult>,
     reported: BTreeSet<(FindingKind, Number)>,
     /// What the round without faults has already shown.
-    without_faults: Vec<Finding>,
+    without_faults: Vec<TestFinding>,
 }
 
 impl Judge {
@@ -41,7 +41,7 @@ impl Judge {
         &self.history
     }
 
-    pub fn outcome(&self) -> &Outcome {
+    pub fn outcome(&self) -> &ScenarioOutcome {
         &self.outcome
     }
 
@@ -84,14 +84,15 @@ impl Judge {
     }
 
     /// What would be found if the round ended now, worst first. No record is reported twice.
-    fn findings(&self) -> Vec<Finding> {
+    fn findings(&self) -> Vec<TestFinding> {
         findings::find(&self.history, &self.reported)
     }
 
     /// Those of them that would fail the round, or be accepted.
-    pub fn bugs(&self) -> Vec<Finding> {
-        let is_new =
-            |finding: &Finding| finding.is_bug(&self.history.plan) && !self.is_known(finding.kind);
+    pub fn bugs(&self) -> Vec<TestFinding> {
+        let is_new = |finding: &TestFinding| {
+            finding.is_bug(&self.history.plan) && !self.is_known(finding.kind)
+        };
         self.findings().into_iter().filter(is_new).collect()
     }
 
@@ -133,7 +134,7 @@ impl Judge {
             }
             let case = Case::of(history, &finding);
             let cause = case.as_ref().and_then(causes::find);
-            let mut story = Story::tell(history, case.as_ref());
+            let mut story = InputStory::tell(history, case.as_ref());
             let lost = case.iter().filter(|case| case.kind.lacks_results());
             if let Some(topic) = lost.flat_map(Case::unusual_topics).next() {
                 story.ending = format!("{} Its id is in the topic {topic}.", story.ending);
@@ -145,7 +146,13 @@ impl Judge {
                 story.ending += " That also happens without faults.";
             }
             let is_accepted = result.scenario.accepted.contains(&finding.kind);
-            result.failures.push(Failure { finding, is_accepted, is_final: false, story, cause });
+            result.failures.push(Violation {
+                finding,
+                is_accepted,
+                is_final: false,
+                story,
+                cause,
+            });
         }
     }
 
@@ -156,7 +163,7 @@ impl Judge {
 
     /// Withdraws the losses whose results have all come before any restart.
     fn withdraw_late(&mut self) {
-        let is_late = |Failure { finding, is_final, .. }: &mut Failure| {
+        let is_late = |Violation { finding, is_final, .. }: &mut Violation| {
             !std::mem::replace(is_final, true)
                 && finding.kind.lacks_results()
                 && finding.records.iter().all(|record| self.history.has_results(*record))
@@ -176,7 +183,7 @@ impl Judge {
     fn look_again(&mut self) {
         let history = &self.history;
         for ScenarioResult { failures, ended_ms, .. } in &mut self.outcome.scenarios {
-            for Failure { finding, story, cause, .. } in failures {
+            for Violation { finding, story, cause, .. } in failures {
                 if !finding.kind.lacks_results() || !history.has_results(finding.records[0]) {
                     continue;
                 }
@@ -197,7 +204,7 @@ impl Judge {
 }
 
 /// Whether `--verify` has not run, and the ids have not shown a bug instead.
-fn lacks_verification(history: &History, findings: &[Finding]) -> bool {
+fn lacks_verification(history: &History, findings: &[TestFinding]) -> bool {
     let has_bug =
         history.has_ids() && findings.iter().any(|finding| finding.is_bug(&history.plan));
     let is_due = history.plan.verify.is_some() && !history.round.is_cut_short;
@@ -223,7 +230,7 @@ fn lateness(scenario: &str, records: usize) -> String {
 }
 
 /// What deserves a look in a round, but does not fail it.
-fn warnings(history: &History, findings: &[Finding], scenario: &str) -> Vec<String> {
+fn warnings(history: &History, findings: &[TestFinding], scenario: &str) -> Vec<String> {
     let has = |kind| findings.iter().any(|finding| finding.kind == kind);
     let mut warnings = Vec::new();
     let late = history.round.overdue.iter().filter(|record| history.has_results(**record));

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 
 use crate::dependencies::Dependency;
 use crate::plan::Plan;
-use crate::process::Process;
+use crate::process::ChildProcess;
 
 /// Stands for the URL of the schema registry in the user's commands.
 pub const REGISTRY_PLACEHOLDER: &str = "{schema_registry}";
@@ -31,9 +31,9 @@ pub struct Launcher {
 
 /// An instance that has been started. Dropping it kills it.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningInstance {
     /// For a container, the command that follows its output until it ends.
-    process: Process,
+    process: ChildProcess,
     container: Option<String>,
 }
 
@@ -42,7 +42,7 @@ impl Launcher {
         Launcher { plan: plan.clone(), project, addresses: Addresses::default() }
     }
 
-    pub fn start(&self, instance: usize, log: File) -> Result<Running> {
+    pub fn start(&self, instance: usize, log: File) -> Result<RunningInstance> {
         let container =
             self.project.as_ref().map(|project| container(project, &self.plan, instance));
         let words = match &container {
@@ -58,9 +58,9 @@ impl Launcher {
         command.args(&words[1..]).envs(
             self.addresses.environment(&self.plan, instance).filter(|_| container.is_none()),
         );
-        let spawned = Process::spawn(&mut command, log.try_clone()?, log);
+        let spawned = ChildProcess::spawn(&mut command, log.try_clone()?, log);
         let process = spawned.with_context(|| format!("cannot run '{}'", words[0]))?;
-        Ok(Running { process, container })
+        Ok(RunningInstance { process, container })
     }
 }
 
@@ -73,7 +73,7 @@ fn container(project: &str, plan: &Plan, instance: usize) -> String {
     }
 }
 
-impl Running {
+impl RunningInstance {
     /// How it has ended, if it has.
     pub fn status(&mut self) -> Option<ExitStatus> {
         self.process.status()
@@ -121,7 +121,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningInstance {
     fn drop(&mut self) {
         // After a failure, the container ends when its project is removed.
         if self.container.is_some() {

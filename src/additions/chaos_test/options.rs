@@ -14,13 +14,13 @@ use humantime::parse_duration;
 
 use crate::cluster_file;
 use crate::inputs::requests;
-use crate::inputs::samples::Sample;
+use crate::inputs::samples::InputSample;
 use crate::plan::{
     DependencyKind, FanOut, FindingKind, InputTopic, Plan, PlannedDependency, PlannedScenario,
     Requests, Sink,
 };
-use crate::scenarios::{self, Kind, Target};
-use settings::{Declared, Settings};
+use crate::scenarios::{self, ScenarioKind, ScenarioTarget};
+use settings::{Declared, GivenOptions};
 
 const HELP: &str = "\
 Examples:
@@ -52,7 +52,7 @@ const DEFAULT_FILE: &str = "kafka.yaml";
 #[derive(Debug)]
 pub struct Options {
     invocation: Invocation,
-    given: Settings,
+    given: GivenOptions,
 }
 
 #[derive(clap::Args, Debug)]
@@ -207,7 +207,7 @@ enum Guarantee {
 fn scenario_names() -> PossibleValuesParser {
     scenarios::ALL
         .iter()
-        .filter(|scenario| scenario.kind != Kind::Failover)
+        .filter(|scenario| scenario.kind != ScenarioKind::Failover)
         .map(|scenario| PossibleValue::new(scenario.name).help(scenario.help))
         .into()
 }
@@ -266,7 +266,7 @@ impl Args for Options {
 impl FromArgMatches for Options {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Options, clap::Error> {
         let invocation = Invocation::from_arg_matches(matches)?;
-        Ok(Options { invocation, given: Settings::from_matches(matches) })
+        Ok(Options { invocation, given: GivenOptions::from_matches(matches) })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -318,14 +318,14 @@ impl Options {
             .collect()
     }
 
-    fn plan(&self, settings: &Settings, test: Option<&Declared>) -> Result<Plan> {
+    fn plan(&self, settings: &GivenOptions, test: Option<&Declared>) -> Result<Plan> {
         let name = test.map(|test| &*test.name);
         let no_reasons = BTreeMap::new();
         let reasons = test.map_or(&no_reasons, |test| &test.reasons);
         let mut plan =
             settings.parse()?.plan(&|choice| self.given.repeat(name, choice), reasons)?;
         plan.validate()?;
-        Sample::read_all(&plan)?;
+        InputSample::read_all(&plan)?;
         cluster_file::read(&plan)?;
         (plan.name, plan.checks_only_setup) =
             (name.map(str::to_owned), self.invocation.check_setup);
@@ -428,7 +428,7 @@ impl TestOptions {
         let mut planned = Vec::new();
         for row in scenarios::ALL {
             let is_among = |names: &[String]| names.iter().any(|name| name == row.name);
-            let (is_chosen, choice) = if row.kind == Kind::Failover {
+            let (is_chosen, choice) = if row.kind == ScenarioKind::Failover {
                 (self.failover, "--failover".to_owned())
             } else {
                 (is_default || is_among(&self.only), format!("--only {}", row.name))
@@ -443,7 +443,7 @@ impl TestOptions {
             let accepted = accepted.map(|(_, kind)| *kind);
             let reason =
                 |kind| Some((kind, reasons.get(&format!("{}:{kind}", row.name))?.clone()));
-            for Target { dependency, service } in targets {
+            for ScenarioTarget { dependency, service } in targets {
                 let callee = dependency.filter(|_| plan.dependencies.len() > 1);
                 let callee = callee.map(|index| &*plan.dependencies[index].name);
                 let names = [Some(row.name), callee, service.map(|index| &*plan.services[index])];
@@ -452,7 +452,7 @@ impl TestOptions {
                     dependency,
                     service,
                     is_demanded: !is_default,
-                    is_kill: row.kind == Kind::Kill,
+                    is_kill: row.kind == ScenarioKind::Kill,
                     accepted: accepted.clone().collect(),
                     reasons: accepted.clone().filter_map(reason).collect(),
                     repeat: repeat(&choice),

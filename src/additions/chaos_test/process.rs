@@ -34,7 +34,7 @@ const CLEANUP: &str = r#"read -r _; exec "$@""#;
 
 /// A process in a process group of its own. Dropping it kills the whole group.
 #[derive(Debug)]
-pub struct Process {
+pub struct ChildProcess {
     child: Child,
     /// Without it, the children are left running.
     guard: Option<Child>,
@@ -57,20 +57,20 @@ pub struct Finished {
     errors: Vec<u8>,
 }
 
-impl Process {
+impl ChildProcess {
     pub fn spawn(
         command: &mut Command,
         output: impl Into<Stdio>,
         errors: impl Into<Stdio>,
-    ) -> io::Result<Process> {
-        Process::spawn_with_input(command.stdin(Stdio::null()), output.into(), errors.into())
+    ) -> io::Result<ChildProcess> {
+        ChildProcess::spawn_with_input(command.stdin(Stdio::null()), output.into(), errors.into())
     }
 
     fn spawn_with_input(
         command: &mut Command,
         output: Stdio,
         errors: Stdio,
-    ) -> io::Result<Process> {
+    ) -> io::Result<ChildProcess> {
         command.process_group(0).stdout(output).stderr(errors);
         let id = format!("{:016x}", RandomState::new().hash_one(0));
         let mut child = command.env(MARK, &id).spawn()?;
@@ -79,25 +79,26 @@ impl Process {
         guard.args(["-c", GUARD, &child.id().to_string()]).process_group(0);
         guard.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let guard = Some(guard.spawn().inspect_err(|_| drop(child.kill()))?);
-        Ok(Process { child, guard, mark })
+        Ok(ChildProcess { child, guard, mark })
     }
 
     /// Runs a command to its end.
     pub async fn run(command: &mut Command) -> Result<Finished> {
-        Process::run_with_input(command, b"").await
+        ChildProcess::run_with_input(command, b"").await
     }
 
     pub async fn run_with_input(command: &mut Command, input: &[u8]) -> Result<Finished> {
-        Ok(Process::run_to_end(command, input, COMMAND_TIMEOUT).await?.0)
+        Ok(ChildProcess::run_to_end(command, input, COMMAND_TIMEOUT).await?.0)
     }
 
     pub async fn run_within(command: &mut Command, timeout: Duration) -> Result<Finished> {
-        Ok(Process::run_to_end(command, b"", timeout).await?.0)
+        Ok(ChildProcess::run_to_end(command, b"", timeout).await?.0)
     }
 
     /// What this command starts, such as a database, keeps running.
     pub async fn run_and_leave(command: &mut Command) -> Result<Finished> {
-        let (finished, mut process) = Process::run_to_end(command, b"", COMMAND_TIMEOUT).await?;
+        let (finished, mut process) =
+            ChildProcess::run_to_end(command, b"", COMMAND_TIMEOUT).await?;
         process.guard.take().iter_mut().for_each(end);
         Ok(finished)
     }
@@ -106,12 +107,13 @@ impl Process {
         command: &mut Command,
         input: &[u8],
         timeout: Duration,
-    ) -> Result<(Finished, Process)> {
+    ) -> Result<(Finished, ChildProcess)> {
         let [mut given, output, errors] = [tempfile()?, tempfile()?, tempfile()?];
         given.write_all(input).and_then(|()| given.rewind())?;
         let command = command.stdin(given);
         let copies = (output.try_clone()?, errors.try_clone()?);
-        let mut process = Process::spawn_with_input(command, copies.0.into(), copies.1.into())?;
+        let mut process =
+            ChildProcess::spawn_with_input(command, copies.0.into(), copies.1.into())?;
         let status = await_end(&mut process.child, timeout).await?;
         Ok((Finished { status, output: read(&output)?, errors: read(&errors)? }, process))
     }
@@ -152,7 +154,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         if self.guard.is_some() {
             self.signal(Signal::KILL);

@@ -20,7 +20,7 @@ const READING_TIME: Duration = Duration::from_millis(700);
 
 /// How far the application is with the current round's input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Progress {
+pub enum RoundProgress {
     /// It has not reached some records yet.
     Behind,
     /// It is past records whose results are missing.
@@ -52,21 +52,21 @@ impl History {
         self.furthest.get(&self.inputs[number].at).copied()
     }
 
-    pub fn progress(&self) -> Progress {
+    pub fn progress(&self) -> RoundProgress {
         if self.current().any(|number| !self.is_passed(number)) {
-            return Progress::Behind;
+            return RoundProgress::Behind;
         }
         if self.missing().next().is_none() {
-            return Progress::CaughtUp;
+            return RoundProgress::CaughtUp;
         }
         let is_overtaken = self.round.fault_end.is_some_and(|(_, first)| {
             self.missing().all(|number| self.furthest_beside(number) >= Some(first))
         });
-        Progress::Missing { is_overtaken }
+        RoundProgress::Missing { is_overtaken }
     }
 
     pub fn is_caught_up(&self) -> bool {
-        self.progress() == Progress::CaughtUp
+        self.progress() == RoundProgress::CaughtUp
     }
 
     /// Whether it fetches beyond all records that lack a result, as if it had nothing to do.

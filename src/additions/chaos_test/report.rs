@@ -16,7 +16,7 @@ use wording::text::printable;
 
 use crate::history::event::Event;
 use crate::judge::Judge;
-use crate::judge::outcome::{Failure, Outcome, ScenarioResult, Status};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status, Violation};
 use crate::plan::{FindingKind, Plan};
 
 /// The width of the text where no terminal gives one.
@@ -126,7 +126,7 @@ fn scenario_value(result: &ScenarioResult) -> Value {
     })
 }
 
-fn failure_value(result: &ScenarioResult, failure: &Failure) -> Value {
+fn failure_value(result: &ScenarioResult, failure: &Violation) -> Value {
     let cause = failure.cause.as_ref();
     json!({
         "scenario": result.scenario.name, "finding": failure.finding.kind,
@@ -137,7 +137,7 @@ fn failure_value(result: &ScenarioResult, failure: &Failure) -> Value {
     })
 }
 
-fn failures(outcome: &Outcome) -> impl Iterator<Item = (&ScenarioResult, &Failure)> {
+fn failures(outcome: &ScenarioOutcome) -> impl Iterator<Item = (&ScenarioResult, &Violation)> {
     outcome
         .scenarios
         .iter()
@@ -145,10 +145,10 @@ fn failures(outcome: &Outcome) -> impl Iterator<Item = (&ScenarioResult, &Failur
 }
 
 /// Explains each cause once. The verdict comes last, where a reader looks first.
-fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
+fn ending_text(outcome: &ScenarioOutcome, files: Option<(&str, &Path)>) -> String {
     let mut parts = vec![wrapped(&notes(outcome).join("\n"))];
     let mut explained = BTreeSet::new();
-    let key = |result: &ScenarioResult, failure: &Failure| {
+    let key = |result: &ScenarioResult, failure: &Violation| {
         let name = failure.cause.as_ref().map_or(&*result.scenario.name, |cause| cause.name);
         let kind = failure.cause.is_none().then_some(failure.finding.kind);
         (name.to_owned(), kind, failure.is_accepted)
@@ -180,9 +180,9 @@ fn ending_text(outcome: &Outcome, files: Option<(&str, &Path)>) -> String {
 }
 
 /// The lines that explain a failure.
-fn details(result: &ScenarioResult, failure: &Failure) -> Vec<String> {
+fn details(result: &ScenarioResult, failure: &Violation) -> Vec<String> {
     let name = &result.scenario.name;
-    let Failure { finding, story, cause, is_accepted, .. } = failure;
+    let Violation { finding, story, cause, is_accepted, .. } = failure;
     let accepted = if *is_accepted { " (accepted)" } else { "" };
     let mut lines = vec![format!("In {name}, {}{accepted}:", finding.summary())];
     lines.extend(story.lines().iter().map(|line| format!("  {line}")));
@@ -199,7 +199,7 @@ fn details(result: &ScenarioResult, failure: &Failure) -> Vec<String> {
     lines
 }
 
-fn notes(outcome: &Outcome) -> Vec<String> {
+fn notes(outcome: &ScenarioOutcome) -> Vec<String> {
     let warnings = outcome.all_warnings().into_iter().map(|warning| format!("Warning: {warning}"));
     let costs = outcome.scenarios.iter().filter_map(|result| result.lag_cost.clone());
     let error = outcome.gap.as_ref().filter(|_| outcome.count(Status::Failed) > 0);
@@ -210,7 +210,7 @@ fn notes(outcome: &Outcome) -> Vec<String> {
 }
 
 /// What the verdict takes for granted, and what it does not cover.
-fn limits(outcome: &Outcome) -> Vec<String> {
+fn limits(outcome: &ScenarioOutcome) -> Vec<String> {
     let learned = &outcome.baseline.learned;
     let learned = (!learned.is_empty()).then(|| format!("Learned: {}.", learned.join("; ")));
     let outage = outcome.outage.map(humantime::format_duration).map(|outage| {
@@ -230,7 +230,7 @@ fn limits(outcome: &Outcome) -> Vec<String> {
         .collect()
 }
 
-pub fn write_files(directory: &Path, plan: &Plan, outcome: &Outcome) -> Result<()> {
+pub fn write_files(directory: &Path, plan: &Plan, outcome: &ScenarioOutcome) -> Result<()> {
     let logs = crate::logs::file_names(plan).filter(|name| directory.join(name).exists());
     let page = html::page(plan, outcome, &logs.collect::<Vec<_>>());
     for (name, text) in [("report.html", page), ("junit.xml", junit::suite(outcome))] {

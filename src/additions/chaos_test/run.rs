@@ -31,12 +31,12 @@ use crate::compose::{self, Project};
 use crate::dependencies::Dependency;
 use crate::history::event::Event;
 use crate::ids::Ids;
-use crate::inputs::samples::Sample;
+use crate::inputs::samples::InputSample;
 use crate::launcher::Launcher;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
-use crate::scenarios::{self, Choice, Kind};
-use crate::stage::{self, Stage, Subject};
+use crate::scenarios::{self, Choice, ScenarioKind};
+use crate::stage::{self, Stage, TestSubject};
 
 /// How long the screen can go without a new forecast.
 const FORECAST_INTERVAL: Duration = Duration::from_secs(120);
@@ -47,7 +47,7 @@ pub struct Interrupted;
 
 /// The application's output goes to `directory`.
 pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> {
-    let samples = Sample::read_all(&plan)?;
+    let samples = InputSample::read_all(&plan)?;
     let ids = Ids::random();
     recorder.record(Event::Began {
         plan: Box::new(plan.clone()),
@@ -61,7 +61,7 @@ pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<
     let prepare = || driver.run(Project::prepare(&mut plan, directory));
     let mut project = has_containers.then(prepare).transpose()?;
     let launcher = Launcher::new(&plan, project.as_ref().map(|project| project.name.clone()));
-    let subject = Subject {
+    let subject = TestSubject {
         application: RefCell::new(Application::new(
             &plan,
             launcher,
@@ -103,7 +103,7 @@ impl Driver {
 
 fn with_clusters(
     driver: &Driver,
-    mut subject: Subject,
+    mut subject: TestSubject,
     project: Option<&mut Project>,
 ) -> Result<()> {
     let (mut file, warning) = cluster_file::read(&subject.plan)?;
@@ -138,11 +138,11 @@ fn with_clusters(
 
 fn bind_samples(
     driver: &Driver,
-    subject: &mut Subject,
+    subject: &mut TestSubject,
     cluster: &Cluster,
     file: &ClusterFile,
 ) -> Result<()> {
-    let Subject { plan, samples, ids, .. } = subject;
+    let TestSubject { plan, samples, ids, .. } = subject;
     if plan.requests.is_some() {
         return Ok(());
     }
@@ -168,7 +168,7 @@ fn encoded_output(plan: &Plan, file: &ClusterFile) -> Vec<String> {
 }
 
 async fn all_rounds(
-    subject: &Subject,
+    subject: &TestSubject,
     cluster: &Cluster,
     standby: Option<&Cluster>,
 ) -> Result<()> {
@@ -177,11 +177,12 @@ async fn all_rounds(
     let stage = Stage::new(subject, cluster);
     let ordinary = async {
         let start = Box::pin(baseline::run(&stage)).await?;
-        let choices = scenarios::planned(plan).filter(|choice| choice.row.kind != Kind::Failover);
+        let choices =
+            scenarios::planned(plan).filter(|choice| choice.row.kind != ScenarioKind::Failover);
         let choices: Vec<_> = choices.collect();
         let mut shown = None::<Instant>;
         // The mix comes before the scenarios that leave the application far behind.
-        let mix_index = choices.partition_point(|choice| choice.row.kind != Kind::Last);
+        let mix_index = choices.partition_point(|choice| choice.row.kind != ScenarioKind::Last);
         for index in 0..=choices.len() {
             if let Some(duration) = plan.duration.filter(|_| index == mix_index) {
                 Box::pin(mix(&stage, choices.clone(), began + duration)).await?;
@@ -214,7 +215,7 @@ async fn mix(stage: &Stage<'_>, mut choices: Vec<Choice<'_>>, end: Instant) -> R
     stage.record(Event::MixBegan { seed });
     // What has had no moment will have none.
     choices.retain(|choice| {
-        !matches!(choice.row.kind, Kind::Lasting | Kind::Last)
+        !matches!(choice.row.kind, ScenarioKind::Lasting | ScenarioKind::Last)
             && stage.subject.recorder.judge().outcome().has_hit(&choice.planned.name)
     });
     for turn in (0..).take_while(|_| Instant::now() < end && !choices.is_empty()) {

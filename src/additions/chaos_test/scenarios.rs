@@ -40,14 +40,14 @@ const BLIND_KILLS: &str = "The test cannot hold back the application's writes, s
 pub struct Scenario {
     pub name: &'static str,
     pub help: &'static str,
-    pub kind: Kind,
+    pub kind: ScenarioKind,
     needs: &'static [Need],
     aim: Aim,
-    fault: Fault,
+    fault: ScenarioFault,
 }
 
 /// Causes a fault once, and fails with a [`Miss`] unless that has had its effect.
-enum Fault {
+enum ScenarioFault {
     /// With [`Aim::EachOutput`], it gets the topic whose writes it is to hit, if there is any.
     Own(for<'a> fn(&'a Stage<'a>, &'a [String]) -> LocalBoxFuture<'a, Result<()>>),
     /// The plan has such a scenario once for each dependency.
@@ -56,7 +56,7 @@ enum Fault {
 
 /// The indexes of the dependency and of the service that a scenario hits.
 #[derive(Debug, Clone, Copy)]
-pub struct Target {
+pub struct ScenarioTarget {
     pub dependency: Option<usize>,
     pub service: Option<usize>,
 }
@@ -69,7 +69,7 @@ pub struct Choice<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ScenarioKind {
     /// A run does not pass if all its kills have missed.
     Kill,
     /// It ends or suspends the application in another way.
@@ -117,30 +117,33 @@ pub fn planned(plan: &Plan) -> impl Iterator<Item = Choice<'_>> {
 
 /// The one among them that needs a standby.
 pub fn failover(plan: &Plan) -> Option<Choice<'_>> {
-    planned(plan).find(|choice| choice.row.kind == Kind::Failover)
+    planned(plan).find(|choice| choice.row.kind == ScenarioKind::Failover)
 }
 
 impl Scenario {
     /// One target for each time that it is planned. If the plan has no place for it, the error
     /// names the option that is missing.
-    pub fn targets(&self, plan: &Plan) -> Result<Vec<Target>, &'static str> {
+    pub fn targets(&self, plan: &Plan) -> Result<Vec<ScenarioTarget>, &'static str> {
         let mut targets = match self.fault {
-            Fault::Own(_) => vec![None],
-            Fault::Dependency(_) => (0..plan.dependencies.len()).map(Some).collect::<Vec<_>>(),
+            ScenarioFault::Own(_) => vec![None],
+            ScenarioFault::Dependency(_) => {
+                (0..plan.dependencies.len()).map(Some).collect::<Vec<_>>()
+            }
         };
         let mut option = "--dependency or --stub";
         targets.retain(|target| {
             let missing = self.needs.iter().find_map(|need| need.missing_option(plan, *target));
             missing.inspect(|missing| option = missing).is_none()
         });
-        let services =
-            if matches!(self.kind, Kind::Kill | Kind::Interruption) && plan.services.len() > 1 {
-                (0..plan.services.len()).map(Some).collect::<Vec<_>>()
-            } else {
-                vec![None]
-            };
+        let services = if matches!(self.kind, ScenarioKind::Kill | ScenarioKind::Interruption)
+            && plan.services.len() > 1
+        {
+            (0..plan.services.len()).map(Some).collect::<Vec<_>>()
+        } else {
+            vec![None]
+        };
         let with_services = |dependency| {
-            services.iter().map(move |service| Target { dependency, service: *service })
+            services.iter().map(move |service| ScenarioTarget { dependency, service: *service })
         };
         if targets.is_empty() {
             Err(option)
@@ -196,8 +199,8 @@ impl Choice<'_> {
     /// Causes its fault once, and leaves that in place.
     pub async fn strike(&self, stage: &Stage<'_>, topics: &[String]) -> Result<()> {
         match self.row.fault {
-            Fault::Own(fault) => fault(stage, topics).await,
-            Fault::Dependency(fault) => {
+            ScenarioFault::Own(fault) => fault(stage, topics).await,
+            ScenarioFault::Dependency(fault) => {
                 fault(stage, self.dependency(stage).expect("it is planned with one")).await
             }
         }

@@ -9,7 +9,7 @@ use anyhow::Result;
 use futures_util::FutureExt;
 use futures_util::future::{pending, try_join_all};
 
-use crate::history::event::{Event, Place};
+use crate::history::event::{Event, ResultPlace};
 use crate::ids::Number;
 use crate::plan::Sink;
 use crate::stage::Stage;
@@ -34,7 +34,7 @@ pub async fn follow(stage: &Stage<'_>) -> Result<Infallible> {
 }
 
 /// Records one more result in the sink with this index.
-pub fn add_result(stage: &Stage<'_>, sink: usize, record: Number, place: Place) {
+pub fn add_result(stage: &Stage<'_>, sink: usize, record: Number, place: ResultPlace) {
     let known = stage.history(|history| history.results[sink].by_record.get(&record).copied());
     let (count, first) = known.map_or((1, place), |known| (known.count + 1, known.first));
     stage.record(Event::Results { sink, record, count, first });

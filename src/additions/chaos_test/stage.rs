@@ -22,7 +22,7 @@ use crate::dependencies::Dependency;
 use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::ids::Ids;
-use crate::inputs::samples::Sample;
+use crate::inputs::samples::InputSample;
 use crate::launcher::Addresses;
 use crate::plan::{Plan, Requests};
 use crate::recorder::Recorder;
@@ -41,9 +41,9 @@ const SILENCE: Duration = Duration::from_secs(1);
 pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// What outlives a cluster. All of it is used by one task, and never borrowed across an await.
-pub struct Subject {
+pub struct TestSubject {
     pub plan: Plan,
-    pub samples: Vec<Sample>,
+    pub samples: Vec<InputSample>,
     /// The output topics for whose values the file declares a schema.
     pub encoded_output: Vec<String>,
     pub ids: Ids,
@@ -58,7 +58,7 @@ pub struct Subject {
 
 /// The application on one cluster.
 pub struct Stage<'a> {
-    pub subject: &'a Subject,
+    pub subject: &'a TestSubject,
     pub plan: &'a Plan,
     pub cluster: &'a Cluster,
     pub admin: Admin,
@@ -80,7 +80,7 @@ pub fn admin(cluster: &Cluster) -> Admin {
     Admin::new(settings.client(cluster.bootstrap()), CALL_TIMEOUT)
 }
 
-impl Subject {
+impl TestSubject {
     /// Executes a command. It also runs to its end if the caller stops waiting.
     pub async fn execute(
         &self,
@@ -95,7 +95,7 @@ impl Subject {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(subject: &'a Subject, cluster: &'a Cluster) -> Stage<'a> {
+    pub fn new(subject: &'a TestSubject, cluster: &'a Cluster) -> Stage<'a> {
         let relay = |dependency: &Dependency| Some(dependency.address?.to_string());
         let addresses = Addresses::of(cluster, &subject.dependencies, relay);
         subject.application.borrow_mut().launcher.addresses = addresses;

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use chaos_api::{Error, ErrorKind};
 use parking_lot::Mutex;
 use protocol::record::Record;
-use registry::{Registry, State};
+use registry::{Registry, RegistryState};
 use schemas::{Format, Guid, GuidHeader, Schema, may_declare_message};
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -19,7 +19,7 @@ use crate::{Console, subjects};
 const FAILURE_BYTES_MAX: usize = 500;
 
 /// Decodes the records of one response, and looks each schema up once.
-pub struct Decoder {
+pub struct PayloadDecoder {
     registry: Option<Registry>,
     schemas: Mutex<BTreeMap<i32, Result<Arc<Schema>, String>>>,
     /// The id for each guid, if the registry has one.
@@ -41,17 +41,17 @@ pub struct SchemaUse {
 }
 
 /// A key or value that begins with a schema's id.
-pub struct Decoded {
+pub struct DecodedPayload {
     pub schema: SchemaUse,
     /// It stays text, because JavaScript would round 64-bit numbers.
     pub json: Option<String>,
 }
 
-impl Decoder {
-    pub fn new(console: &Console) -> Decoder {
+impl PayloadDecoder {
+    pub fn new(console: &Console) -> PayloadDecoder {
         let registry = console.registry().cloned();
         let (schemas, ids, payload_schemas, outage) = Default::default();
-        Decoder { registry, schemas, ids, payload_schemas, outage }
+        PayloadDecoder { registry, schemas, ids, payload_schemas, outage }
     }
 
     /// Why the registry could not be used, if it was needed.
@@ -65,20 +65,20 @@ impl Decoder {
         record: &Record,
         header_name: &[u8],
         bytes: &[u8],
-    ) -> Option<Decoded> {
+    ) -> Option<DecodedPayload> {
         let header = record.headers.iter().rfind(|header| header.key == header_name);
         let Some(header) = header.and_then(|header| GuidHeader::parse(header.value.as_ref()?))
         else {
             return self.decode(bytes);
         };
         let guid = header.guid;
-        let find = move |state: &State| state.id_of_guid(guid);
+        let find = move |state: &RegistryState| state.id_of_guid(guid);
         let id = *self.ids.lock().entry(guid).or_insert_with(|| self.read(find).ok()?);
         self.decode(&header.with_id(id?, bytes))
     }
 
     /// Returns `None` if the bytes name no schema.
-    fn decode(&self, bytes: &[u8]) -> Option<Decoded> {
+    fn decode(&self, bytes: &[u8]) -> Option<DecodedPayload> {
         // A small 64-bit integer begins like a record of schema 0.
         let id = schemas::schema_id(bytes).filter(|id| *id > 0)?;
         let schema = self.schemas.lock().entry(id).or_insert_with(|| self.look_up(id)).clone();
@@ -89,7 +89,7 @@ impl Decoder {
         });
         let abridge = |why: &String| why[..why.floor_char_boundary(FAILURE_BYTES_MAX)].to_owned();
         let failure = json.as_ref().err().map(abridge);
-        Some(Decoded { schema: SchemaUse { id, format, failure }, json: json.ok() })
+        Some(DecodedPayload { schema: SchemaUse { id, format, failure }, json: json.ok() })
     }
 
     fn look_up(&self, id: i32) -> Result<Arc<Schema>, String> {
@@ -105,7 +105,7 @@ impl Decoder {
 
     fn read<T: Send + 'static>(
         &self,
-        query: impl FnOnce(&State) -> T + Send + 'static,
+        query: impl FnOnce(&RegistryState) -> T + Send + 'static,
     ) -> Result<T, String> {
         let registry = self.registry.clone().ok_or(subjects::NO_REGISTRY)?;
         if let Some(outage) = self.outage() {
@@ -120,7 +120,7 @@ impl Decoder {
 }
 
 /// The newest schema that declares a Protobuf message, among the subjects' latest versions.
-fn schema_with_message(state: &State, name: &str) -> Option<Arc<Schema>> {
+fn schema_with_message(state: &RegistryState, name: &str) -> Option<Arc<Schema>> {
     let latest = state.subjects().into_iter().filter_map(|subject| state.versions(&subject).pop());
     let candidates = latest.filter(|version| {
         version.format == Format::Protobuf && may_declare_message(&version.text, name)

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use chaos_api::{Command, Error, ErrorKind, NewRecord, Report};
 use client::admin::Admin;
 use client::admin::fetch::Isolation;
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::admin::offsets::{OffsetSpec, topic_names};
 use client::text::plural;
 use futures_util::future::BoxFuture;
@@ -185,7 +185,7 @@ impl Encoder {
         let subject = chosen_subject.clone().unwrap_or_else(|| format!("{topic}-{part}"));
         let name = subject.clone();
         let topic = topic.to_owned();
-        let look_up = move |state: &registry::State| {
+        let look_up = move |state: &registry::RegistryState| {
             let id = state.versions(&name).last().map(|latest| latest.id);
             let schema = id.map(|id| state.schema(id).map(|schema| (id, schema)));
             let record_subject = state.subjects().into_iter().find(|other| {
@@ -268,7 +268,7 @@ async fn reset(
         let offline = || failed(format!("no offset was changed, because {at} has no leader"));
         let (&offset, &end) = targets.get(&at).zip(ends.get(&at)).ok_or_else(offline)?;
         let offset = if offset < 0 { end } else { offset };
-        commits.insert(at, Commit { offset, leader_epoch: -1 });
+        commits.insert(at, GroupCommit { offset, leader_epoch: -1 });
     }
     let handle = admin.group(&id).of_type(group.group_type);
     Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await.map_err(failed)?;

@@ -13,7 +13,7 @@ use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use mirror::problem::Clusters;
 use operations::count::Count;
 use operations::description::OffsetsCopy;
-use operations::stop::report::Report;
+use operations::stop::report::StopSummary;
 use operations::{bootstrap, stop};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -142,8 +142,8 @@ pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
     listeners.into_iter().map(describe).collect()
 }
 
-impl From<&Report> for LossReport {
-    fn from(report: &Report) -> LossReport {
+impl From<&StopSummary> for LossReport {
+    fn from(report: &StopSummary) -> LossReport {
         let mut topics: Vec<_> = report.topics().collect();
         topics.sort_by_key(|(_, missing, _)| Reverse(missing.minimum()));
         let listed = topics.iter().take(TOPICS_MAX).map(|&(name, missing, losses)| TopicLoss {

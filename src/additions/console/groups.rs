@@ -10,7 +10,7 @@ use client::admin::fetch::Isolation;
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::description::GroupDescription;
-use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use client::admin::offsets::{OffsetMap, OffsetSpec, topic_names};
 use futures_util::future::join_all;
 use protocol::ids::TopicPartition;
 use protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -299,11 +299,11 @@ pub async fn read_group(
 }
 
 /// An offset that a mirror has copied may be ahead of the records.
-fn lag(partition: &TopicPartition, commits: &Commits, ends: &Offsets) -> Option<i64> {
+fn lag(partition: &TopicPartition, commits: &Commits, ends: &OffsetMap) -> Option<i64> {
     Some(ends.get(partition)?.saturating_sub(commits.get(partition)?.offset).max(0))
 }
 
-fn total_lag(commits: &Commits, ends: &Offsets) -> Option<i64> {
+fn total_lag(commits: &Commits, ends: &OffsetMap) -> Option<i64> {
     total(commits.keys().map(|at| lag(at, commits, ends)))
 }
 

@@ -10,7 +10,7 @@ use anyhow::anyhow;
 use axum::Json;
 use axum::extract::State;
 use chaos_api::{Error, ErrorKind};
-use client::admin::fetch::{FetchOptions, Fetched, Isolation, Position};
+use client::admin::fetch::{FetchOptions, Fetched, Isolation, ReadPosition};
 use client::admin::offsets::OffsetSpec;
 use futures_util::stream::{self, StreamExt};
 use protocol::batch::RecordBatch;
@@ -21,7 +21,7 @@ use schemas::GuidHeader;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::decoder::{Decoded, Decoder, SchemaUse};
+use crate::decoder::{DecodedPayload, PayloadDecoder, SchemaUse};
 use crate::query::{Parameters, checked_limit};
 use crate::scan::ClusterScan;
 use crate::{Console, Reply, run_blocking, topics};
@@ -167,7 +167,7 @@ pub async fn list(
     );
     // Every other offset may be a transaction's marker.
     let window = i64::try_from(2 * limit).unwrap_or(i64::MAX);
-    let decoder = Arc::new(Decoder::new(&console));
+    let decoder = Arc::new(PayloadDecoder::new(&console));
     let mut reads = Vec::new();
     for (leader, led) in scan.by_leader(&partitions) {
         for at in led {
@@ -178,7 +178,7 @@ pub async fn list(
                 Order::OldestFirst if *start < 0 => *end..*end,
                 Order::OldestFirst => query.from_offset.unwrap_or(0).max(*start)..*end,
             };
-            let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
+            let position = ReadPosition { partition: at.clone(), topic_id: topic.id, offset: 0 };
             let read = Box::pin(read(&scan, &decoder, leader, position, offsets, selection));
             reads.push(scan.query(format!("the records of {at}"), read));
         }
@@ -221,7 +221,7 @@ pub fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicParti
 pub async fn fetch(
     scan: &ClusterScan<'_>,
     leader: i32,
-    position: &Position,
+    position: &ReadPosition,
 ) -> client::Result<Fetched> {
     let options = FetchOptions {
         isolation: Isolation::Uncommitted,
@@ -236,9 +236,9 @@ pub async fn fetch(
 /// Up to `limit` records from one end of `offsets`.
 async fn read(
     scan: &ClusterScan<'_>,
-    decoder: &Arc<Decoder>,
+    decoder: &Arc<PayloadDecoder>,
     leader: i32,
-    mut position: Position,
+    mut position: ReadPosition,
     offsets: Range<i64>,
     selection @ Selection { order, limit, extent }: Selection,
 ) -> anyhow::Result<Vec<ListedRecord>> {
@@ -331,7 +331,7 @@ impl ListedRecord {
     pub fn new(
         partition: i32,
         record: &Record,
-        decoder: &Decoder,
+        decoder: &PayloadDecoder,
         extent: Extent,
     ) -> ListedRecord {
         let Extent { bytes_max, header_bytes_max, headers_max } = extent;
@@ -354,9 +354,9 @@ impl ListedRecord {
 }
 
 impl Excerpt {
-    fn decoded(bytes: &[u8], decoded: Option<Decoded>, bytes_max: usize) -> Excerpt {
+    fn decoded(bytes: &[u8], decoded: Option<DecodedPayload>, bytes_max: usize) -> Excerpt {
         match decoded {
-            Some(Decoded { schema, json: Some(json) }) => Excerpt {
+            Some(DecodedPayload { schema, json: Some(json) }) => Excerpt {
                 text: json[..json.floor_char_boundary(bytes_max)].to_owned(),
                 encoding: "json",
                 bytes: bytes.len(),

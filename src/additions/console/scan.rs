@@ -10,7 +10,7 @@ use actors::process::internal_client::{self, Routing};
 use actors::request::broker::Broker;
 use chaos_api::{Error, ErrorKind};
 use client::admin::Admin;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use client::text::plural;
 use futures_util::future::join_all;
 use operations::admin::MirrorAdmin;
@@ -138,7 +138,7 @@ impl ClusterScan<'_> {
     }
 
     /// The offsets of those partitions whose leader responds.
-    pub async fn offsets(&self, partitions: &[TopicPartition], spec: OffsetSpec) -> Offsets {
+    pub async fn offsets(&self, partitions: &[TopicPartition], spec: OffsetSpec) -> OffsetMap {
         let by_leader = self.by_leader(partitions);
         let mut queries = Vec::new();
         for (leader, led) in &by_leader {

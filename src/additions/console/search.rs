@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
 use chaos_api::{Error, ErrorKind};
-use client::admin::fetch::{Fetched, Position};
+use client::admin::fetch::{Fetched, ReadPosition};
 use client::admin::offsets::OffsetSpec;
 use protocol::batch::RecordBatch;
 use protocol::record::{Record, RecordHeader};
@@ -16,7 +16,7 @@ use schemas::GuidHeader;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::decoder::{Decoded, Decoder};
+use crate::decoder::{DecodedPayload, PayloadDecoder};
 use crate::query::{Parameters, checked_limit};
 use crate::records::{self, LIMIT_DEFAULT, LIMIT_MAX, ListedRecord, PLAIN_BYTES_MAX, PREVIEW};
 use crate::scan::ClusterScan;
@@ -69,7 +69,7 @@ struct Search {
     query: SearchQuery,
     limit: usize,
     pattern: Regex,
-    decoder: Decoder,
+    decoder: PayloadDecoder,
     until: Instant,
     step: SearchStep,
 }
@@ -90,7 +90,7 @@ pub async fn step(
     }
     let scan = ClusterScan::begin(&console).await?;
     let (start, fetched) = Box::pin(fetch(&scan, &query)).await?;
-    let decoder = Decoder::new(&console);
+    let decoder = PayloadDecoder::new(&console);
     let search = move || {
         let pattern = pattern(&query.text).map_err(failed)?;
         let step = SearchStep { next_offset: start, ..SearchStep::default() };
@@ -108,7 +108,7 @@ async fn fetch(scan: &ClusterScan<'_>, query: &SearchQuery) -> Result<(i64, Fetc
     let leader = scan.by_leader(&partitions).into_keys().next();
     let ((partition, start), leader) = start.zip(leader).ok_or_else(|| scan.failure())?;
     let offset = start.max(query.from_offset);
-    let position = Position { partition, topic_id: topic.id, offset };
+    let position = ReadPosition { partition, topic_id: topic.id, offset };
     Ok((offset, scan.require("the records", records::fetch(scan, leader, &position)).await?))
 }
 
@@ -191,7 +191,9 @@ impl Search {
     fn is_in(&mut self, record: &Record, header_name: &[u8], bytes: Option<&Bytes>) -> bool {
         let Some(bytes) = bytes else { return false };
         match self.decoder.decode_part(record, header_name, bytes) {
-            Some(Decoded { json: Some(json), .. }) => self.pattern.is_match(json.as_bytes()),
+            Some(DecodedPayload { json: Some(json), .. }) => {
+                self.pattern.is_match(json.as_bytes())
+            }
             undecoded => {
                 self.step.undecoded += usize::from(undecoded.is_some());
                 self.pattern.is_match(bytes)

@@ -74,7 +74,7 @@ pub async fn list(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<SubjectList> {
-    let latest = move |state: &registry::State| {
+    let latest = move |state: &registry::RegistryState| {
         let mut subjects = state.subjects();
         let matches = filter.matcher();
         subjects.retain(|subject| {
@@ -121,7 +121,7 @@ pub async fn describe(
 /// Queries the state of the registry, and fails only if the registry is unavailable.
 pub async fn read<T: Send + 'static>(
     registry: &Registry,
-    query: impl FnOnce(&registry::State) -> T + Send + 'static,
+    query: impl FnOnce(&registry::RegistryState) -> T + Send + 'static,
 ) -> Result<T, Error> {
     let reading = Box::pin(registry.read(move |state| Ok(query(state))));
     match tokio::time::timeout(REGISTRY_TIMEOUT, reading).await {

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use chaos_api::Error;
 use client::admin::fetch::Isolation;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use client::admin::replicas::Sizes;
 use futures_util::future::join_all;
 use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
@@ -206,7 +206,7 @@ fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
     let described = config::describe_topic(own, of_broker.broker()).into_iter();
     described
         .map(|setting| TopicSetting {
-            is_default: setting.source != config::Source::DynamicTopic,
+            is_default: setting.source != config::SettingSource::DynamicTopic,
             name: setting.name.into_owned(),
             value: setting.value,
             sensitive: setting.sensitive,
@@ -215,14 +215,14 @@ fn settings(scan: &ClusterScan<'_>, topic: &str) -> Vec<TopicSetting> {
 }
 
 /// The start and end offsets of those partitions whose leader responds.
-async fn bounds(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> (Offsets, Offsets) {
+async fn bounds(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> (OffsetMap, OffsetMap) {
     tokio::join!(
         scan.offsets(partitions, OffsetSpec::Earliest),
         scan.offsets(partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
     )
 }
 
-fn records_at_most(topic: &TopicImage, starts: &Offsets, ends: &Offsets) -> Option<i64> {
+fn records_at_most(topic: &TopicImage, starts: &OffsetMap, ends: &OffsetMap) -> Option<i64> {
     partitions(topic).map(|at| Some((ends.get(&at)? - starts.get(&at)?).max(0))).sum()
 }
 

@@ -17,12 +17,12 @@ const PRIVATE_SUFFIXES: [&str; 4] = [".localhost", ".internal", ".svc", ".cluste
 
 /// The users, and the public names of this machine.
 #[derive(Debug)]
-pub struct Access {
+pub struct RegistryAccess {
     pub users: Vec<Credentials>,
     pub hosts: Vec<String>,
 }
 
-impl Access {
+impl RegistryAccess {
     /// Checks the headers of a request.
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
         // The port serves no page, so every origin is a foreign one.

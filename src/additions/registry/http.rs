@@ -27,7 +27,7 @@ const CONTENT_TYPES: [&str; 3] = [
 ];
 
 /// Takes a request apart. The connection has already read its body.
-pub async fn parse(request: Request) -> Result<rest::Request, Error> {
+pub async fn parse(request: Request) -> Result<rest::RestRequest, Error> {
     let (head, body) = request.into_parts();
     let body = axum::body::to_bytes(body, LIMITS.body_bytes_max).await;
     let body = body.map_err(|error| Error::new(BAD_REQUEST, error.to_string()))?;
@@ -39,7 +39,7 @@ pub async fn parse(request: Request) -> Result<rest::Request, Error> {
     if !accepts_json(text(&head.headers, header::ACCEPT)) {
         return Err(Error::new(NOT_ACCEPTABLE, "HTTP 406 Not Acceptable"));
     }
-    Ok(rest::Request {
+    Ok(rest::RestRequest {
         method: head.method.to_string(),
         path: head.uri.path().to_owned(),
         query: head.uri.query().unwrap_or_default().to_owned(),

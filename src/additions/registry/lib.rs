@@ -19,4 +19,4 @@ pub use error::Error;
 pub use log::TOPIC;
 pub use record::{Record, Reference};
 pub use registry::{Options, Registry};
-pub use state::{Decision, NewSchema, State, Version};
+pub use state::{NewSchema, RegistryDecision, RegistryState, Version};

@@ -38,21 +38,21 @@ pub struct LogStatus {
 }
 
 /// The connections to the topic.
-pub struct Log {
+pub struct RegistryLog {
     chaos: Chaos,
     pub admin: Admin,
     opened: Option<(LogStatus, Topic)>,
 }
 
-impl Log {
-    pub fn new(chaos: &Chaos) -> Log {
+impl RegistryLog {
+    pub fn new(chaos: &Chaos) -> RegistryLog {
         let client = internal_client::client(chaos.cluster(), CLIENT_ID, Routing::AsAddressed);
-        Log { chaos: chaos.clone(), admin: Admin::new(client, CALL_TIMEOUT), opened: None }
+        RegistryLog { chaos: chaos.clone(), admin: Admin::new(client, CALL_TIMEOUT), opened: None }
     }
 
     /// Drops the connections, which may lead to a frozen node.
     pub fn disconnect(&mut self) {
-        *self = Log::new(&self.chaos);
+        *self = RegistryLog::new(&self.chaos);
     }
 
     /// Returns `None` if the topic does not exist. Sends no request.

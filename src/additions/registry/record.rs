@@ -35,7 +35,7 @@ pub struct Reference {
 }
 
 /// What a record means. Where a subject is `None`, the change applies to the whole registry.
-pub(crate) enum Change {
+pub(crate) enum RegistryChange {
     PutVersion(Version),
     RemoveVersion { subject: String, version: i32 },
     SoftDeleteSubject { subject: String, up_to_version: i32 },
@@ -92,33 +92,35 @@ impl Record {
     }
 }
 
-impl Change {
-    pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Change, Error> {
+impl RegistryChange {
+    pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<RegistryChange, Error> {
         let key = parse_object(key)?;
         let keytype = string(&key, "keytype")?;
         // Contexts follow from the names of subjects.
         if matches!(keytype.as_str(), "NOOP" | "CONTEXT") {
-            return Ok(Change::Nothing);
+            return Ok(RegistryChange::Nothing);
         }
         let subject = string(&key, "subject").ok();
         // Karapace also reads an empty value as a tombstone.
         let value = value.filter(|bytes| !matches!(*bytes, b"" | b"null"));
         Ok(match (keytype.as_str(), value.map(parse_object).transpose()?) {
-            ("SCHEMA", Some(value)) => Change::PutVersion(decode_version(&value)?),
-            ("SCHEMA", None) => Change::RemoveVersion {
+            ("SCHEMA", Some(value)) => RegistryChange::PutVersion(decode_version(&value)?),
+            ("SCHEMA", None) => RegistryChange::RemoveVersion {
                 subject: string(&key, "subject")?,
                 version: number(&key, "version")?,
             },
-            ("DELETE_SUBJECT", Some(value)) => Change::SoftDeleteSubject {
+            ("DELETE_SUBJECT", Some(value)) => RegistryChange::SoftDeleteSubject {
                 subject: string(&key, "subject")?,
                 up_to_version: number(&value, "version")?,
             },
-            ("DELETE_SUBJECT" | "CLEAR_SUBJECT", None) => Change::Nothing,
-            ("CLEAR_SUBJECT", Some(_)) => Change::RemoveSoftDeleted { subject },
-            ("CONFIG", value) => Change::SetConfig { subject, config: value.map(decode_config) },
+            ("DELETE_SUBJECT" | "CLEAR_SUBJECT", None) => RegistryChange::Nothing,
+            ("CLEAR_SUBJECT", Some(_)) => RegistryChange::RemoveSoftDeleted { subject },
+            ("CONFIG", value) => {
+                RegistryChange::SetConfig { subject, config: value.map(decode_config) }
+            }
             ("MODE", value) => {
                 let mode = value.map(|value| string(&value, "mode")).transpose()?;
-                Change::SetMode { subject, mode }
+                RegistryChange::SetMode { subject, mode }
             }
             _ => return Err(unreadable(&format!("its key type {keytype} is unknown"))),
         })

@@ -16,9 +16,9 @@ use parking_lot::Mutex;
 use tokio::sync::{RwLock, RwLockWriteGuard, oneshot};
 use tokio_util::sync::DropGuard;
 
-use crate::access::Access;
+use crate::access::RegistryAccess;
 use crate::error::{Error, STORE_FAILED, TIMED_OUT, UNAVAILABLE};
-use crate::state::{Decision, State};
+use crate::state::{RegistryDecision, RegistryState};
 use crate::store::{Decide, Job, Store};
 use crate::{http, rest};
 
@@ -59,7 +59,7 @@ struct Shared {
     url: String,
     cluster_id: String,
     actor: ServiceHandle<Store>,
-    access: Access,
+    access: RegistryAccess,
     admits_clients: AtomicBool,
     /// Each request of a client shares it, and a reset takes it alone.
     turns: RwLock<()>,
@@ -93,7 +93,10 @@ impl Registry {
                 url: format!("{scheme}://{address}"),
                 cluster_id: image.cluster.id().unwrap_or_default().to_owned(),
                 actor: actor.map_err(not_started)?,
-                access: Access { users, hosts: [other_hosts, vec![listen, advertise]].concat() },
+                access: RegistryAccess {
+                    users,
+                    hosts: [other_hosts, vec![listen, advertise]].concat(),
+                },
                 admits_clients: AtomicBool::new(false),
                 turns: RwLock::default(),
                 port: Mutex::default(),
@@ -140,10 +143,10 @@ impl Registry {
     /// After a code from 50000 on, the records may or may not have been written.
     pub async fn change<T: Send + 'static>(
         &self,
-        decide: impl FnOnce(&State) -> Result<Decision<T>, Error> + Send + 'static,
+        decide: impl FnOnce(&RegistryState) -> Result<RegistryDecision<T>, Error> + Send + 'static,
     ) -> Result<T, Error> {
         let (sender, response) = oneshot::channel();
-        let decide = move |state: &State| {
+        let decide = move |state: &RegistryState| {
             let decision = decide(state)?;
             sender.send(decision.response).map_err(|_| interrupted())?;
             Ok(decision.records)
@@ -158,9 +161,10 @@ impl Registry {
     /// That of `read`, or the actor or its topic is not available.
     pub async fn read<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&State) -> Result<T, Error> + Send + 'static,
+        read: impl FnOnce(&RegistryState) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.change(|state| Ok(Decision { records: Vec::new(), response: read(state)? })).await
+        self.change(|state| Ok(RegistryDecision { records: Vec::new(), response: read(state)? }))
+            .await
     }
 
     fn submit(&self, decide: Decide) -> BoxFuture<'_, Result<(), Error>> {

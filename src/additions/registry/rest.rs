@@ -14,16 +14,16 @@ use crate::error::{
     SCHEMA_NOT_FOUND,
 };
 use crate::record::Record;
-use crate::state::{Decision, LATEST, State, Version, split_context};
-pub use request::Request;
+use crate::state::{LATEST, RegistryDecision, RegistryState, Version, split_context};
+pub use request::RestRequest;
 use request::parse_version;
 
 /// Answers a request. The response is the body, and its status is 200.
 pub fn decide(
-    state: &State,
+    state: &RegistryState,
     cluster_id: &str,
-    request: &Request,
-) -> Result<Decision<String>, Error> {
+    request: &RestRequest,
+) -> Result<RegistryDecision<String>, Error> {
     let segments = request.segments();
     let path: Vec<_> =
         segments.iter().map(|part| part.strip_prefix(":.:").unwrap_or(part)).collect();
@@ -33,14 +33,14 @@ pub fn decide(
     request.check_parameters()?;
     // The routes that end in /schema respond with the bare text.
     let response = body.as_str().map_or_else(|| body.to_string(), str::to_owned);
-    Ok(Decision { records: handler.records, response })
+    Ok(RegistryDecision { records: handler.records, response })
 }
 
 /// Handles one request, and collects the records to write.
 struct Handler<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     cluster_id: &'a str,
-    request: &'a Request,
+    request: &'a RestRequest,
     records: Vec<Record>,
 }
 
@@ -109,7 +109,7 @@ impl Handler<'_> {
     }
 
     fn no_route(&self, code: u32) -> Error {
-        let Request { method, path, .. } = self.request;
+        let RestRequest { method, path, .. } = self.request;
         let message = format!(
             "This registry does not serve {method} {path}. For its routes, run: heliograph guide \
              schema-registry"
@@ -294,7 +294,7 @@ impl Handler<'_> {
         Ok(self.write(self.state.decide_delete_version(subject, number, is_permanent)?).into())
     }
 
-    fn write<T>(&mut self, decision: Decision<T>) -> T {
+    fn write<T>(&mut self, decision: RegistryDecision<T>) -> T {
         self.records = decision.records;
         decision.response
     }

@@ -17,7 +17,7 @@ use schemas::{Format, Guid, Schema};
 use serde_json::{Value, json};
 
 use crate::error::{Error, SCHEMA_NOT_FOUND};
-use crate::record::{Change, Object, Record, Reference};
+use crate::record::{Object, Record, Reference, RegistryChange};
 pub(crate) use registration::Submission;
 
 /// The version number that stands for a subject's latest version.
@@ -32,7 +32,7 @@ type VersionKey = (String, i32);
 
 /// Everything that the registry knows.
 #[derive(Debug, Default)]
-pub struct State {
+pub struct RegistryState {
     versions: BTreeMap<VersionKey, Version>,
     /// The versions that have each id, in any context, in the order of their records.
     ids: BTreeMap<i32, Vec<VersionKey>>,
@@ -80,29 +80,31 @@ pub struct Version {
 
 /// The records to write, and the response to give once they are written.
 #[derive(Debug)]
-pub struct Decision<T> {
+pub struct RegistryDecision<T> {
     pub records: Vec<Record>,
     pub response: T,
 }
 
-impl State {
+impl RegistryState {
     /// Applies one record. An unreadable record changes nothing.
     pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), Error> {
-        match Change::decode(key, value)? {
-            Change::PutVersion(version) => self.put(version),
-            Change::RemoveVersion { subject, version } => self.remove(&(subject, version)),
-            Change::SoftDeleteSubject { subject, up_to_version } => {
+        match RegistryChange::decode(key, value)? {
+            RegistryChange::PutVersion(version) => self.put(version),
+            RegistryChange::RemoveVersion { subject, version } => self.remove(&(subject, version)),
+            RegistryChange::SoftDeleteSubject { subject, up_to_version } => {
                 let range = (subject.clone(), i32::MIN)..=(subject, up_to_version);
                 self.versions.range_mut(range).for_each(|(_, version)| version.is_deleted = true);
             }
-            Change::RemoveSoftDeleted { subject } => {
+            RegistryChange::RemoveSoftDeleted { subject } => {
                 let versions = self.versions_in_scope(subject.as_deref()).into_iter();
                 let deleted = versions.filter(|version| version.is_deleted).map(Version::key);
                 deleted.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
             }
-            Change::SetConfig { subject, config } => set(&mut self.configs, subject, config),
-            Change::SetMode { subject, mode } => set(&mut self.modes, subject, mode),
-            Change::Nothing => {}
+            RegistryChange::SetConfig { subject, config } => {
+                set(&mut self.configs, subject, config)
+            }
+            RegistryChange::SetMode { subject, mode } => set(&mut self.modes, subject, mode),
+            RegistryChange::Nothing => {}
         }
         Ok(())
     }

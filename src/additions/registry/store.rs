@@ -14,7 +14,7 @@ use actors::process::chaos::Chaos;
 use actors::process::service::Service;
 use actors::runtime::clock::Clock;
 use bytes::Bytes;
-use client::admin::fetch::{self, Position};
+use client::admin::fetch::{self, ReadPosition};
 use client::topic::{Isolation, PartitionReader, Topic};
 use client::wait::Wait;
 use futures_util::future::BoxFuture;
@@ -25,9 +25,9 @@ use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TopicId, TopicPartition
 use tokio::sync::oneshot;
 
 use crate::error::{Error, NOT_PERMITTED, SCHEMA_TOO_LARGE, STORE_FAILED};
-use crate::log::{Log, LogStatus, PARTITION, TOPIC, in_time};
+use crate::log::{LogStatus, PARTITION, RegistryLog, TOPIC, in_time};
 use crate::record::Record;
-use crate::state::State;
+use crate::state::RegistryState;
 
 /// The source of a stopped mirror keeps assigning ids, which ours must not collide with. A
 /// constant needs no record, and so holds after restarts, resets and compaction.
@@ -47,7 +47,7 @@ const BATCH_BYTES: usize = 512 << 10;
 const RENEWAL_EPOCH: i16 = i16::MAX / 2;
 
 /// Returns the records to write.
-pub type Decide = Box<dyn FnOnce(&State) -> Result<Vec<Record>, Error> + Send>;
+pub type Decide = Box<dyn FnOnce(&RegistryState) -> Result<Vec<Record>, Error> + Send>;
 
 /// A request to the actor.
 pub struct Job {
@@ -69,7 +69,7 @@ pub struct Writer {
 
 /// One incarnation of the actor.
 pub struct Store {
-    log: Log,
+    log: RegistryLog,
     writer: Arc<Mutex<Writer>>,
     cache: Cache,
 }
@@ -77,7 +77,7 @@ pub struct Store {
 /// What has been read of the topic.
 #[derive(Default)]
 struct Cache {
-    state: State,
+    state: RegistryState,
     /// The topic, and its first offset.
     origin: Option<(LogStatus, i64)>,
     next_offset: i64,
@@ -101,7 +101,7 @@ impl Service for Store {
 
 impl Store {
     pub fn new(chaos: &Chaos, writer: Arc<Mutex<Writer>>) -> Store {
-        Store { log: Log::new(chaos), writer, cache: Cache::default() }
+        Store { log: RegistryLog::new(chaos), writer, cache: Cache::default() }
     }
 
     /// Creates the topic unless it exists.
@@ -274,7 +274,7 @@ impl Store {
 impl Cache {
     fn replay(&mut self, topic_id: TopicId, batch: &RecordBatch) -> client::Result<()> {
         let partition = TopicPartition::new(TOPIC, PARTITION);
-        let position = Position { partition, topic_id, offset: self.next_offset };
+        let position = ReadPosition { partition, topic_id, offset: self.next_offset };
         for record in fetch::records(&position, batch)? {
             let record = record?;
             let offset = record.offset.0;

@@ -53,37 +53,37 @@ use protocol::api::ApiKey;
 use protocol::ids::TimestampMs;
 
 pub use self::checkpoint::mapping::MappedRange;
-use self::checkpoint::store::Store;
+use self::checkpoint::store::CheckpointStore;
 use self::checkpoint::{Fillers, ProducerIds};
 pub use self::checkpoint::{Shift, backfilled_offsets};
 pub use self::comparison::outcomes::Disagreement;
-use self::comparison::{Comparison, transactions};
-use self::context::Context;
+use self::comparison::{LogComparison, transactions};
+use self::context::BackfillContext;
 pub use self::error::Error;
 pub(crate) use self::error::Result;
 use self::event::Events;
-pub use self::event::{Event, Progress, ProgressStep};
+pub use self::event::{BackfillEvent, PassProgress, ProgressStep};
 pub use self::exports::DivergedLogs;
 pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
 use self::groups::lost_offsets::GroupsBeyondEnd;
 pub(crate) use self::groups::search::group_patterns;
 use self::groups::search::{PendingOffsets, find_groups};
-pub use self::groups::{Group, Obstacle};
+pub use self::groups::{BackfillGroup, Obstacle};
 use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
-pub use self::options::{Cluster, Options};
+pub use self::options::{BackfillCluster, Options};
 use self::records::pass;
-pub use self::report::{Cost, OffsetConflict, PartitionReport, Report, Warnings};
+pub use self::report::{BackfillReport, Cost, OffsetConflict, PartitionReport, Warnings};
 pub(crate) use self::rules::choice::is_progress;
-pub use self::rules::placement::Placement;
+pub use self::rules::placement::GroupPlacement;
 pub(crate) use self::settings::is_relaxed;
 pub use self::staging::discards::{DiscardedRange, Discards};
 use self::staying_topics::StayingTopics;
-use self::topics::partition::Partition;
+use self::topics::partition::PartitionPair;
 pub use self::topics::partition::Totals;
 use crate::codes::FailbackNote;
 pub use crate::codes::{Blocker, FailbackPermission as Permission};
-use crate::requests::staging::Staging;
+use crate::requests::staging::RunStaging;
 
 /// A run gives up if the source loses records in more passes than this in a row.
 const LOSSES_MAX: usize = 3;
@@ -91,15 +91,15 @@ const LOSSES_MAX: usize = 3;
 /// The topics that one run copies, opened on both clusters. It may be dropped at any point, and a
 /// later run continues its work. Its methods are the steps that several phases need.
 pub(crate) struct Backfill<'a> {
-    pub context: Context<'a>,
+    pub context: BackfillContext<'a>,
     /// Sorted by topic and index.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionPair>,
     pub staying_topics: StayingTopics,
     /// Marks the checkpoints and the staging topics as this run's; 0 until it has taken them over.
     pub run_id: i64,
     pub groups_beyond_end: GroupsBeyondEnd,
     /// The groups as their last move has left them.
-    pub groups: Vec<Group>,
+    pub groups: Vec<BackfillGroup>,
     pub records_exported: u64,
     offset_conflicts: Vec<OffsetConflict>,
 }
@@ -112,7 +112,7 @@ impl<'a> Backfill<'a> {
         source: Admin,
         options: Options,
         now: TimestampMs,
-        on_event: &'a dyn Fn(Event<'_>),
+        on_event: &'a dyn Fn(BackfillEvent<'_>),
     ) -> Result<Backfill<'a>> {
         let opening = Backfill::open_topics(admin, source, options, now, on_event);
         let mut backfill = Box::pin(opening).await?;
@@ -127,7 +127,7 @@ impl<'a> Backfill<'a> {
         source: Admin,
         options: Options,
         now: TimestampMs,
-        on_event: &'a dyn Fn(Event<'_>),
+        on_event: &'a dyn Fn(BackfillEvent<'_>),
     ) -> Result<Backfill<'a>> {
         if admin.is_foreign().await? {
             return Err(Error::Client(client::Error::NeedsHeliograph(ApiKey::UpdateBackfill)));
@@ -141,9 +141,9 @@ impl<'a> Backfill<'a> {
         let standby = admin.patient();
         let mut partitions =
             Box::pin(topics::open(&standby, &source, &rows, &options, now)).await?;
-        let store = Store::new(admin, &options);
+        let store = CheckpointStore::new(admin, &options);
         store.load(&mut partitions).await?;
-        let mut context = Context {
+        let mut context = BackfillContext {
             options,
             events: Events(on_event),
             admin,
@@ -186,10 +186,10 @@ impl<'a> Backfill<'a> {
     }
 
     /// Reports what a run would do, and why it would be refused. Changes nothing.
-    pub async fn dry_run(mut self) -> Result<Report> {
+    pub async fn dry_run(mut self) -> Result<BackfillReport> {
         let preview = transactions::preview_transactions(&self.context, &self.partitions);
         let ends = Box::pin(preview).await?;
-        let mut comparison = Box::pin(Comparison::make(&mut self, ends)).await?;
+        let mut comparison = Box::pin(LogComparison::make(&mut self, ends)).await?;
         let Backfill { context, partitions, .. } = &mut self;
         // An open transaction is only a warning here, because the real run waits for it.
         if let Some(id) = comparison.open_transaction.take() {
@@ -208,15 +208,15 @@ impl<'a> Backfill<'a> {
             Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
         }
         self.groups = groups;
-        Ok(Report { refusals, round_trip, ..self.report() })
+        Ok(BackfillReport { refusals, round_trip, ..self.report() })
     }
 
     /// Waits for the source's transactions, of which only the `confirmed` ones may hang, and then
     /// compares the clusters.
-    pub async fn compare(&mut self, confirmed: &[OpenTransaction]) -> Result<Comparison> {
+    pub async fn compare(&mut self, confirmed: &[OpenTransaction]) -> Result<LogComparison> {
         let wait = transactions::wait_for_transactions(&self.context, &self.partitions, confirmed);
         let ends = Box::pin(wait).await?;
-        Box::pin(Comparison::make(self, ends)).await
+        Box::pin(LogComparison::make(self, ends)).await
     }
 
     /// Finds the groups, and decides which cluster's offsets count for each. There is a refusal if
@@ -224,7 +224,7 @@ impl<'a> Backfill<'a> {
     pub async fn choose_offsets(
         &mut self,
         pending: PendingOffsets,
-    ) -> Result<(Vec<Group>, Option<Blocker>)> {
+    ) -> Result<(Vec<BackfillGroup>, Option<Blocker>)> {
         let Backfill { context, partitions, offset_conflicts, .. } = self;
         let mut groups = find_groups(context, partitions, pending).await?;
         *offset_conflicts =
@@ -245,7 +245,7 @@ impl<'a> Backfill<'a> {
     pub async fn prepare_first_write(&mut self, new_ids: ProducerIds) -> Result<()> {
         let Backfill { context, partitions, .. } = self;
         let starts = context.source_starts(&topics::ids(partitions)).await?;
-        for Partition { id, topic, checkpoint, .. } in &mut *partitions {
+        for PartitionPair { id, topic, checkpoint, .. } in &mut *partitions {
             if checkpoint.is_new() {
                 checkpoint.began_ms = topic.opened_ms;
             }
@@ -278,7 +278,7 @@ impl<'a> Backfill<'a> {
     /// Compares all logs with the source's again, and rewinds the checkpoints to what it still
     /// has. What needs the operator, such as another export, is left to the next run.
     pub async fn recheck_source(&mut self) -> Result<()> {
-        let losses = |partitions: &[Partition]| {
+        let losses = |partitions: &[PartitionPair]| {
             partitions
                 .iter()
                 .map(|partition| partition.checkpoint.known_offsets.losses())
@@ -298,17 +298,17 @@ impl<'a> Backfill<'a> {
     }
 
     /// A client for this run's staging topics.
-    pub fn staging(&self) -> Staging<'_> {
-        Staging::new(self.context.admin, &self.context.options.mirror, self.run_id)
+    pub fn staging(&self) -> RunStaging<'_> {
+        RunStaging::new(self.context.admin, &self.context.options.mirror, self.run_id)
     }
 
     /// Sums up what the run has done so far.
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> BackfillReport {
         let lacks_filler_permission = topics::of(&self.partitions)
             .any(|topic| topic.fillers == Fillers::Never(Shift::NoPermission));
         let mut warnings = self.context.warnings.borrow().clone();
         warnings.notes.extend(self.groups_beyond_end.warnings(&self.groups));
-        Report {
+        BackfillReport {
             refusals: Vec::new(),
             lacks_filler_permission,
             topics: topics::of(&self.partitions).cloned().collect(),

@@ -8,8 +8,8 @@ mod notice;
 use std::time::Duration;
 
 use mirror::codes;
-use mirror::problem::field::Field;
-use mirror::problem::sentences::Table;
+use mirror::problem::field::ProblemField;
+use mirror::problem::sentences::SentenceTable;
 use mirror::problem::{List, Problem};
 use protocol::ids::TopicPartition;
 use serde_json::Value;
@@ -18,7 +18,7 @@ pub use self::blocker::{Blocker, FailbackPermission};
 pub use self::notice::StandbyNotice;
 
 /// The sentences of these codes.
-pub static SENTENCES: Table = Table::new(include_str!("codes/sentences.txt"));
+pub static SENTENCES: SentenceTable = SentenceTable::new(include_str!("codes/sentences.txt"));
 
 codes! {
     /// Why a failback has failed. `error` is the number of the error code that a cluster returned.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::admin::group::Group;
+use client::admin::group::GroupClient;
 use client::{Error, Result};
 use futures_util::{StreamExt, stream};
 use mirror::patterns::TopicPatterns;
@@ -54,7 +54,7 @@ fn included_groups(settings: &StoredSettings) -> Result<TopicPatterns> {
 
 /// A group whose offsets cannot be read may read any topic.
 async fn id_if_reading(
-    group: Group,
+    group: GroupClient,
     topics: &BTreeSet<String>,
     deadline: Instant,
 ) -> Option<String> {

@@ -11,7 +11,7 @@ use config::schema::split_list;
 use config::{MirrorConfig, Properties};
 use mirror::patterns::{PatternSet, TopicPatterns};
 use operations::admin::{MirrorAdmin, TopicOutcome};
-use operations::outcome::{Change, Outcome};
+use operations::outcome::{RecordedChange, TopicsOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::source::{self, OtherCluster};
@@ -33,7 +33,7 @@ const ALL_IDS: &str = ".*";
 
 /// What the operator has asked for.
 #[derive(Debug)]
-pub struct Request {
+pub struct CreateRequest {
     pub mirror: String,
     /// The connection to the source, and the `mirror.` settings that the operator has chosen.
     pub settings: Properties,
@@ -70,9 +70,9 @@ pub enum Exposure {
     NoAcls,
 }
 
-/// What [`Plan::apply`] will do.
+/// What [`CreatePlan::apply`] will do.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct CreatePlan {
     pub mirror: String,
     /// Whether the mirror has to be created.
     pub is_new: bool,
@@ -100,20 +100,24 @@ pub struct Plan {
     start: TopicSelector,
 }
 
-/// What [`Plan::apply`] has done.
+/// What [`CreatePlan::apply`] has done.
 #[derive(Debug)]
 pub struct Applied {
     /// The broker's remark on a new mirror.
     pub remark: Option<String>,
     /// The result of the start.
-    pub outcome: client::Result<Outcome>,
+    pub outcome: client::Result<TopicsOutcome>,
     /// Whether no topic could be started, so that the new mirror was deleted again.
     pub is_undone: bool,
 }
 
 /// Compares the request with both clusters. Changes nothing.
-pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Result<Plan, Error> {
-    let Request { mirror, mut settings, topics, standby_has_login } = request;
+pub async fn plan(
+    admin: &MirrorAdmin,
+    source: &Admin,
+    request: CreateRequest,
+) -> Result<CreatePlan, Error> {
+    let CreateRequest { mirror, mut settings, topics, standby_has_login } = request;
     let available = source.all_topics().await.map_err(Error::Source)?;
     let available: Vec<_> = available.into_iter().map(|topic| topic.name).collect();
     let acl_rules = split_list(settings.get(ACL_INCLUDE).map_or("", String::as_str));
@@ -149,7 +153,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
     let source_has_acls = may_restrict_access(authorizer, source_has_login);
     exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
     let are_source_settings_unknown = Box::pin(lacks_describe_configs(source)).await;
-    let mut plan = Plan {
+    let mut plan = CreatePlan {
         mirror,
         is_new,
         differences: stored.differences(&settings),
@@ -158,7 +162,7 @@ pub async fn plan(admin: &MirrorAdmin, source: &Admin, request: Request) -> Resu
         exposures,
         are_source_acls_unknown: authorizer.is_none(),
         are_source_settings_unknown,
-        ..Plan::default()
+        ..CreatePlan::default()
     };
     plan.remove_default_ids();
     plan.find_leaving_topics(&rows, &stored)?;
@@ -275,7 +279,7 @@ async fn has_other_with_transactions(admin: &MirrorAdmin, mirror: &str) -> clien
     Ok(false)
 }
 
-impl Plan {
+impl CreatePlan {
     /// Whether applying it would do nothing.
     pub fn is_empty(&self) -> bool {
         self.differences.is_empty() && self.new_topics.is_empty()
@@ -439,7 +443,7 @@ impl Plan {
         settings.remove(config::BOOTSTRAP_PORT);
         let remark = admin.create(&self.mirror, &settings).await?;
         let outcome = Box::pin(self.start_topics(admin)).await;
-        if matches!(outcome, Ok(Outcome { change: Some(Change::Started(_)), .. })) {
+        if matches!(outcome, Ok(TopicsOutcome { change: Some(RecordedChange::Started(_)), .. })) {
             self.alter_settings(admin, |key| key == config::BOOTSTRAP_PORT).await?;
             return Ok(Applied { remark, outcome, is_undone: false });
         }
@@ -480,9 +484,9 @@ impl Plan {
         Ok(())
     }
 
-    async fn start_topics(&self, admin: &MirrorAdmin) -> client::Result<Outcome> {
+    async fn start_topics(&self, admin: &MirrorAdmin) -> client::Result<TopicsOutcome> {
         if self.new_topics.is_empty() {
-            return Ok(Outcome::default());
+            return Ok(TopicsOutcome::default());
         }
         let request = TopicRequest::new(&self.mirror, &self.start);
         start::run(admin, &request, LocalRecordsPolicy::Keep).await

@@ -11,7 +11,7 @@ use mirror::problem::Problem;
 use mirror::standby::loss::TopicLoss;
 use operations::admin::MirrorAdmin;
 use operations::count::Count;
-use operations::outcome::{Change, Outcome};
+use operations::outcome::{RecordedChange, TopicsOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::selection::unmatched;
@@ -95,7 +95,7 @@ impl DropPlan {
     }
 
     /// Deletes the copies, and lets the other topics discard what the source lacks.
-    pub async fn apply(&self, admin: &MirrorAdmin, mirror: &str) -> Result<Outcome> {
+    pub async fn apply(&self, admin: &MirrorAdmin, mirror: &str) -> Result<TopicsOutcome> {
         if !self.frozen.is_empty() {
             binding::unfreeze(admin, mirror, &self.frozen.iter().cloned().collect::<Vec<_>>())
                 .await?;
@@ -108,12 +108,12 @@ impl DropPlan {
             admin.admin.delete_topics_by_id(&ids).await?.into_iter().collect::<Result<()>>()?;
         }
         if self.tails.is_empty() {
-            return Ok(Outcome::default());
+            return Ok(TopicsOutcome::default());
         }
         let topics = TopicSelector::names(self.tails.keys().cloned().collect());
         let request = TopicRequest::new(mirror, &topics);
-        Ok(Outcome::of(
-            Change::Started,
+        Ok(TopicsOutcome::of(
+            RecordedChange::Started,
             &admin.start(&request, LocalRecordsPolicy::Discard).await?,
         ))
     }

@@ -1,8 +1,8 @@
 //! The failback: takes the standby's new records and its groups to the source, and makes the
 //! standby mirror the source again. Topics that the source has lost are copied from their first
 //! record. A restore does the same for topics that have not failed over, whose copies are frozen
-//! meanwhile. Each builds its own [`Plan`], and both take the same phases. The backfill has a few
-//! rules of its own for frozen copies, wherever it tests `is_frozen` or `are_frozen`.
+//! meanwhile. Each builds its own [`FailbackPlan`], and both take the same phases. The backfill
+//! has a few rules of its own for frozen copies, wherever it tests `is_frozen` or `are_frozen`.
 //!
 //! [`run`] is the only way to take the [`phases`], and this file has their order. The caller is an
 //! [`Operator`], which answers questions and shows events. A run keeps no state outside the
@@ -31,15 +31,15 @@ mod start;
 use operations::admin::MirrorAdmin;
 
 use self::error::Error;
-use self::operator::{Event, Operator};
+use self::operator::{FailbackEvent, Operator};
 use self::options::{Goal, Options};
 use self::phases::Phase;
 use self::phases::exporting::{AfterExport, Exporting};
 use self::phases::planning::{AfterPlanning, Planning};
 use self::phases::resuming::Resuming;
 use self::phases::swapping::AfterSwap;
-pub use self::plan::Plan;
-use self::run::{Run, RunResult};
+pub use self::plan::FailbackPlan;
+use self::run::{FailbackRun, RunResult};
 use crate::backfill::{self, Backfill};
 
 /// How a run has ended without an error.
@@ -63,7 +63,7 @@ pub async fn run<O: Operator>(
 ) -> Result<Ending, Error<O::Error>> {
     loop {
         let (planning, scope) = Box::pin(Planning::begin(admin, options, operator)).await?;
-        let run = &Run::new(admin, options, operator, &scope);
+        let run = &FailbackRun::new(admin, options, operator, &scope);
         let ending = tokio::select! {
             biased;
             ending = Box::pin(take_phases(run, planning)) => ending?,
@@ -73,23 +73,26 @@ pub async fn run<O: Operator>(
             run.enter(Phase::Done);
             return Ok(ending);
         }
-        operator.show(Event::StandbyInUse);
+        operator.show(FailbackEvent::StandbyInUse);
     }
 }
 
 /// Returns `None` if somebody has begun to use the standby, so that it needs another plan.
 async fn take_phases<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     planning: Planning,
 ) -> RunResult<O, Option<Ending>> {
     let resuming = match Box::pin(planning.run(run)).await? {
         AfterPlanning::Bind(binding) => {
             let exporting = Box::pin(binding.run(run)).await?;
-            let on_progress =
-                &|event: backfill::Event<'_>| run.show(Event::BackfillProgress(event));
+            let on_progress = &|event: backfill::BackfillEvent<'_>| {
+                run.show(FailbackEvent::BackfillProgress(event))
+            };
             let backfill = &mut Box::pin(exporting.open_topics(run, on_progress)).await?;
             let result = Box::pin(copy_and_swap(run, exporting, backfill)).await;
-            match result.inspect_err(|_| run.show(Event::BackfillFailed(&backfill.report())))? {
+            match result
+                .inspect_err(|_| run.show(FailbackEvent::BackfillFailed(&backfill.report())))?
+            {
                 Some(resuming) => resuming,
                 None => return Ok(Some(Ending::Reached(Goal::Copied))),
             }
@@ -109,7 +112,7 @@ async fn take_phases<O: Operator>(
 
 /// Takes the phases that work on the `backfill`. Returns `None` if the goal was only to copy.
 async fn copy_and_swap<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     exporting: Exporting,
     backfill: &mut Backfill<'_>,
 ) -> RunResult<O, Option<Resuming>> {

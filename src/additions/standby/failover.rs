@@ -14,7 +14,7 @@ use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::standby::check::Verdict;
-use operations::stop::report::Report;
+use operations::stop::report::StopSummary;
 use operations::stop::{self, Stopped, source};
 use protocol::ids::TopicPartition;
 use tokio::time::timeout;
@@ -69,7 +69,7 @@ impl Assessment {
     }
 
     /// What the standby would lack; `None` if all its topics have been stopped before.
-    pub fn report(&self) -> Option<&Report> {
+    pub fn report(&self) -> Option<&StopSummary> {
         self.preview.report.as_ref().filter(|_| self.preview.has_running_topics)
     }
 }

@@ -34,7 +34,7 @@ pub enum Surplus {
 }
 
 /// What a removal would leave behind, and whom it would harm.
-pub struct Plan {
+pub struct RemovalPlan {
     mirror: String,
     /// Every topic of the mirror.
     pub copies: BTreeMap<String, Surplus>,
@@ -83,9 +83,9 @@ fn is_loss(reason: &Problem) -> bool {
     )
 }
 
-impl Plan {
+impl RemovalPlan {
     /// Changes nothing.
-    pub async fn new(admin: &MirrorAdmin, mirror: &str) -> Result<Plan> {
+    pub async fn new(admin: &MirrorAdmin, mirror: &str) -> Result<RemovalPlan> {
         let writers = Writers::find(admin, mirror, |_| true).await?;
         let settings = StoredSettings::of(admin, mirror).await?.readable();
         let rows = admin.describe(Some(mirror)).await?;
@@ -104,7 +104,7 @@ impl Plan {
             return Err(client::Error::Failed(message));
         }
         let expiring = rows.iter().filter(|row| removals.expired(row).minimum() > 0);
-        Ok(Plan {
+        Ok(RemovalPlan {
             mirror: mirror.to_owned(),
             copies,
             expiring: expiring.map(|row| row.topic.clone()).collect(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::configs::{Change, DEFAULT_SOURCE, MIRROR, Resource};
+use client::admin::configs::{DEFAULT_SOURCE, MIRROR, SettingChange, SettingsResource};
 use client::{Result, only};
 use config::Properties;
 use config::schema::split_list;
@@ -44,7 +44,7 @@ impl Difference {
 impl StoredSettings {
     /// Reads the settings of a mirror that exists.
     pub async fn of(admin: &MirrorAdmin, mirror: &str) -> Result<StoredSettings> {
-        let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
+        let resource = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
         // Secrets are listed only if they are requested by name.
         let keys: Vec<_> = config::mirror_keys().iter().map(|key| key.name).collect();
         let entries = admin.admin.describe_configs(&resource, Some(&keys)).await?.into_iter();
@@ -97,8 +97,12 @@ pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) 
 }
 
 /// Makes all of these changes to a mirror's settings, or none.
-pub(crate) async fn alter(admin: &MirrorAdmin, mirror: &str, changes: Vec<Change>) -> Result<()> {
-    let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
+pub(crate) async fn alter(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    changes: Vec<SettingChange>,
+) -> Result<()> {
+    let resource = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
     only(mirror, admin.admin.alter_configs(&[(resource, changes)]).await?)?
 }
 

@@ -8,7 +8,7 @@ use client::Result;
 use mirror::patterns::PatternSet;
 use operations::admin::MirrorAdmin;
 use operations::outcome::OperationError;
-use operations::stop::report::Report;
+use operations::stop::report::StopSummary;
 use operations::stop::{Stopped, source};
 
 use super::failover::Standby;
@@ -21,7 +21,7 @@ pub async fn verify(
     standby: &Standby,
     mut stopped: Stopped,
 ) -> Result<Stopped> {
-    let Some(Report { description, removals, .. }) = stopped.report.take() else {
+    let Some(StopSummary { description, removals, .. }) = stopped.report.take() else {
         return Ok(stopped);
     };
     let settings = StoredSettings::of(admin, &standby.mirror).await?;
@@ -36,6 +36,6 @@ pub async fn verify(
     // A drain ends only when all partitions are MIRRORING.
     observed.compared =
         description.rows.iter().map(|row| (row.topic.clone(), row.partition)).collect();
-    stopped.report = Some(Report::new(description, observed, removals));
+    stopped.report = Some(StopSummary::new(description, observed, removals));
     Ok(stopped)
 }

@@ -45,7 +45,7 @@ pub struct Options {
 
 /// A standby cluster, and one of its mirrors.
 #[derive(Clone)]
-pub struct Connection {
+pub struct StandbyConnection {
     pub(super) admin: MirrorAdmin,
     pub mirror: String,
     /// The standby's comma-separated addresses.
@@ -70,10 +70,10 @@ pub(super) struct Kafka {
 
 impl Options {
     /// Connects to a standby that exists.
-    pub async fn connect(&self, machine: Arc<dyn Machine>) -> Result<Connection> {
+    pub async fn connect(&self, machine: Arc<dyn Machine>) -> Result<StandbyConnection> {
         let connection = self.connect_to_cluster(machine).await?;
         if connection.listed.is_none() {
-            let Connection { admin, servers, mirror, .. } = connection;
+            let StandbyConnection { admin, servers, mirror, .. } = connection;
             // The list leaves out the mirrors that the login may not describe.
             if let Err(error) = admin.check(&mirror, Duration::ZERO).await
                 && error.refusal_code() == Some(MirrorErrorCode::MirrorAuthorizationFailed.code())
@@ -94,7 +94,7 @@ impl Options {
     pub(super) async fn connect_to_cluster(
         &self,
         machine: Arc<dyn Machine>,
-    ) -> Result<Connection> {
+    ) -> Result<StandbyConnection> {
         let on = match &self.on {
             Some(endpoint) => Some(endpoint.clone()),
             None => endpoint_in_variable(&*machine, ON_VARIABLE)?,
@@ -113,7 +113,7 @@ impl Options {
         machine: Arc<dyn Machine>,
         endpoint: Endpoint,
         name: Option<String>,
-    ) -> Result<Connection> {
+    ) -> Result<StandbyConnection> {
         let (servers, settings) = endpoint.client_settings()?;
         let admin = MirrorAdmin::new(machine.client(&servers, &settings));
         let connecting = async {
@@ -131,7 +131,7 @@ impl Options {
             (None, [only]) => only.mirror.clone(),
             (None, several) => bail!(choose_one(several.iter().map(|row| &row.mirror))),
         };
-        Ok(Connection {
+        Ok(StandbyConnection {
             listed: mirrors.into_iter().find(|row| row.mirror == mirror),
             admin,
             mirror,
@@ -191,7 +191,7 @@ fn choose_one<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     format!("There are several standbys. Add --name with one of them: {}", names.join(", "))
 }
 
-impl Connection {
+impl StandbyConnection {
     /// The standby's client properties file, if it has one.
     pub fn command_config(&self) -> Option<&Path> {
         self.endpoint.file()
@@ -225,7 +225,7 @@ impl Connection {
         Ok(remembered.map(|remembered| remembered.from))
     }
 
-    /// Like [`Connection::given_or_remembered_kafka`], or else the mirror's own addresses.
+    /// Like [`StandbyConnection::given_or_remembered_kafka`], or else the mirror's own addresses.
     pub(super) fn kafka_endpoint(&self, from: Option<Endpoint>) -> Result<Endpoint> {
         let endpoint = self.given_or_remembered_kafka(from)?;
         Ok(endpoint.unwrap_or_else(|| Endpoint::Servers(self.kafka_servers().to_owned())))
@@ -261,7 +261,7 @@ impl Kafka {
     }
 
     /// Fails soon if Kafka does not respond, or refuses the login.
-    pub async fn connect(connection: &Connection, endpoint: Endpoint) -> Result<Kafka> {
+    pub async fn connect(connection: &StandbyConnection, endpoint: Endpoint) -> Result<Kafka> {
         let (servers, settings) = endpoint.client_settings()?;
         let client = connection.machine.client(&servers, &settings);
         let first_contact = client.refresh(CONNECT_TIMEOUT);

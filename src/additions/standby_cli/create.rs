@@ -14,12 +14,12 @@ use config::{Properties, StartPosition};
 use indicatif::DecimalBytes;
 use mirror::problem::Clusters;
 use operations::catch_up;
-use operations::outcome::Change;
+use operations::outcome::RecordedChange;
 use operations::request::TopicSelector;
 use operations::source::OtherCluster;
 use operations::stop::INCLUDE;
 use standby::codes::StandbyNotice;
-use standby::create::{self, Applied, Error, Exposure, Plan, Request};
+use standby::create::{self, Applied, CreatePlan, CreateRequest, Error, Exposure};
 use standby::inventory::Inventory;
 use standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
 use tools::progress::with_spinner;
@@ -28,11 +28,11 @@ use tools::waiting::with_progress;
 use wording::notes::Mode;
 use wording::text::some_of;
 
-use super::connection::{self, Connection, Kafka};
+use super::connection::{self, Kafka, StandbyConnection};
 use super::dialog::{self, CodedError, Dialog, DialogResult, Halt};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
-use super::status::{CHECK_TIMEOUT, Status};
+use super::status::{CHECK_TIMEOUT, StandbyStatus};
 
 const HELP: &str = "\
 Examples:
@@ -190,8 +190,8 @@ fn with_origin_of_kafka(error: anyhow::Error, arguments: &Arguments) -> anyhow::
 async fn apply(
     dialog: &Dialog,
     arguments: &Arguments,
-    connection: &Connection,
-    plan: &Plan,
+    connection: &StandbyConnection,
+    plan: &CreatePlan,
 ) -> DialogResult<Vec<String>> {
     if plan.is_empty() {
         return if arguments.dialog.dry_run { Err(Halt::DryRun) } else { Ok(Vec::new()) };
@@ -211,9 +211,9 @@ async fn apply(
 fn request(
     dialog: &Dialog,
     arguments: &Arguments,
-    connection: &Connection,
+    connection: &StandbyConnection,
     kafka: &Kafka,
-) -> anyhow::Result<Request> {
+) -> anyhow::Result<CreateRequest> {
     let file = kafka.endpoint.properties()?;
     dialog.say_all(config::ignored_keys_note(file.keys()));
     dialog.say_all(kafka.endpoint.file().and_then(rotation_note));
@@ -244,7 +244,7 @@ fn request(
     ];
     settings.extend(chosen.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
     let topics = arguments.topics.clone().or(settings.remove(INCLUDE));
-    Ok(Request {
+    Ok(CreateRequest {
         mirror: connection.mirror.clone(),
         settings,
         topics: topics.as_deref().map(TopicSelector::parse),
@@ -252,7 +252,7 @@ fn request(
     })
 }
 
-fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka) -> Halt {
+fn explain(dialog: &Dialog, error: Error, connection: &StandbyConnection, kafka: &Kafka) -> Halt {
     let servers = kafka.servers.clone();
     let is_refusal = matches!(error, Error::WouldStopAll);
     let notice = match error {
@@ -287,7 +287,7 @@ fn explain(dialog: &Dialog, error: Error, connection: &Connection, kafka: &Kafka
     if is_refusal { Halt::Refused(text) } else { Halt::failed(&[text]) }
 }
 
-async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
+async fn show_plan(dialog: &Dialog, plan: &CreatePlan, kafka: &Kafka) {
     dialog.set("newTopics", plan.new_topics.iter().cloned().collect::<Vec<_>>());
     if !plan.new_topics.is_empty() {
         let found =
@@ -350,7 +350,12 @@ async fn show_plan(dialog: &Dialog, plan: &Plan, kafka: &Kafka) {
     }
 }
 
-fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Kafka, plan: &Plan) {
+fn show_missing_permissions(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+    kafka: &Kafka,
+    plan: &CreatePlan,
+) {
     if !plan.missing_permissions.operations.is_empty() {
         dialog.say(&StandbyNotice::PermissionsMissing { fatal: false }.text(Clusters::STANDBY));
         dialog.say_all(permissions::lines(dialog, connection, kafka, &plan.missing_permissions));
@@ -378,7 +383,7 @@ fn show_missing_permissions(dialog: &Dialog, connection: &Connection, kafka: &Ka
     }
 }
 
-fn tool_topics_line(plan: &Plan) -> Option<String> {
+fn tool_topics_line(plan: &CreatePlan) -> Option<String> {
     let topics: Vec<_> = plan.tool_topics.iter().map(String::as_str).collect();
     (!topics.is_empty()).then(|| {
         format!(
@@ -389,7 +394,7 @@ fn tool_topics_line(plan: &Plan) -> Option<String> {
     })
 }
 
-fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
+fn inventory_line(plan: &CreatePlan, found: &Inventory, kafka: &Kafka) -> String {
     let names = some_of(&plan.new_topics.iter().map(String::as_str).collect::<Vec<_>>());
     let topics = plural(plan.new_topics.len(), if plan.is_new { "topic" } else { "more topic" });
     let size = found.bytes.map(|bytes| format!(" ({})", DecimalBytes(bytes))).unwrap_or_default();
@@ -405,7 +410,7 @@ fn inventory_line(plan: &Plan, found: &Inventory, kafka: &Kafka) -> String {
     line
 }
 
-fn difference_lines(plan: &Plan) -> Vec<String> {
+fn difference_lines(plan: &CreatePlan) -> Vec<String> {
     let (secrets, certain): (Vec<&Difference>, Vec<&Difference>) =
         plan.differences.iter().partition(|difference| difference.is_uncertain);
     let line = |Difference { key, old, new, .. }: &Difference| {
@@ -440,7 +445,7 @@ fn difference_lines(plan: &Plan) -> Vec<String> {
 }
 
 /// Refuses a change that may open more topics, or Kafka itself, to everybody.
-fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResult {
+fn refuse_exposure(dialog: &Dialog, plan: &CreatePlan, is_forced: bool) -> DialogResult {
     if plan.exposures.is_empty() || !plan.widens_access() || is_forced {
         return Ok(());
     }
@@ -451,7 +456,7 @@ fn refuse_exposure(dialog: &Dialog, plan: &Plan, is_forced: bool) -> DialogResul
     }])))
 }
 
-fn question(plan: &Plan, connection: &Connection) -> String {
+fn question(plan: &CreatePlan, connection: &StandbyConnection) -> String {
     if plan.is_new {
         format!("Copy them to the standby at {}?", connection.servers)
     } else {
@@ -462,7 +467,7 @@ fn question(plan: &Plan, connection: &Connection) -> String {
 /// Returns the topics that were started.
 fn show_start(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     applied: Applied,
 ) -> DialogResult<Vec<String>> {
     let Applied { remark, outcome, is_undone } = applied;
@@ -480,8 +485,11 @@ fn show_start(
     let notes = wording::notes::notices(&outcome.notes, Mode::Real);
     dialog.set("notes", serde_json::to_value(&notes)?);
     let notes = wording::line::printed(&notes, Clusters::STANDBY);
-    let started =
-        if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
+    let started = if let Some(RecordedChange::Started(topics)) = outcome.change {
+        topics
+    } else {
+        Vec::new()
+    };
     if started.is_empty() && failures.is_some() {
         return Err(Halt::failed(&remark.into_iter().chain(failures).collect::<Vec<_>>()));
     }
@@ -491,8 +499,12 @@ fn show_start(
 
 /// Waits for the first copy of the `started` topics, and shows the status. If this run has started
 /// none, an earlier run may have been interrupted while it waited.
-async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) -> DialogResult {
-    let Connection { admin, mirror, .. } = connection;
+async fn finish(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+    started: &[String],
+) -> DialogResult {
+    let StandbyConnection { admin, mirror, .. } = connection;
     let started = match started {
         [] => &create::copying_topics(admin, mirror).await?,
         started => started,
@@ -511,7 +523,7 @@ async fn finish(dialog: &Dialog, connection: &Connection, started: &[String]) ->
         dialog.say_all(wording::wait::offset_warnings(&errors, Clusters::STANDBY));
     }
     dialog.say("");
-    let status = Status::check(connection, CHECK_TIMEOUT).await?;
+    let status = StandbyStatus::check(connection, CHECK_TIMEOUT).await?;
     status.show(dialog, false)?;
     dialog.say_all(status.notes());
     Ok(())

@@ -24,7 +24,7 @@ use tools::{say, terminal_width};
 
 use self::rehearsal::Rehearsal;
 use self::report::Report;
-use crate::connection::{self, Connection};
+use crate::connection::{self, StandbyConnection};
 use crate::machine::LocalMachine;
 
 const EXAMPLES: &str = "\
@@ -153,7 +153,7 @@ fn check_report_path(page: &Path) -> Result<()> {
 
 /// Refuses `--keep` without `--user` if the connection to the standby has a login. During the
 /// copy, anybody who can use the temporary cluster can also use that login through its mirror.
-fn check_users(arguments: &Arguments, standby: &Connection) -> Result<()> {
+fn check_users(arguments: &Arguments, standby: &StandbyConnection) -> Result<()> {
     if arguments.keep && arguments.users.is_empty() {
         let security = read_settings(standby.command_config(), "drill")?.security;
         ensure!(
@@ -185,7 +185,7 @@ fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {
 /// returns no report.
 async fn rehearse(
     arguments: &Arguments,
-    standby: &Connection,
+    standby: &StandbyConnection,
     cluster: &Cluster,
     disk: &Path,
 ) -> Result<Option<Report>> {

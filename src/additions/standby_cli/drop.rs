@@ -11,7 +11,7 @@ use standby::codes::StandbyNotice;
 use standby::drop::DropPlan;
 use tools::progress::with_spinner;
 
-use super::connection::{self, Connection};
+use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 
@@ -55,7 +55,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn drop_lost(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
-    let Connection { admin, mirror, servers, .. } = &connection;
+    let StandbyConnection { admin, mirror, servers, .. } = &connection;
     let topics = TopicSelector::parse(&arguments.topics);
     let plan = with_spinner("Checking", Box::pin(DropPlan::read(admin, mirror, &topics))).await?;
     let see_status = format!("To see the status, run:\n{}", connection.command("status"));

@@ -17,7 +17,7 @@ use tools::cluster::warn;
 use tools::export::saved_line;
 use tools::progress::with_spinner;
 
-use super::connection::{self, Connection, Kafka};
+use super::connection::{self, Kafka, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
@@ -66,7 +66,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn export(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = arguments.connection.connect(dialog.machine()).await?;
-    let Connection { admin, mirror, machine, .. } = &connection;
+    let StandbyConnection { admin, mirror, machine, .. } = &connection;
     let file = ExportFile::create(&arguments.file)?;
     let endpoint = connection.kafka_endpoint(arguments.from.clone())?;
     let kafka = Kafka::connect(&connection, endpoint).await?;

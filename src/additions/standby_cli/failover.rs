@@ -12,17 +12,17 @@ use operations::stop::{self, Stopped};
 use standby::codes::StandbyNotice;
 use standby::failover::{Assessment, Standby};
 use standby::wording::failover::{REQUESTED_EARLIER, question};
-use standby::wording::remedy::{Command, Side};
+use standby::wording::remedy::{MirrorSide, RemedyCommand};
 use tokio::time::{sleep, timeout};
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
 
-use super::connection::{self, Connection};
+use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 use super::paste::Paste;
 use super::report;
-use super::status::Status;
+use super::status::StandbyStatus;
 
 /// Time limit for the stored result of the last check, which is only advice.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +96,10 @@ async fn fail_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
 }
 
 /// Describes a standby that has topics, and a quorum to stop them.
-pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> DialogResult<Standby> {
+pub(super) async fn describe(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+) -> DialogResult<Standby> {
     let standby = Standby::describe(&connection.admin, &connection.mirror).await?;
     if standby.rows.is_empty() {
         let create = connection.command("create");
@@ -111,7 +114,7 @@ pub(super) async fn describe(dialog: &Dialog, connection: &Connection) -> Dialog
     }
 }
 
-fn refusal(dialog: &Dialog, connection: &Connection, standby: &Standby) -> String {
+fn refusal(dialog: &Dialog, connection: &StandbyConnection, standby: &Standby) -> String {
     let is_failing_back = standby.rows.iter().any(|row| row.is_failing_back());
     let (advice, command) = if is_failing_back {
         ("A failback has begun. To finish it, run:", "failback")
@@ -137,7 +140,7 @@ fn show_assessment(dialog: &Dialog, standby: &Standby, assessment: &Assessment) 
 /// Finishes a stop that an earlier run has requested.
 pub(super) async fn continue_stop(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     standby: &Standby,
 ) -> DialogResult<Stopped> {
     dialog.say(REQUESTED_EARLIER);
@@ -158,7 +161,7 @@ pub(super) async fn continue_stop(
 
 async fn stop_all(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     standby: &Standby,
 ) -> DialogResult<Stopped> {
     let options = dialog.cancellable(with_progress("Stopping", Duration::MAX));
@@ -170,7 +173,7 @@ async fn stop_all(
 /// away.
 pub(super) async fn unless_blocked(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     stop: impl Future<Output = client::Result<Stopped>>,
 ) -> DialogResult<Stopped> {
     let blocked = async {
@@ -194,7 +197,7 @@ pub(super) async fn unless_blocked(
 }
 
 /// Returns once two descriptions in a row have found no quorum. Nodes may only be restarting.
-async fn wait_for_lost_quorum(connection: &Connection) -> StandbyNotice {
+async fn wait_for_lost_quorum(connection: &StandbyConnection) -> StandbyNotice {
     // On the stop's connection, a request would wait behind the stop.
     let admin = MirrorAdmin::new(connection.admin.client().with_own_connections());
     let mut was_lost = false;
@@ -208,15 +211,19 @@ async fn wait_for_lost_quorum(connection: &Connection) -> StandbyNotice {
     }
 }
 
-async fn lacks_coordinator(connection: &Connection) -> bool {
+async fn lacks_coordinator(connection: &StandbyConnection) -> bool {
     let checking = connection.admin.check(&connection.mirror, Duration::ZERO);
     let Ok(Ok(readiness)) = timeout(ADVICE_TIMEOUT, checking).await else { return false };
     readiness.findings.iter().any(Finding::is_missing_coordinator)
 }
 
 /// Shows some problems of the last check, with their commands.
-async fn show_problems(dialog: &Dialog, connection: &Connection, is_shown: fn(&Finding) -> bool) {
-    let checking = Status::check(connection, Duration::ZERO);
+async fn show_problems(
+    dialog: &Dialog,
+    connection: &StandbyConnection,
+    is_shown: fn(&Finding) -> bool,
+) {
+    let checking = StandbyStatus::check(connection, Duration::ZERO);
     if let Ok(Ok(status)) = timeout(ADVICE_TIMEOUT, Box::pin(checking)).await {
         status.show_problems(dialog, status.problems().filter(|problem| is_shown(problem)));
     }
@@ -225,7 +232,7 @@ async fn show_problems(dialog: &Dialog, connection: &Connection, is_shown: fn(&F
 /// Saves the report of a stop, and says what to do next.
 pub(super) async fn conclude(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     standby: &Standby,
     stopped: &Stopped,
 ) -> DialogResult {
@@ -259,11 +266,11 @@ pub(super) async fn conclude(
     Ok(())
 }
 
-fn show_deleted_topics(dialog: &Dialog, connection: &Connection, standby: &Standby) {
+fn show_deleted_topics(dialog: &Dialog, connection: &StandbyConnection, standby: &Standby) {
     let Some(first) = standby.deleted_topics.first() else { return };
     dialog.set("readOnlyTopics", standby.deleted_topics.iter().cloned().collect::<Vec<_>>());
     dialog.say_all(standby::wording::failover::deleted_topics(standby, Clusters::STANDBY));
-    let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
+    let stop = RemedyCommand::new(MirrorSide::Standby, "kafka-mirrors --stop")
         .with("--mirror", &connection.mirror)
         .with("--topics", first);
     dialog.say("If applications must write to such a topic, name it in this command:");

@@ -1,9 +1,9 @@
 //! Writes commands that the operator can paste, with the options that lead to the right cluster.
 
-use standby::wording::remedy::{Command, Side};
+use standby::wording::remedy::{MirrorSide, RemedyCommand};
 use wording::shell::shell_word;
 
-use super::connection::Connection;
+use super::connection::StandbyConnection;
 
 /// Commands are broken into lines of at most this many columns, where their words allow it.
 const WIDTH: usize = 80;
@@ -13,27 +13,27 @@ const ADMINISTRATOR_FILE: &str = "KAFKA-ADMIN.properties";
 
 /// Writes the commands for one standby.
 pub struct Paste<'a> {
-    pub connection: &'a Connection,
+    pub connection: &'a StandbyConnection,
     /// Whether a client of Kafka needs a properties file.
     pub is_kafka_secured: bool,
 }
 
 impl Paste<'_> {
     /// The commands, with a heading wherever the cluster changes.
-    pub fn lines(&self, commands: &[Command]) -> Vec<String> {
+    pub fn lines(&self, commands: &[RemedyCommand]) -> Vec<String> {
         self.lines_at(self.connection.kafka_servers(), commands)
     }
 
     /// Like [`Paste::lines`], for a Kafka whose addresses the mirror does not have yet.
-    pub fn lines_at(&self, kafka_servers: &str, commands: &[Command]) -> Vec<String> {
+    pub fn lines_at(&self, kafka_servers: &str, commands: &[RemedyCommand]) -> Vec<String> {
         let mut lines = Vec::new();
         for same_cluster in commands.chunk_by(|a, b| a.cluster == b.cluster) {
             lines.push(match same_cluster[0].cluster {
-                Side::Source if self.is_kafka_secured => {
+                MirrorSide::Source if self.is_kafka_secured => {
                     "  On Kafka, with the properties file of its administrator, run:".to_owned()
                 }
-                Side::Source => "  On Kafka, run:".to_owned(),
-                Side::Standby => "  On the standby, run:".to_owned(),
+                MirrorSide::Source => "  On Kafka, run:".to_owned(),
+                MirrorSide::Standby => "  On the standby, run:".to_owned(),
             });
             lines.extend(
                 same_cluster.iter().map(|command| wrap(&self.words(kafka_servers, command))),
@@ -43,11 +43,11 @@ impl Paste<'_> {
     }
 
     /// One command, without a heading.
-    pub fn line(&self, command: &Command) -> String {
+    pub fn line(&self, command: &RemedyCommand) -> String {
         wrap(&self.words(self.connection.kafka_servers(), command))
     }
 
-    fn words(&self, kafka_servers: &str, command: &Command) -> Vec<String> {
+    fn words(&self, kafka_servers: &str, command: &RemedyCommand) -> Vec<String> {
         let mut words = vec!["heliograph".to_owned()];
         words.extend(command.words.iter().cloned());
         if command.words[0] == "standby" {
@@ -55,10 +55,10 @@ impl Paste<'_> {
             return words;
         }
         let (servers, file) = match command.cluster {
-            Side::Source => {
+            MirrorSide::Source => {
                 (kafka_servers, self.is_kafka_secured.then(|| ADMINISTRATOR_FILE.to_owned()))
             }
-            Side::Standby => (
+            MirrorSide::Standby => (
                 self.connection.servers.as_str(),
                 self.connection.command_config().map(|path| path.display().to_string()),
             ),

@@ -8,14 +8,14 @@ use client::text::plural;
 use mirror::problem::Clusters;
 use serde_json::{Map, json};
 use standby::codes::StandbyNotice;
-use standby::remove::{Plan, Surplus};
+use standby::remove::{RemovalPlan, Surplus};
 use standby::settings::exact_pattern;
-use standby::wording::remedy::{Command, Side};
+use standby::wording::remedy::{MirrorSide, RemedyCommand};
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
 use wording::text::some_of;
 
-use super::connection::{self, Connection};
+use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::machine::Machine;
 use super::paste::Paste;
@@ -88,7 +88,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn remove(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
-    let Connection { admin, mirror, servers, .. } = connection;
+    let StandbyConnection { admin, mirror, servers, .. } = connection;
     let mut plan = allowed_plan(dialog, connection, arguments.force).await?;
     show_plan(dialog, connection, &plan);
     dialog.confirm(&format!("Remove the standby {mirror} at {servers}?")).await?;
@@ -117,10 +117,10 @@ async fn remove(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
 
 async fn allowed_plan(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     is_forced: bool,
-) -> DialogResult<Plan> {
-    let planning = Box::pin(Plan::new(&connection.admin, &connection.mirror));
+) -> DialogResult<RemovalPlan> {
+    let planning = Box::pin(RemovalPlan::new(&connection.admin, &connection.mirror));
     let plan = with_spinner("Checking", planning).await?;
     let refusals = plan.refusals();
     if is_forced || refusals.is_empty() {
@@ -137,7 +137,7 @@ async fn allowed_plan(
     )))
 }
 
-fn show_plan(dialog: &Dialog, connection: &Connection, plan: &Plan) {
+fn show_plan(dialog: &Dialog, connection: &StandbyConnection, plan: &RemovalPlan) {
     dialog.say(&format!(
         "The standby will no longer follow Kafka at {}, and you can then neither fail over nor \
          fail back. The cluster keeps {}, with the copied offsets and ACLs. Applications that \
@@ -152,7 +152,7 @@ fn show_plan(dialog: &Dialog, connection: &Connection, plan: &Plan) {
 }
 
 /// Names every topic, because the cluster forgets these facts together with the mirror.
-fn show_copies(dialog: &Dialog, plan: &Plan) {
+fn show_copies(dialog: &Dialog, plan: &RemovalPlan) {
     let mut json: Map<_, _> =
         [("onKafka".to_owned(), json!(plan.topics(Surplus::None)))].into_iter().collect();
     for (surplus, key, heading) in SURPLUSES {
@@ -173,9 +173,10 @@ fn show_copies(dialog: &Dialog, plan: &Plan) {
 }
 
 /// No command that can be pasted as it is deletes a record that Kafka may lack.
-fn show_deletion(dialog: &Dialog, connection: &Connection, plan: &Plan) {
+fn show_deletion(dialog: &Dialog, connection: &StandbyConnection, plan: &RemovalPlan) {
     let show_command = |topics: &str| {
-        let command = Command::new(Side::Standby, "kafka-topics --delete").with("--topic", topics);
+        let command = RemedyCommand::new(MirrorSide::Standby, "kafka-topics --delete")
+            .with("--topic", topics);
         dialog.say_all(Paste { connection, is_kafka_secured: false }.lines(&[command]));
     };
     let mut remaining = plan.copies.len();

@@ -10,7 +10,7 @@ use tools::layout::table;
 use wording::notes::Mode;
 use wording::timestamp::utc;
 
-use super::connection::Connection;
+use super::connection::StandbyConnection;
 use super::dialog::Dialog;
 
 /// A file's name has the time of the failover, so that a later one does not replace it.
@@ -27,7 +27,7 @@ fn text(stopped: &Stopped) -> String {
 }
 
 /// Saves the report of a stop, unless an earlier run has. Failing to do so is only a warning.
-pub fn save(dialog: &Dialog, connection: &Connection, stopped: &Stopped) {
+pub fn save(dialog: &Dialog, connection: &StandbyConnection, stopped: &Stopped) {
     let Some(report) = &stopped.report else { return };
     dialog.set("report", report.json());
     let notes = [wording::stop::notes(stopped, Mode::Real), wording::report::details(report)];
@@ -44,7 +44,7 @@ pub fn save(dialog: &Dialog, connection: &Connection, stopped: &Stopped) {
 
 /// The saved report of the last failover. On another machine, it is what the cluster has recorded.
 /// Returns `None` if no topic is stopped.
-pub async fn load(connection: &Connection) -> Result<Option<String>> {
+pub async fn load(connection: &StandbyConnection) -> Result<Option<String>> {
     let report = stop::standby::review(&connection.admin, &connection.mirror).await?;
     if report.description.rows.is_empty() {
         return Ok(None);

@@ -22,7 +22,7 @@ use standby::wording::remedy;
 use tools::progress::with_spinner;
 use wording::timestamp::utc;
 
-use super::connection::{self, Connection};
+use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, Halt};
 use super::machine::Machine;
 use super::paste::Paste;
@@ -83,7 +83,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
             let report = report::load(&connection).await?;
             dialog.say(report.as_deref().unwrap_or("The standby has not failed over."));
             // Nobody has seen the problems before a failover that was automatic.
-            if let Ok(status) = Status::check(&connection, Duration::ZERO).await
+            if let Ok(status) = StandbyStatus::check(&connection, Duration::ZERO).await
                 && status.is_automatic_failover(State::FailedOver)
             {
                 status.show_problems(dialog, status.problems());
@@ -98,7 +98,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
             }
         }
         let status =
-            Status::check(&connection, arguments.timeout.unwrap_or(CHECK_TIMEOUT)).await?;
+            StandbyStatus::check(&connection, arguments.timeout.unwrap_or(CHECK_TIMEOUT)).await?;
         status.show(dialog, arguments.all)?;
         if status.verdict() == Verdict::Ready { Ok(()) } else { Err(Halt::NotReady) }
     })
@@ -106,10 +106,10 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 }
 
 /// Leaves the comparisons to the brokers, so that watching puts no load on Kafka.
-async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) -> ! {
+async fn watch(dialog: &Dialog, connection: &StandbyConnection, arguments: &Arguments) -> ! {
     let redraws = std::io::stdout().is_terminal() && !arguments.json;
     loop {
-        let status = Status::check(connection, Duration::ZERO).await;
+        let status = StandbyStatus::check(connection, Duration::ZERO).await;
         if redraws {
             terminal::Term::stdout().clear_screen().ok();
         }
@@ -125,7 +125,7 @@ async fn watch(dialog: &Dialog, connection: &Connection, arguments: &Arguments) 
 }
 
 /// The result of a check, ready to be shown.
-pub(super) struct Status<'a> {
+pub(super) struct StandbyStatus<'a> {
     readiness: Readiness,
     paste: Paste<'a>,
     /// What the standby has got since its failover; `None` if that is unknown.
@@ -135,9 +135,12 @@ pub(super) struct Status<'a> {
     unrestorable: Option<BTreeSet<String>>,
 }
 
-impl Status<'_> {
-    pub async fn check(connection: &Connection, timeout: Duration) -> anyhow::Result<Status<'_>> {
-        let Connection { admin, mirror, .. } = connection;
+impl StandbyStatus<'_> {
+    pub async fn check(
+        connection: &StandbyConnection,
+        timeout: Duration,
+    ) -> anyhow::Result<StandbyStatus<'_>> {
+        let StandbyConnection { admin, mirror, .. } = connection;
         let checking = async {
             tokio::join!(admin.check(mirror, timeout), StoredSettings::of(admin, mirror))
         };
@@ -157,7 +160,7 @@ impl Status<'_> {
             unrestorable = if_known(stuck_commits::affected_topics(admin)).await;
         }
         let paste = Paste { connection, is_kafka_secured: !is_plain };
-        Ok(Status { readiness, paste, usage, unrestorable })
+        Ok(StandbyStatus { readiness, paste, usage, unrestorable })
     }
 
     pub fn verdict(&self) -> Verdict {

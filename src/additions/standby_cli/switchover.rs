@@ -17,12 +17,12 @@ use tools::layout::paragraph;
 use tools::terminal_width;
 use tools::waiting::{interruptible, with_progress};
 
-use super::connection::{self, Connection};
+use super::connection::{self, StandbyConnection};
 use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::failover;
 use super::machine::Machine;
 use super::paste::Paste;
-use super::status::{CHECK_TIMEOUT, Status};
+use super::status::{CHECK_TIMEOUT, StandbyStatus};
 
 const HELP: &str = "\
 Examples:
@@ -102,8 +102,11 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
 }
 
 /// Says how to exclude the topics and groups whose clients have not left Kafka.
-async fn exclusion_lines(connection: &Connection, failures: &[OperationError]) -> Vec<String> {
-    let Connection { admin, mirror, .. } = connection;
+async fn exclusion_lines(
+    connection: &StandbyConnection,
+    failures: &[OperationError],
+) -> Vec<String> {
+    let StandbyConnection { admin, mirror, .. } = connection;
     let [OperationError::DrainAbandoned { waiting_for, .. }] = failures else { return Vec::new() };
     let reading = tokio::time::timeout(CHECK_TIMEOUT, StoredSettings::of(admin, mirror));
     let Ok(Ok(settings)) = reading.await else { return Vec::new() };
@@ -115,10 +118,10 @@ async fn exclusion_lines(connection: &Connection, failures: &[OperationError]) -
 
 async fn refuse_unless_ready(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     is_forced: bool,
 ) -> DialogResult {
-    let status = Status::check(connection, CHECK_TIMEOUT).await?;
+    let status = StandbyStatus::check(connection, CHECK_TIMEOUT).await?;
     if allows_switchover(status.verdict(), is_forced) {
         return Ok(());
     }

@@ -12,7 +12,7 @@ use mirror::patterns::PatternSet;
 use protocol::ids::TopicPartition;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::admin::group::Group;
+use crate::admin::group::GroupClient;
 use crate::admin::group::commits::Committer;
 use crate::admin::topics::TopicDescription;
 use crate::admin::{Admin, RETRY_PAUSE};
@@ -46,7 +46,7 @@ pub struct GroupSettings {
 /// The group protocol, with its own settings.
 #[derive(Debug)]
 pub enum Protocol {
-    Classic(classic::Settings),
+    Classic(classic::ClassicSettings),
     /// That of KIP-848, with `group.remote.assignor`.
     Incremental(Option<String>),
 }
@@ -63,30 +63,30 @@ pub struct Assignment {
 
 /// A consumer, in a group or alone.
 #[derive(Debug)]
-pub struct Member {
+pub struct ConsumerClient {
     admin: Admin,
     /// Its id and generation in the group.
     pub committer: watch::Sender<Committer>,
     subscription: Subscription,
-    group: Option<(Group, GroupSettings)>,
+    group: Option<(GroupClient, GroupSettings)>,
     assignments: mpsc::Sender<Result<Assignment>>,
 }
 
-impl Member {
+impl ConsumerClient {
     /// The receiver gets each assignment, or the error that ends the membership.
     pub fn new(
         admin: Admin,
         subscription: Subscription,
         group: Option<GroupSettings>,
-    ) -> (Member, mpsc::Receiver<Result<Assignment>>) {
+    ) -> (ConsumerClient, mpsc::Receiver<Result<Assignment>>) {
         let (assignments, receiver) = mpsc::channel(1);
         let group = group.map(|settings| (admin.group(&settings.id), settings));
         let committer = watch::Sender::new(Committer::OUTSIDER);
-        (Member { admin, committer, subscription, group, assignments }, receiver)
+        (ConsumerClient { admin, committer, subscription, group, assignments }, receiver)
     }
 
     /// Its group, if it has one.
-    pub fn group(&self) -> Option<&Group> {
+    pub fn group(&self) -> Option<&GroupClient> {
         self.group.as_ref().map(|(group, _)| group)
     }
 

@@ -53,7 +53,7 @@ pub struct ProducerSettings {
 
 /// Queues records by partition, and sends them.
 #[derive(Debug)]
-pub struct Producer {
+pub struct ProducerClient {
     admin: Admin,
     name: String,
     settings: ProducerSettings,
@@ -90,11 +90,11 @@ struct Batch {
     failures: u32,
 }
 
-impl Producer {
+impl ProducerClient {
     /// Sends nothing until there is a record, so that empty input does not create a topic.
-    pub fn new(admin: Admin, topic: &str, settings: ProducerSettings) -> Producer {
+    pub fn new(admin: Admin, topic: &str, settings: ProducerSettings) -> ProducerClient {
         let seed = std::process::id() as usize;
-        Producer {
+        ProducerClient {
             notice: admin.retry_notice(),
             admin,
             name: topic.to_owned(),

@@ -23,7 +23,7 @@ use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::{FetchResponse, ListOffsetsResponse, ProduceRequest, ProduceResponse};
 use tokio::sync::{Semaphore, watch};
 
-use crate::admin::fetch::{self, FetchOptions, Position};
+use crate::admin::fetch::{self, FetchOptions, ReadPosition};
 use crate::admin::offsets::{self, OffsetSpec};
 use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, ResponseBody, TIMEOUT};
@@ -215,7 +215,8 @@ impl Topic {
     /// The first batches from an offset on, if they are small and nothing goes wrong.
     async fn peek(&self, index: i32, offset: i64, isolation: Isolation) -> Option<PartitionData> {
         let leader = self.leaders.borrow().get(&index).copied()?;
-        let position = Position { partition: self.partition(index), topic_id: self.id, offset };
+        let position =
+            ReadPosition { partition: self.partition(index), topic_id: self.id, offset };
         let data = self.admin.client().peek(leader, position, isolation.id(), READ_TIMEOUT).await;
         data.filter(|partition| partition.error_code == 0 && offset < partition.high_watermark)
     }
@@ -228,7 +229,7 @@ impl Topic {
         bytes_max: i32,
     ) -> Result<PartitionData> {
         let position =
-            Position { partition: self.partition(partition), topic_id: self.id, offset };
+            ReadPosition { partition: self.partition(partition), topic_id: self.id, offset };
         let options = FetchOptions {
             isolation,
             wait: FETCH_WAIT,

@@ -27,11 +27,11 @@ use protocol::ids::TopicPartition;
 pub use self::error::Error;
 use self::rollback::roll_back;
 pub use self::rollback::{Rollback, StopFailure};
-pub use self::saver::{Event, Position, Saved};
+pub use self::saver::{ExportEvent, ExportPosition, Saved};
 use self::saver::{Previews, Saver};
 use self::sink::Sink;
 use super::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
-use super::outcome::{Change, OperationError, Outcome, succeeded};
+use super::outcome::{OperationError, RecordedChange, TopicsOutcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{PartitionRow, Retries};
 use super::start::{self, outcome_after};
@@ -47,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Report {
     /// The outcome of the first start.
-    pub outcome: Outcome,
+    pub outcome: TopicsOutcome,
     /// `None` if no topic was started.
     pub export: Option<Export>,
 }
@@ -105,7 +105,7 @@ pub async fn start(
     request: &TopicRequest<'_>,
     sink: Box<dyn Sink>,
     cancelled: impl Future<Output = ()>,
-    on_event: &dyn Fn(Event<'_>),
+    on_event: &dyn Fn(ExportEvent<'_>),
 ) -> Result<Report, StartError> {
     let mirror = request.mirror;
     let previews = admin.preview_start(request).await?;
@@ -116,7 +116,7 @@ pub async fn start(
     let before = Before::read(admin, mirror, previews).await?;
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     let outcome = outcome_after(before.previews.values(), request.topics, &outcomes);
-    if !matches!(outcome.change, Some(Change::Started(_))) {
+    if !matches!(outcome.change, Some(RecordedChange::Started(_))) {
         return Ok(Report { outcome, export: None });
     }
 

@@ -1,5 +1,5 @@
 //! The operations on mirrors (KIP-1279). [`admin`] sends single requests; the other modules
-//! combine them into operations, whose result is an [`Outcome`].
+//! combine them into operations, whose result is a [`TopicsOutcome`].
 
 pub mod admin;
 pub mod bootstrap;
@@ -31,27 +31,35 @@ pub mod unmatched;
 use client::Result;
 
 use self::admin::MirrorAdmin;
-use self::outcome::{Change, Outcome};
+use self::outcome::{RecordedChange, TopicsOutcome};
 use self::request::TopicSelector;
-use self::selection::{Scope, Selection};
+use self::selection::{PatternScope, TopicSelection};
 
 /// Pauses the selected topics that are not stopped.
-pub async fn pause(admin: &MirrorAdmin, mirror: &str, topics: &TopicSelector) -> Result<Outcome> {
-    let Selection { names, failures } = select_active(admin, mirror, topics).await?;
-    let mut outcome = Outcome::default();
+pub async fn pause(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &TopicSelector,
+) -> Result<TopicsOutcome> {
+    let TopicSelection { names, failures } = select_active(admin, mirror, topics).await?;
+    let mut outcome = TopicsOutcome::default();
     if !names.is_empty() {
-        outcome = Outcome::of(Change::Paused, &admin.pause(mirror, &names).await?);
+        outcome = TopicsOutcome::of(RecordedChange::Paused, &admin.pause(mirror, &names).await?);
     }
     outcome.failures.splice(..0, failures);
     Ok(outcome)
 }
 
 /// Resumes the selected topics that are not stopped.
-pub async fn resume(admin: &MirrorAdmin, mirror: &str, topics: &TopicSelector) -> Result<Outcome> {
-    let Selection { names, failures } = select_active(admin, mirror, topics).await?;
-    let mut outcome = Outcome::default();
+pub async fn resume(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: &TopicSelector,
+) -> Result<TopicsOutcome> {
+    let TopicSelection { names, failures } = select_active(admin, mirror, topics).await?;
+    let mut outcome = TopicsOutcome::default();
     if !names.is_empty() {
-        outcome = Outcome::of(Change::Resumed, &admin.resume(mirror, &names).await?);
+        outcome = TopicsOutcome::of(RecordedChange::Resumed, &admin.resume(mirror, &names).await?);
     }
     outcome.failures.splice(..0, failures);
     Ok(outcome)
@@ -62,8 +70,8 @@ async fn select_active(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &TopicSelector,
-) -> Result<Selection> {
+) -> Result<TopicSelection> {
     let rows =
         if topics.patterns.is_empty() { Vec::new() } else { admin.describe(Some(mirror)).await? };
-    selection::select(topics, Scope::NotStopped, &rows)
+    selection::select(topics, PatternScope::NotStopped, &rows)
 }

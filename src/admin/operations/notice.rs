@@ -5,14 +5,14 @@
 //! that there may be more than `records`, and times are in the format of RFC 3339.
 
 use mirror::codes;
-use mirror::problem::sentences::Table;
+use mirror::problem::sentences::SentenceTable;
 use mirror::problem::{List, Problem};
 use mirror::standby::verdict::finding::Finding;
 
-use crate::partitions::Partitions;
+use crate::partitions::PartitionsByTopic;
 
 /// The sentences of these codes.
-pub static SENTENCES: Table = Table::new(include_str!("sentences.txt"));
+pub static SENTENCES: SentenceTable = SentenceTable::new(include_str!("sentences.txt"));
 
 codes! {
     /// One of the `notes` or `errors` of a command, or a part of one.
@@ -76,28 +76,32 @@ codes! {
         DrainRefused = "drain-refused",
         DrainInterrupted { activities: List<Notice> } = "drain-interrupted",
         DrainTimedOut { activities: List<Notice> } = "drain-timed-out",
-        SourceBelowMinIsr { partitions: Partitions, cause: Box<Notice> } = "source-below-min-isr",
-        SourceMinIsrDenied { partitions: Partitions } = "source-min-isr-denied",
+        SourceBelowMinIsr { partitions: PartitionsByTopic, cause: Box<Notice> }
+            = "source-below-min-isr",
+        SourceMinIsrDenied { partitions: PartitionsByTopic } = "source-min-isr-denied",
         DrainWaited { period: Box<Notice> } = "drain-waited",
         ForwardedWritesHeld = "forwarded-writes-held",
-        RareWrites { partitions: Partitions } = "rare-writes",
+        RareWrites { partitions: PartitionsByTopic } = "rare-writes",
         WrittenAfterDrain = "written-after-drain",
 
         // What a drain waits for.
         AwaitsFirstResponse = "awaits-first-response",
         AwaitsSource { cause: Box<Problem> } = "awaits-source",
         AwaitsRetry { cause: Box<Problem> } = "awaits-retry",
-        AwaitsMirroring { partitions: Partitions, state: String, cause: Option<Box<Problem>> }
-            = "awaits-mirroring",
-        AwaitsWrites { partitions: Partitions } = "awaits-writes",
-        AwaitsDirectWrites { partitions: Partitions } = "awaits-direct-writes",
-        AwaitsCopy { partitions: Partitions } = "awaits-copy",
-        AwaitsForwarding { partitions: Partitions } = "awaits-forwarding",
-        AwaitsNewPartitions { partitions: Partitions } = "awaits-new-partitions",
-        AwaitsSourceEnds { partitions: Partitions } = "awaits-source-ends",
-        AwaitsSourceFollowers { partitions: Partitions } = "awaits-source-followers",
-        AwaitsNewLeaders { partitions: Partitions } = "awaits-new-leaders",
-        AwaitsTransactions { partitions: Partitions } = "awaits-transactions",
+        AwaitsMirroring {
+            partitions: PartitionsByTopic,
+            state: String,
+            cause: Option<Box<Problem>>
+        } = "awaits-mirroring",
+        AwaitsWrites { partitions: PartitionsByTopic } = "awaits-writes",
+        AwaitsDirectWrites { partitions: PartitionsByTopic } = "awaits-direct-writes",
+        AwaitsCopy { partitions: PartitionsByTopic } = "awaits-copy",
+        AwaitsForwarding { partitions: PartitionsByTopic } = "awaits-forwarding",
+        AwaitsNewPartitions { partitions: PartitionsByTopic } = "awaits-new-partitions",
+        AwaitsSourceEnds { partitions: PartitionsByTopic } = "awaits-source-ends",
+        AwaitsSourceFollowers { partitions: PartitionsByTopic } = "awaits-source-followers",
+        AwaitsNewLeaders { partitions: PartitionsByTopic } = "awaits-new-leaders",
+        AwaitsTransactions { partitions: PartitionsByTopic } = "awaits-transactions",
         AwaitsProducers { producers: List<Notice> } = "awaits-producers",
         DirectProducer { id: Option<i64> } = "direct-producer",
         AwaitsMembers { groups: Vec<String> } = "awaits-members",
@@ -109,7 +113,7 @@ codes! {
         AwaitsOffsetCopy = "awaits-offset-copy",
         AwaitsForwardedWrites = "awaits-forwarded-writes",
         /// `length` is written as for `--quiet-period`.
-        QuietPeriod { length: String, slowest: Option<Partitions> } = "quiet-period",
+        QuietPeriod { length: String, slowest: Option<PartitionsByTopic> } = "quiet-period",
 
         // The report of a stop.
         SourceAlive { time: String } = "source-alive",
@@ -117,11 +121,11 @@ codes! {
         SourceNotChecked { cause: Box<Problem> } = "source-not-checked",
         SourceTooSlow = "source-too-slow",
         SourceStillWritten { topics: Vec<String> } = "source-still-written",
-        SourceLastHeard { partitions: Partitions, when: Box<Notice> } = "source-last-heard",
+        SourceLastHeard { partitions: PartitionsByTopic, when: Box<Notice> } = "source-last-heard",
         /// `partial`: the time of some partitions is not known.
         HeardAt { time: Option<String>, partial: bool } = "heard-at",
         HeardBetween { first: String, last: String } = "heard-between",
-        StoppedBeforeComparison { partitions: Partitions, offsets: i64 }
+        StoppedBeforeComparison { partitions: PartitionsByTopic, offsets: i64 }
             = "stopped-before-comparison",
         ForwardedWritesKept = "forwarded-writes-kept",
         TruncatedEarlier { topic: String, records: i64 } = "truncated-earlier",
@@ -151,8 +155,8 @@ codes! {
         StoppedEarly { topic: String } = "stopped-early",
         StoppedEmpty { topic: String } = "stopped-empty",
         MatchingTopicsUnmirrored { topics: List<String> } = "matching-topics-unmirrored",
-        PartitionsOnlyAtSource { partitions: Partitions } = "partitions-only-at-source",
-        SourceHasOlderRecords { partitions: Partitions } = "source-has-older-records",
+        PartitionsOnlyAtSource { partitions: PartitionsByTopic } = "partitions-only-at-source",
+        SourceHasOlderRecords { partitions: PartitionsByTopic } = "source-has-older-records",
         PartitionHasGaps {
             topic: String,
             partition: i32,
@@ -165,14 +169,14 @@ codes! {
         GapReadersUnknown = "gap-readers-unknown",
         GapPassed = "gap-passed",
         GapNotPassed { groups: Vec<String> } = "gap-not-passed",
-        MoreGaps { partitions: Partitions } = "more-gaps",
+        MoreGaps { partitions: PartitionsByTopic } = "more-gaps",
         MirrorProblem { cause: Box<Problem> } = "mirror-problem",
         TopicProblem { topics: Vec<String>, cause: Box<Problem> } = "topic-problem",
         StoppedTopicProblem { topics: List<String>, cause: Box<Problem> }
             = "stopped-topic-problem",
-        SourcePartitionProblem { partitions: Partitions, cause: Box<Notice> }
+        SourcePartitionProblem { partitions: PartitionsByTopic, cause: Box<Notice> }
             = "source-partition-problem",
-        PartitionProblem { mirror: String, partitions: Partitions, cause: Box<Notice> }
+        PartitionProblem { mirror: String, partitions: PartitionsByTopic, cause: Box<Notice> }
             = "partition-problem",
         PartitionFailed { cause: Box<Problem>, retried: bool } = "partition-failed",
         PartitionState { state: String, cause: Box<Problem> } = "partition-state",

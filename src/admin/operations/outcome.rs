@@ -12,9 +12,9 @@ use super::wait::WaitError;
 
 /// The result of an operation on several topics, each of which may fail by itself.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct TopicsOutcome {
     /// `None` if nothing was changed.
-    pub change: Option<Change>,
+    pub change: Option<RecordedChange>,
     pub failures: Vec<OperationError>,
     /// Advice and warnings for the operator, some of them the server's.
     pub notes: Vec<Note>,
@@ -22,7 +22,7 @@ pub struct Outcome {
 
 /// What the cluster has recorded, and for which topics, sorted by name.
 #[derive(Debug)]
-pub enum Change {
+pub enum RecordedChange {
     Started(Vec<String>),
     /// No topic matches the patterns of a start yet. The mirror discovers later ones.
     PatternsSaved,
@@ -64,15 +64,18 @@ pub enum OperationError {
     WrittenAfterDrain,
 }
 
-impl From<OperationError> for Outcome {
-    fn from(failure: OperationError) -> Outcome {
-        Outcome { failures: vec![failure], ..Outcome::default() }
+impl From<OperationError> for TopicsOutcome {
+    fn from(failure: OperationError) -> TopicsOutcome {
+        TopicsOutcome { failures: vec![failure], ..TopicsOutcome::default() }
     }
 }
 
-impl Outcome {
+impl TopicsOutcome {
     /// Sums up the results of a request that makes `change`.
-    pub fn of(change: fn(Vec<String>) -> Change, topics: &[TopicOutcome]) -> Outcome {
+    pub fn of(
+        change: fn(Vec<String>) -> RecordedChange,
+        topics: &[TopicOutcome],
+    ) -> TopicsOutcome {
         if topics.is_empty() {
             return OperationError::NoTopics.into();
         }
@@ -80,7 +83,7 @@ impl Outcome {
         let mut failed: Vec<_> =
             topics.iter().filter(|topic| topic.failure.is_some()).cloned().collect();
         failed.sort_by(|a, b| a.topic.cmp(&b.topic));
-        Outcome {
+        TopicsOutcome {
             change: (!names.is_empty()).then(|| change(names)),
             failures: failed.into_iter().map(OperationError::Topic).collect(),
             notes: Vec::new(),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use mirror::problem::field::{Field, ITEMS_SHOWN_MAX};
+use mirror::problem::field::{ITEMS_SHOWN_MAX, ProblemField};
 use mirror::problem::sentences::{Show, Style, escape};
 use protocol::ids::TopicPartition;
 use serde::Deserialize;
@@ -11,33 +11,33 @@ use serde_json::{Value, json};
 
 /// Partitions by topic, shown as `orders 0-5, payments 0,2`. Only the text is abbreviated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Partitions(BTreeMap<String, BTreeSet<i32>>);
+pub struct PartitionsByTopic(BTreeMap<String, BTreeSet<i32>>);
 
-impl Partitions {
+impl PartitionsByTopic {
     /// The set, unless it is empty.
     #[must_use]
-    pub fn non_empty(self) -> Option<Partitions> {
+    pub fn non_empty(self) -> Option<PartitionsByTopic> {
         (!self.0.is_empty()).then_some(self)
     }
 }
 
-impl<'a> FromIterator<(&'a str, i32)> for Partitions {
-    fn from_iter<I: IntoIterator<Item = (&'a str, i32)>>(partitions: I) -> Partitions {
+impl<'a> FromIterator<(&'a str, i32)> for PartitionsByTopic {
+    fn from_iter<I: IntoIterator<Item = (&'a str, i32)>>(partitions: I) -> PartitionsByTopic {
         let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         for (topic, partition) in partitions {
             topics.entry(topic.to_owned()).or_default().insert(partition);
         }
-        Partitions(topics)
+        PartitionsByTopic(topics)
     }
 }
 
-impl<'a> FromIterator<&'a TopicPartition> for Partitions {
-    fn from_iter<I: IntoIterator<Item = &'a TopicPartition>>(names: I) -> Partitions {
+impl<'a> FromIterator<&'a TopicPartition> for PartitionsByTopic {
+    fn from_iter<I: IntoIterator<Item = &'a TopicPartition>>(names: I) -> PartitionsByTopic {
         names.into_iter().map(|name| (&*name.topic, name.partition.0)).collect()
     }
 }
 
-impl fmt::Display for Partitions {
+impl fmt::Display for PartitionsByTopic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = self.0.iter().take(ITEMS_SHOWN_MAX);
         let named = named.map(|(topic, indexes)| format!("{} {}", escape(topic), ranges(indexes)));
@@ -49,19 +49,19 @@ impl fmt::Display for Partitions {
     }
 }
 
-impl Show for Partitions {
+impl Show for PartitionsByTopic {
     fn show(&self, _: Style) -> String {
         self.to_string()
     }
 }
 
-impl Field for Partitions {
+impl ProblemField for PartitionsByTopic {
     fn to_json(&self) -> Value {
         json!(self.0)
     }
 
     fn from_json(json: &Value) -> Option<Self> {
-        BTreeMap::deserialize(json).ok().map(Partitions)
+        BTreeMap::deserialize(json).ok().map(PartitionsByTopic)
     }
 }
 

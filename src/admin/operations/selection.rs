@@ -16,14 +16,14 @@ use super::source_status;
 
 /// Topics to act on, and an error for each pattern that matches none.
 #[derive(Debug)]
-pub struct Selection {
+pub struct TopicSelection {
     pub names: Vec<String>,
     pub failures: Vec<OperationError>,
 }
 
 /// Which topics patterns match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum PatternScope {
     /// All of the mirror's.
     All,
     /// Those that are not stopped: a stopped topic can neither be paused nor resumed.
@@ -34,7 +34,11 @@ pub enum Scope {
 ///
 /// # Errors
 /// A pattern is not a valid regular expression.
-pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Result<Selection> {
+pub fn select(
+    topics: &TopicSelector,
+    scope: PatternScope,
+    rows: &[PartitionRow],
+) -> Result<TopicSelection> {
     let mut stopped: BTreeMap<&str, bool> = BTreeMap::new();
     for row in rows {
         *stopped.entry(&row.topic).or_insert(true) &= row.has_left_source();
@@ -46,7 +50,7 @@ pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Re
         let matching: Vec<_> = stopped.iter().filter(|(topic, _)| set.matches(topic)).collect();
         let eligible: Vec<String> = matching
             .iter()
-            .filter(|(_, stopped)| scope == Scope::All || !**stopped)
+            .filter(|(_, stopped)| scope == PatternScope::All || !**stopped)
             .map(|(topic, _)| (**topic).to_owned())
             .collect();
         if matching.is_empty() {
@@ -56,7 +60,7 @@ pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Re
         }
         names.extend(eligible);
     }
-    Ok(Selection { names: names.into_iter().collect(), failures })
+    Ok(TopicSelection { names: names.into_iter().collect(), failures })
 }
 
 /// The names and patterns that match none of the `rows`.
@@ -105,7 +109,8 @@ mod tests {
 
     #[test]
     fn an_invalid_pattern_is_named() {
-        let error = select(&TopicSelector::parse("a("), Scope::All, &[]).unwrap_err().to_string();
+        let error =
+            select(&TopicSelector::parse("a("), PatternScope::All, &[]).unwrap_err().to_string();
         assert!(error.contains("\"a(\""), "{error}");
     }
 }

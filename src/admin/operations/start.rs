@@ -15,14 +15,14 @@ use protocol::error_code::ErrorCode;
 
 use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, start_request};
 use super::note::Note;
-use super::outcome::{Change, OperationError, Outcome, succeeded};
+use super::outcome::{OperationError, RecordedChange, TopicsOutcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::stop::source::rows_now;
 use super::{dialect, rewinds};
 
 /// Whether the previews allow a start.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum StartVerdict {
     Allowed(Vec<TopicOutcome>),
     /// Nothing may be started, because of some of these previews.
     Blocked(Vec<TopicPreview>),
@@ -33,12 +33,12 @@ pub async fn if_allowed(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
-) -> Result<Verdict> {
+) -> Result<StartVerdict> {
     let previews = admin.preview_start(request).await?;
     if is_blocked(&previews, policy) {
-        return Ok(Verdict::Blocked(previews));
+        return Ok(StartVerdict::Blocked(previews));
     }
-    Ok(Verdict::Allowed(admin.start(request, policy).await?))
+    Ok(StartVerdict::Allowed(admin.start(request, policy).await?))
 }
 
 /// Like [`if_allowed`], on any cluster, and with notes for the operator on what is discarded.
@@ -46,7 +46,7 @@ pub async fn run(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
-) -> Result<Outcome> {
+) -> Result<TopicsOutcome> {
     if dialect::is_foreign(admin.client()).await? {
         return Box::pin(without_preview(admin, request, policy)).await;
     }
@@ -80,7 +80,7 @@ async fn without_preview(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     policy: LocalRecordsPolicy,
-) -> Result<Outcome> {
+) -> Result<TopicsOutcome> {
     if start_request(request).to_standard().is_none() {
         return Err(Error::NeedsHeliograph(ApiKey::StartMirroring));
     }
@@ -130,12 +130,15 @@ pub async fn to_be_stopped(
 }
 
 /// Sums up the response to a start of `topics`.
-pub fn outcome(topics: &TopicSelector, outcomes: &[TopicOutcome]) -> Outcome {
+pub fn outcome(topics: &TopicSelector, outcomes: &[TopicOutcome]) -> TopicsOutcome {
     if outcomes.is_empty() {
-        let change = (!topics.patterns.is_empty()).then_some(Change::PatternsSaved);
-        return Outcome { change, ..Outcome::default() };
+        let change = (!topics.patterns.is_empty()).then_some(RecordedChange::PatternsSaved);
+        return TopicsOutcome { change, ..TopicsOutcome::default() };
     }
-    Outcome { notes: notes(outcomes), ..Outcome::of(Change::Started, outcomes) }
+    TopicsOutcome {
+        notes: notes(outcomes),
+        ..TopicsOutcome::of(RecordedChange::Started, outcomes)
+    }
 }
 
 /// Like [`outcome`], and names the groups that the previews of the started topics set back.
@@ -143,7 +146,7 @@ pub fn outcome_after<'a>(
     previews: impl IntoIterator<Item = &'a TopicPreview>,
     topics: &TopicSelector,
     outcomes: &[TopicOutcome],
-) -> Outcome {
+) -> TopicsOutcome {
     let mut outcome = outcome(topics, outcomes);
     let names: BTreeSet<_> = succeeded(outcomes).into_iter().collect();
     let started = previews.into_iter().filter(|one| names.contains(one.outcome.topic.as_str()));

@@ -22,13 +22,13 @@ use protocol::messages::StopMirroringRequest;
 pub use self::discovery::INCLUDE;
 use self::drain::DrainProgress;
 use self::removals::Removals;
-use self::report::Report;
+use self::report::StopSummary;
 use super::admin::{MirrorAdmin, TopicOutcome, stop_request};
 use super::bootstrap::stop_notes;
 use super::description::Description;
 use super::gaps;
 use super::note::Note;
-use super::outcome::{OperationError, Outcome, succeeded};
+use super::outcome::{OperationError, TopicsOutcome, succeeded};
 use super::request::TopicRequest;
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
@@ -43,13 +43,13 @@ const WRITE_WINDOW: Duration = Duration::from_millis(500);
 /// The result of a stop, or of its preview.
 #[derive(Default)]
 pub struct Stopped {
-    pub outcome: Outcome,
+    pub outcome: TopicsOutcome,
     /// Those of the topics that had been stopped before.
     pub earlier: Vec<String>,
     /// Whether any of the topics had not been stopped before.
     pub has_running_topics: bool,
     /// What the topics lack; `None` unless the operation got that far.
-    pub report: Option<Report>,
+    pub report: Option<StopSummary>,
     /// Whether applications would work here; only in a preview.
     pub readiness: Option<Readiness>,
     /// Why a preview has no `readiness`.
@@ -144,7 +144,7 @@ async fn stop(
     }
     gaps::add_groups(admin, &mut description.rows).await;
     keep_gap_reasons(&before, &mut description.rows);
-    let report = Report::new(description, source, removals);
+    let report = StopSummary::new(description, source, removals);
     if is_drained && report.source_has_more() {
         outcome.failures.push(OperationError::WrittenAfterDrain);
     }
@@ -207,7 +207,7 @@ pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> 
     outcome.notes.extend(port_notes.into_iter().map(Note::Port));
     source.compared = source::mirroring(&description.rows);
     gaps::add_groups(admin, &mut description.rows).await;
-    let report = Report::new(description, source, removals);
+    let report = StopSummary::new(description, source, removals);
     let earlier = names.into_iter().filter(|name| !running.contains(*name));
     let earlier = earlier.map(str::to_owned).collect();
     Ok(Stopped {

@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::admin::Admin;
-use client::admin::configs::Resource;
-use client::admin::offsets::{Offsets, by_topic};
+use client::admin::configs::SettingsResource;
+use client::admin::offsets::{OffsetMap, by_topic};
 use client::topic::Topic;
 use futures_util::{StreamExt, stream};
 use net::{Client, IN_FLIGHT_MAX, PEEK_BYTES};
@@ -23,14 +23,14 @@ use protocol::ids::TopicPartition;
 
 pub use self::difference::{Difference, Location, Mismatch};
 pub use self::error::{Error, TopicError};
-pub use self::partition::Findings;
+pub use self::partition::PartitionFindings;
 use self::partition::{Pair, Reporter};
 use self::side::Rate;
 use super::admin::MirrorAdmin;
 use super::outcome::OperationError;
 use super::request::TopicSelector;
 use super::rows::PartitionRow;
-use super::selection::{Scope, select};
+use super::selection::{PatternScope, select};
 use super::source;
 
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,12 +42,12 @@ pub struct Verifier<'a> {
     pub source: &'a Client,
     /// The read limit for each cluster, in MB/s.
     pub rate_mb: u32,
-    pub on_progress: &'a dyn Fn(Progress<'_>),
+    pub on_progress: &'a dyn Fn(VerifyProgress<'_>),
 }
 
 /// Reported a few times a second for each partition that is being compared.
 #[derive(Debug)]
-pub struct Progress<'a> {
+pub struct VerifyProgress<'a> {
     pub partitions_done: usize,
     pub partitions_total: usize,
     pub topic: &'a str,
@@ -67,7 +67,7 @@ pub struct Report {
 /// A partition and what was found out about it.
 pub struct PartitionReport {
     pub row: PartitionRow,
-    pub findings: Result<Findings, Error>,
+    pub findings: Result<PartitionFindings, Error>,
 }
 
 /// A topic in both clusters, or the error that all of its partitions report.
@@ -82,7 +82,7 @@ impl Verifier<'_> {
     ) -> Result<Report, source::Error> {
         source::check_cluster(self.admin, mirror, self.source).await?;
         let mut rows = self.admin.describe(Some(mirror)).await?;
-        let selection = select(topics, Scope::All, &rows)?;
+        let selection = select(topics, PatternScope::All, &rows)?;
         rows.retain(|row| selection.names.contains(&row.topic));
         rows.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
         let mut failures = selection.failures;
@@ -114,8 +114,8 @@ impl Verifier<'_> {
     /// in a mirror any longer.
     pub async fn compare_below(
         &self,
-        ends: &Offsets,
-    ) -> BTreeMap<TopicPartition, Result<Findings, Error>> {
+        ends: &OffsetMap,
+    ) -> BTreeMap<TopicPartition, Result<PartitionFindings, Error>> {
         let topics = by_topic(ends.iter().map(|(id, end)| (id, (id.partition.0, *end))));
         let row = |topic| PartitionRow { topic, ..PartitionRow::default() };
         let (rows, limits): (Vec<_>, Vec<_>) =
@@ -168,11 +168,11 @@ impl Verifier<'_> {
     async fn compare_partitions(
         &self,
         partitions: &[(&PairResult, i32)],
-    ) -> Vec<Result<Findings, Error>> {
+    ) -> Vec<Result<PartitionFindings, Error>> {
         let done = Cell::new(0);
         let compare = async |pair: &Pair, partition| {
             let report = |remaining| {
-                (self.on_progress)(Progress {
+                (self.on_progress)(VerifyProgress {
                     partitions_done: done.get(),
                     partitions_total: partitions.len(),
                     topic: pair.destination.name(),
@@ -231,7 +231,7 @@ fn missing_partitions(rows: &[PartitionRow], source: &Topic) -> Vec<PartitionRep
             let difference = Some(Difference::new(0, Mismatch::MissingPartition));
             missing.push(PartitionReport {
                 row: PartitionRow { partition, ..rows[0].clone() },
-                findings: Ok(Findings { difference, ..Findings::default() }),
+                findings: Ok(PartitionFindings { difference, ..PartitionFindings::default() }),
             });
         }
     }
@@ -240,7 +240,7 @@ fn missing_partitions(rows: &[PartitionRow], source: &Topic) -> Vec<PartitionRep
 
 async fn is_compacted(client: &Client, topic: &str) -> client::Result<bool> {
     let admin = Admin::fail_fast(client.clone()).with_timeout(SETTINGS_TIMEOUT);
-    let settings = admin.settings(&Resource::topic(topic), &[CLEANUP_POLICY]).await?;
+    let settings = admin.settings(&SettingsResource::topic(topic), &[CLEANUP_POLICY]).await?;
     let mut policies = settings.get(CLEANUP_POLICY).into_iter().flat_map(|list| list.split(','));
     Ok(policies.any(|policy| policy.trim() == "compact"))
 }

@@ -23,7 +23,7 @@ use json_comments::CommentSettings;
 use serde_json::Value;
 
 use self::rewrite::rewrite;
-use crate::document::Document;
+use crate::document::SchemaDocument;
 use crate::{Dependency, Error, Incompatibility};
 
 /// The nesting limit of values, in which unions and references count as levels. In a debug build,
@@ -141,7 +141,7 @@ impl AvroSchema {
         encode::encode(self.types(), value).map_err(Error::InvalidValue)
     }
 
-    pub fn decode(&self, data: &[u8]) -> Result<Document, Error> {
+    pub fn decode(&self, data: &[u8]) -> Result<SchemaDocument, Error> {
         decode::decode(self, data).map_err(|reason| {
             Error::InvalidRecord(format!("cannot decode the record as Avro: {reason}"))
         })

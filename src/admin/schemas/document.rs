@@ -15,15 +15,15 @@ const MAX_DEPTH: usize = 128;
 const MAX_QUOTED_CHARS: usize = 80;
 
 #[derive(Clone)]
-pub(crate) enum Document {
+pub(crate) enum SchemaDocument {
     /// A number, a boolean or null, as it was written.
     Literal(String),
     String(String),
-    Array(Vec<Document>),
-    Object(Vec<(String, Document)>),
+    Array(Vec<SchemaDocument>),
+    Object(Vec<(String, SchemaDocument)>),
 }
 
-impl Document {
+impl SchemaDocument {
     pub fn parse(text: &str) -> Result<Self, Error> {
         let raw = serde_json::from_str(text).map_err(|error| Error::InvalidSchema {
             message: format!("the schema is not valid JSON: {error}"),
@@ -129,14 +129,14 @@ impl Document {
     }
 }
 
-impl From<&str> for Document {
+impl From<&str> for SchemaDocument {
     fn from(text: &str) -> Self {
         Self::String(text.to_owned())
     }
 }
 
 /// Writes JSON without whitespace.
-impl Display for Document {
+impl Display for SchemaDocument {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comma = |index| if index == 0 { "" } else { "," };
         match self {

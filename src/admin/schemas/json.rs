@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use self::graph::Graph;
 use self::validate::Validator;
-use crate::document::{Document, shorten};
+use crate::document::{SchemaDocument, shorten};
 use crate::{Dependency, Error, Incompatibility, Policy};
 
 pub(crate) struct JsonSchema {
@@ -32,11 +32,11 @@ pub(crate) struct JsonSchema {
 
 impl JsonSchema {
     pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
-        let mut document = Document::parse(text)?;
+        let mut document = SchemaDocument::parse(text)?;
         let mut documents = vec![("", document.to_value())];
         for dependency in dependencies {
-            let parsed =
-                Document::parse(&dependency.text).map_err(|error| dependency.blame(&error))?;
+            let parsed = SchemaDocument::parse(&dependency.text)
+                .map_err(|error| dependency.blame(&error))?;
             documents.push((&dependency.name, parsed.to_value()));
         }
         let graph = Graph::build(&documents, false).map_err(Error::schema)?;

@@ -24,7 +24,7 @@ use serde_json::Value;
 
 use crate::avro::AvroSchema;
 pub use crate::avro::without_comments;
-use crate::document::Document;
+use crate::document::SchemaDocument;
 pub use crate::header::GuidHeader;
 use crate::json::JsonSchema;
 pub use crate::nearest::NearestTargets;
@@ -215,7 +215,7 @@ impl Schema {
         message: Option<&str>,
         text: &str,
     ) -> Result<Vec<u8>, Error> {
-        let mut document = Document::parse_value(text)?;
+        let mut document = SchemaDocument::parse_value(text)?;
         let value = document.to_value();
         let mut record = self.encode(id, message, &value)?;
         if self.format() == Format::Json {
@@ -261,7 +261,11 @@ impl Schema {
         Ok(self.decode_document(record, find)?.to_string())
     }
 
-    fn decode_document(&self, record: &[u8], find: FindSchema<'_>) -> Result<Document, Error> {
+    fn decode_document(
+        &self,
+        record: &[u8],
+        find: FindSchema<'_>,
+    ) -> Result<SchemaDocument, Error> {
         let (_, data) = split_record(record).ok_or_else(|| {
             Error::InvalidRecord("the record does not begin with a schema id".to_owned())
         })?;
@@ -269,7 +273,7 @@ impl Schema {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(data),
             Parsed::Protobuf(schema) => schema.decode(data, &mut |name| find(name)?.message(name)),
-            Parsed::Json(_) => Document::parse_bytes(data).map_err(not_json),
+            Parsed::Json(_) => SchemaDocument::parse_bytes(data).map_err(not_json),
         }
     }
 

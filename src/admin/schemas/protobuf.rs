@@ -26,8 +26,8 @@ use serde_json::Value;
 use self::display::FindMessage;
 use self::linker::LinkedFile;
 pub use self::linker::protobuf_imports;
-use self::printer::Order;
-use crate::document::Document;
+use self::printer::PrintOrder;
+use crate::document::SchemaDocument;
 use crate::{Dependency, Error, Incompatibility, Spelling};
 
 /// One `.proto` file, with the files that it imports.
@@ -42,13 +42,13 @@ impl ProtobufSchema {
     pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
         let parse = || {
             let mut file = linker::link(text, dependencies)?;
-            let mut identity = printer::print(&file, Order::Declared);
+            let mut identity = printer::print(&file, PrintOrder::Declared);
             let mut text = text.to_owned();
             if linker::descriptor_bytes(&text).is_some() {
                 // A descriptor is stored as text, so that text is what must be valid.
                 let types = file.wording.types;
                 (file, text) = (linker::link(&identity, dependencies)?, identity);
-                identity = printer::print(&file, Order::Declared);
+                identity = printer::print(&file, PrintOrder::Declared);
                 file.wording.types = types;
                 file.wording.is_generated = true;
             } else if text == identity {
@@ -67,7 +67,7 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn normalized_text(&self) -> String {
-        printer::print(&self.file, Order::Sorted)
+        printer::print(&self.file, PrintOrder::Sorted)
     }
 
     pub(crate) fn identity(&self) -> &str {
@@ -99,7 +99,11 @@ impl ProtobufSchema {
         self.file.descriptor.parent_pool().get_message_by_name(full_name)
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8], find: FindMessage<'_>) -> Result<Document, Error> {
+    pub(crate) fn decode(
+        &self,
+        bytes: &[u8],
+        find: FindMessage<'_>,
+    ) -> Result<SchemaDocument, Error> {
         let decode =
             || records::decode(&self.file.descriptor, bytes, find).map_err(Error::InvalidRecord);
         without_panic(decode, Error::InvalidRecord)

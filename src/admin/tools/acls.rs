@@ -12,8 +12,8 @@ use anyhow::{Result, ensure};
 use client::admin::Admin;
 use client::admin::acls::Operation;
 
-use self::binding::{Acls, Entry, PatternType, Resource};
-use self::plan::Action;
+use self::binding::{AclEntry, AclResource, Acls, PatternType};
+use self::plan::AclsAction;
 use crate::{cluster, say};
 
 const EXAMPLES: &str = "\
@@ -127,9 +127,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 /// Runs the tool with this client, whatever the arguments say about the connection.
 pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
     match plan::action(arguments)? {
-        Action::Add(acls) => add(admin, acls).await,
-        Action::Remove(acls) => remove(admin, acls, arguments.force).await,
-        Action::List(filters) => list(admin, &filters, &arguments.principal).await,
+        AclsAction::Add(acls) => add(admin, acls).await,
+        AclsAction::Remove(acls) => remove(admin, acls, arguments.force).await,
+        AclsAction::List(filters) => list(admin, &filters, &arguments.principal).await,
     }
 }
 
@@ -160,7 +160,7 @@ async fn remove(admin: &Admin, acls: Acls, force: bool) -> Result<()> {
     Ok(())
 }
 
-fn confirm(filter: &Resource, entries: &BTreeSet<Entry>) -> Result<bool> {
+fn confirm(filter: &AclResource, entries: &BTreeSet<AclEntry>) -> Result<bool> {
     say(&if entries.is_empty() {
         format!("Remove all ACLs of `{filter}`? (y/n)\n")
     } else {
@@ -172,7 +172,7 @@ fn confirm(filter: &Resource, entries: &BTreeSet<Entry>) -> Result<bool> {
     Ok(reply.trim().eq_ignore_ascii_case("y"))
 }
 
-async fn list(admin: &Admin, filters: &[Resource], principals: &[String]) -> Result<()> {
+async fn list(admin: &Admin, filters: &[AclResource], principals: &[String]) -> Result<()> {
     let mut acls =
         if filters.is_empty() { admin::describe_all(admin).await? } else { Acls::new() };
     for filter in filters {
@@ -188,7 +188,7 @@ async fn list(admin: &Admin, filters: &[Resource], principals: &[String]) -> Res
     Ok(())
 }
 
-fn print(acls: &Acls, is_shown: impl Fn(&Entry) -> bool) {
+fn print(acls: &Acls, is_shown: impl Fn(&AclEntry) -> bool) {
     for (resource, entries) in acls {
         let lines = lines(entries.iter().filter(|entry| is_shown(entry)));
         if !lines.is_empty() {
@@ -197,6 +197,6 @@ fn print(acls: &Acls, is_shown: impl Fn(&Entry) -> bool) {
     }
 }
 
-fn lines<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> String {
+fn lines<'a>(entries: impl IntoIterator<Item = &'a AclEntry>) -> String {
     entries.into_iter().map(|entry| format!("\t{entry}\n")).collect()
 }

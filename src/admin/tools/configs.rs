@@ -16,7 +16,7 @@ use client::admin::Admin;
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use self::entity_names::EntityNames;
-use self::plan::{Action, Entity};
+use self::plan::{ConfigsAction, Entity};
 use crate::{cluster, say};
 
 const EXAMPLES: &str = "\
@@ -144,22 +144,22 @@ pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
     perform(admin, plan::action(arguments)?).await
 }
 
-async fn perform(admin: &Admin, action: Action) -> Result<()> {
+async fn perform(admin: &Admin, action: ConfigsAction) -> Result<()> {
     match action {
-        Action::Alter { entity, add, delete } => {
+        ConfigsAction::Alter { entity, add, delete } => {
             entities::alter(admin, &entity, add, delete).await?;
             say(&altered(entity.kind.plural(), &entity.name));
         }
-        Action::AlterQuotas { parts, add, delete } => {
+        ConfigsAction::AlterQuotas { parts, add, delete } => {
             quotas::alter(admin, &parts, add, delete).await?;
             let (kind, name) = &parts[0];
             say(&altered(kind.plural, name.as_deref().unwrap_or_default()));
         }
-        Action::AlterCredentials { user, add, delete } => {
+        ConfigsAction::AlterCredentials { user, add, delete } => {
             credentials::alter(admin, &user, &add, &delete).await?;
             say(&altered(quotas::USERS.plural, &user));
         }
-        Action::DescribeQuotas { parts } => {
+        ConfigsAction::DescribeQuotas { parts } => {
             say(&quotas::describe(admin, &parts).await?);
             if let [(quotas::USERS, user)] = parts.as_slice()
                 && user.as_deref() != Some("")
@@ -167,10 +167,10 @@ async fn perform(admin: &Admin, action: Action) -> Result<()> {
                 say(&credentials::describe(admin, user.as_deref()).await?);
             }
         }
-        Action::Describe { kind, name: Some(name), all } => {
+        ConfigsAction::Describe { kind, name: Some(name), all } => {
             describe(admin, &Entity { kind, name }, all).await?;
         }
-        Action::Describe { kind, name: None, all } => {
+        ConfigsAction::Describe { kind, name: None, all } => {
             let entities = entities::list(admin, kind).await?;
             if entities.is_empty() {
                 say(&format!("No {} found\n", kind.plural()));

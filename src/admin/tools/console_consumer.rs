@@ -17,11 +17,11 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, value_parser};
 use client::admin::fetch::{FetchOptions, Isolation};
 use client::admin::offsets::OffsetSpec;
-use client::member::{GroupSettings, Member, Subscription};
+use client::member::{ConsumerClient, GroupSettings, Subscription};
 use protocol::ids::TopicPartition;
 
 use self::formatter::Formatter;
-use self::reader::{Reader, ReaderSettings};
+use self::reader::{ConsoleReader, ReaderSettings};
 use crate::cluster::{self, warn};
 use crate::interrupt::Interrupt;
 use crate::properties::{Properties, unsupported};
@@ -158,8 +158,8 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     let admin =
         admin.with_context(|| format!("{} does not respond", arguments.bootstrap_server))??;
     let interrupt = Interrupt::listen(|| {})?;
-    let (member, assignments) = Member::new(admin.clone(), subscription, group);
-    let mut reader = Reader::new(admin, &member, settings, formatter);
+    let (member, assignments) = ConsumerClient::new(admin.clone(), subscription, group);
+    let mut reader = ConsoleReader::new(admin, &member, settings, formatter);
     let outcome = tokio::select! {
         outcome = Box::pin(reader.run(assignments, &interrupt)) => outcome,
         never = Box::pin(member.run()) => match never {},

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use client::producer::Producer;
+use client::producer::ProducerClient;
 use tokio::sync::mpsc;
 
 use self::encoder::SchemaChoices;
@@ -164,7 +164,7 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let interrupt = Interrupt::listen(|| {})?;
     let input = lines::read_stdin(format, settings.record_bytes_max)?;
-    let mut producer = Producer::new(admin, &arguments.topic, settings);
+    let mut producer = ProducerClient::new(admin, &arguments.topic, settings);
     pump(input, &mut producer, &interrupt).await.map_err(|error| {
         let (written, read) = producer.counts();
         anyhow::anyhow!(
@@ -176,7 +176,7 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
 /// Writes until the input ends. What arrives during one round of requests goes into the next.
 async fn pump(
     mut input: mpsc::Receiver<Input>,
-    producer: &mut Producer,
+    producer: &mut ProducerClient,
     interrupt: &Interrupt,
 ) -> Result<ExitCode> {
     let mut outcome = Ok(ExitCode::SUCCESS);

@@ -19,7 +19,7 @@ use protocol::ids::TopicPartition;
 use wording::table::Table;
 use wording::text::printable;
 
-use self::describe::View;
+use self::describe::GroupView;
 use crate::cluster::{self, warn};
 use crate::properties::unsupported;
 use crate::say;
@@ -148,9 +148,9 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
         delete::offsets(&admin, &arguments.group[0], &partitions).await?
     } else {
         let view = match (arguments.members, arguments.state.is_some()) {
-            (true, _) => View::Members,
-            (_, true) => View::State,
-            _ => View::Offsets,
+            (true, _) => GroupView::Members,
+            (_, true) => GroupView::State,
+            _ => GroupView::Offsets,
         };
         describe::print(&admin, &groups, view, arguments.verbose).await
     };

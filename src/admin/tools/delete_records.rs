@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
 use client::admin::leaders::LeaderResponse;
-use client::admin::offsets::{Offsets, by_topic};
+use client::admin::offsets::{OffsetMap, by_topic};
 use client::check_code;
 use futures_util::FutureExt;
 use protocol::ids::TopicPartition;
@@ -77,10 +77,10 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-fn read_offsets(path: &Path) -> Result<Offsets> {
+fn read_offsets(path: &Path) -> Result<OffsetMap> {
     let file: OffsetsFile = serde_json::from_slice(&std::fs::read(path)?)?;
     ensure!(file.version.is_none_or(|version| version == 1), "the version must be 1");
-    let mut offsets = Offsets::new();
+    let mut offsets = OffsetMap::new();
     for Partition { topic, partition, offset } in file.partitions {
         let earlier = offsets.insert(TopicPartition::new(&topic, partition), offset);
         ensure!(earlier.is_none(), "{topic}-{partition} is listed more than once");
@@ -92,7 +92,7 @@ async fn delete(
     admin: &Admin,
     leader: i32,
     partitions: Vec<TopicPartition>,
-    offsets: &Offsets,
+    offsets: &OffsetMap,
 ) -> client::Result<LeaderResponse> {
     let deletions = partitions.iter().map(|id| {
         (id, DeleteRecordsPartition { partition_index: id.partition.0, offset: offsets[id] })

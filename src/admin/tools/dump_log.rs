@@ -12,7 +12,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use self::decoder::Decoder;
+use self::decoder::DumpDecoder;
 use self::segment::SegmentOptions;
 
 const EXAMPLES: &str = "\
@@ -113,11 +113,11 @@ impl<'a> Output<'a> {
 /// Prints all files. Fails only if the output cannot be written.
 fn dump(arguments: &Arguments, output: &mut Output<'_>) -> io::Result<()> {
     let decoders = [
-        (arguments.mirror_state_decoder, Decoder::MirrorStates),
-        (arguments.offsets_decoder, Decoder::Offsets),
-        (arguments.transaction_log_decoder, Decoder::Transactions),
-        (arguments.share_group_state_decoder, Decoder::ShareStates),
-        (arguments.print_data_log, Decoder::Text),
+        (arguments.mirror_state_decoder, DumpDecoder::MirrorStates),
+        (arguments.offsets_decoder, DumpDecoder::Offsets),
+        (arguments.transaction_log_decoder, DumpDecoder::Transactions),
+        (arguments.share_group_state_decoder, DumpDecoder::ShareStates),
+        (arguments.print_data_log, DumpDecoder::Text),
     ];
     let decoder = decoders.into_iter().find_map(|(is_chosen, one)| is_chosen.then_some(one));
     let options = SegmentOptions {
@@ -126,9 +126,9 @@ fn dump(arguments: &Arguments, output: &mut Output<'_>) -> io::Result<()> {
         metadata: !arguments.skip_record_metadata,
     };
     let check = match (arguments.index_sanity_check, arguments.verify_index_only) {
-        (true, _) => indexes::Check::Form,
-        (_, true) => indexes::Check::Log,
-        (false, false) => indexes::Check::LogAndPrint,
+        (true, _) => indexes::IndexCheck::Form,
+        (_, true) => indexes::IndexCheck::Log,
+        (false, false) => indexes::IndexCheck::LogAndPrint,
     };
     for path in &arguments.files {
         writeln!(output.text, "Dumping {}", path.display())?;

@@ -5,11 +5,13 @@ use std::path::Path;
 use anyhow::anyhow;
 use client::text::plural;
 use operations::admin::TopicOutcome;
-use operations::export::{Event, Export, Position, Rollback, StartError, StopFailure, Truncation};
+use operations::export::{
+    Export, ExportEvent, ExportPosition, Rollback, StartError, StopFailure, Truncation,
+};
 use operations::rows::PartitionRow;
 use wording::importance::Verbosity;
 
-use crate::progress::{LINE_PERIOD, Progress};
+use crate::progress::{LINE_PERIOD, StepProgress};
 
 /// The line that says how many records are in an export file.
 pub fn saved_line(records: u64, path: &Path) -> String {
@@ -104,28 +106,30 @@ fn rollback_text(rollback: &Rollback) -> String {
 }
 
 /// Shows the progress of an export on standard error.
-pub struct View {
+pub struct ExportView {
     verbosity: Verbosity,
     partitions: i64,
-    bar: Option<Progress>,
+    bar: Option<StepProgress>,
 }
 
-impl View {
-    pub fn new(verbosity: Verbosity) -> View {
-        View { verbosity, partitions: 0, bar: None }
+impl ExportView {
+    pub fn new(verbosity: Verbosity) -> ExportView {
+        ExportView { verbosity, partitions: 0, bar: None }
     }
 
-    pub fn show(&mut self, event: Event<'_>) {
+    pub fn show(&mut self, event: ExportEvent<'_>) {
         match event {
-            Event::Began { partitions } => {
+            ExportEvent::Began { partitions } => {
                 self.partitions = i64::try_from(partitions).unwrap_or(i64::MAX);
-                self.bar = Some(Progress::on_stderr("saved", LINE_PERIOD, self.verbosity));
+                self.bar = Some(StepProgress::on_stderr("saved", LINE_PERIOD, self.verbosity));
             }
-            Event::Searching(position) => self.update("looking for transactions in", position),
-            Event::Saving { position, records } => {
+            ExportEvent::Searching(position) => {
+                self.update("looking for transactions in", position)
+            }
+            ExportEvent::Saving { position, records } => {
                 self.update(&format!("{records} records;"), position);
             }
-            Event::Ended => {
+            ExportEvent::Ended => {
                 if let Some(bar) = self.bar.take() {
                     bar.finish();
                 }
@@ -133,9 +137,9 @@ impl View {
         }
     }
 
-    fn update(&mut self, prefix: &str, position: Position<'_>) {
+    fn update(&mut self, prefix: &str, position: ExportPosition<'_>) {
         let Some(bar) = &mut self.bar else { return };
-        let Position { partitions_done, topic, partition, offset, end_offset } = position;
+        let ExportPosition { partitions_done, topic, partition, offset, end_offset } = position;
         let text = format!("{prefix} {topic}-{partition}: {offset} of {end_offset}");
         bar.show(i64::try_from(partitions_done).unwrap_or(i64::MAX), self.partitions, &text);
     }

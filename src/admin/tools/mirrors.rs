@@ -35,7 +35,7 @@ use wording::notes::Mode;
 use wording::text::printable;
 
 pub use self::arguments::Arguments;
-use self::plan::{Action, Plan, StartMode, UsageError};
+use self::plan::{MirrorsAction, MirrorsPlan, StartMode, UsageError};
 use self::printout::{Messages, Printout, success};
 use crate::interrupt::{Interrupt, without_signals};
 use crate::layout::fit;
@@ -107,38 +107,42 @@ pub async fn execute(admin: &MirrorAdmin, arguments: &Arguments) -> Result<ExitC
     })
 }
 
-async fn connect_and_perform(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
+async fn connect_and_perform(arguments: &Arguments, plan: &MirrorsPlan) -> Result<Printout> {
     let settings = cluster::read_settings(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(settings.client(&plan.bootstrap.join(",")));
     perform(&admin, arguments, plan).await
 }
 
-async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Result<Printout> {
+async fn perform(
+    admin: &MirrorAdmin,
+    arguments: &Arguments,
+    plan: &MirrorsPlan,
+) -> Result<Printout> {
     let redirect_clients = arguments.redirect_clients;
     let verbosity = arguments.verbosity();
     match &plan.action {
-        Action::Create { mirror, config } => create(admin, mirror, config).await,
-        Action::Start { mirror, topics, exclude, mode } => {
+        MirrorsAction::Create { mirror, config } => create(admin, mirror, config).await,
+        MirrorsAction::Start { mirror, topics, exclude, mode } => {
             let request =
                 TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
             Box::pin(start_topics(admin, &request, mode, arguments.wait, verbosity)).await
         }
-        Action::Stop { mirror, topics, mode } => {
+        MirrorsAction::Stop { mirror, topics, mode } => {
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
             Box::pin(stop::run(admin, &request, *mode, arguments.json, verbosity)).await
         }
-        Action::Pause { mirror, topics } => {
+        MirrorsAction::Pause { mirror, topics } => {
             Ok(Printout::new(mirror, pause(admin, mirror, topics).await?))
         }
-        Action::Resume { mirror, topics } => {
+        MirrorsAction::Resume { mirror, topics } => {
             Ok(Printout::new(mirror, resume(admin, mirror, topics).await?))
         }
-        Action::Recover { mirror, topics } => {
+        MirrorsAction::Recover { mirror, topics } => {
             Box::pin(recover::run(admin, mirror, topics.as_ref())).await
         }
-        Action::Delete { mirror } => delete(admin, mirror).await,
-        Action::List => list::run(admin).await,
-        Action::Describe { mirror, topics } => {
+        MirrorsAction::Delete { mirror } => delete(admin, mirror).await,
+        MirrorsAction::List => list::run(admin).await,
+        MirrorsAction::Describe { mirror, topics } => {
             let filter = Filter {
                 mirror: mirror.as_deref(),
                 topics: topics.as_ref(),
@@ -150,7 +154,7 @@ async fn perform(admin: &MirrorAdmin, arguments: &Arguments, plan: &Plan) -> Res
                 Box::pin(describe::run(admin, filter, arguments.json)).await
             }
         }
-        Action::Verify { mirror, config, topics, rate_mb } => {
+        MirrorsAction::Verify { mirror, config, topics, rate_mb } => {
             let complete = arguments.complete;
             Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, complete, verbosity))
                 .await

@@ -12,7 +12,7 @@ pub const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The progress of one step.
 #[derive(Debug)]
-pub enum Progress {
+pub enum StepProgress {
     /// On a terminal.
     Bar(ProgressBar),
     /// In a file or a pipe.
@@ -26,22 +26,22 @@ pub enum Progress {
     },
 }
 
-impl Progress {
+impl StepProgress {
     /// `label` stands before the bar; lines go to `print`.
-    pub fn new(label: &str, period: Duration, print: fn(&str)) -> Progress {
+    pub fn new(label: &str, period: Duration, print: fn(&str)) -> StepProgress {
         if !std::io::stderr().is_terminal() {
-            return Progress::Lines { period, last: None, print };
+            return StepProgress::Lines { period, last: None, print };
         }
         let template = format!("  {label} {{bar:20}} {{wide_msg}}");
         let style = ProgressStyle::with_template(&template).expect("labels hold no braces");
-        Progress::Bar(ProgressBar::new(1).with_style(style))
+        StepProgress::Bar(ProgressBar::new(1).with_style(style))
     }
 
     /// Progress on standard error. Without a terminal, it is shown only if verbose.
-    pub fn on_stderr(label: &str, period: Duration, verbosity: Verbosity) -> Progress {
+    pub fn on_stderr(label: &str, period: Duration, verbosity: Verbosity) -> StepProgress {
         match verbosity {
-            Verbosity::Normal => Progress::new(label, period, |_| {}),
-            Verbosity::Verbose => Progress::new(label, period, |line| eprint!("{line}")),
+            Verbosity::Normal => StepProgress::new(label, period, |_| {}),
+            Verbosity::Verbose => StepProgress::new(label, period, |line| eprint!("{line}")),
         }
     }
 
@@ -49,12 +49,12 @@ impl Progress {
     pub fn show(&mut self, done: i64, total: i64, text: &str) {
         let total = total.max(1);
         match self {
-            Progress::Bar(bar) => {
+            StepProgress::Bar(bar) => {
                 bar.set_length(u64::try_from(total).unwrap_or(1));
                 bar.set_position(u64::try_from(done.min(total)).unwrap_or(0));
                 bar.set_message(text.to_owned());
             }
-            Progress::Lines { period, last, print } => {
+            StepProgress::Lines { period, last, print } => {
                 if done >= total || last.is_none_or(|last| last.elapsed() >= *period) {
                     *last = Some(Instant::now());
                     print(&format!("  {text}\n"));
@@ -65,7 +65,7 @@ impl Progress {
 
     /// Leaves the bar as it is.
     pub fn finish(self) {
-        if let Progress::Bar(bar) = self {
+        if let StepProgress::Bar(bar) = self {
             bar.abandon();
             // A bar leaves the cursor at the end of its line.
             eprintln!();

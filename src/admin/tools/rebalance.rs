@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use client::admin::Admin;
-use client::admin::configs::Resource;
+use client::admin::configs::SettingsResource;
 use client::admin::offsets::by_topic;
 use client::admin::replicas::{Reassignment, Sizes};
 use client::admin::topics::is_missing;
@@ -24,7 +24,7 @@ use protocol::messages::ElectLeadersRequest;
 use protocol::messages::elect_leaders_request::TopicPartitions;
 
 use self::plan::Layout;
-use self::throttle::Throttle;
+use self::throttle::RebalanceThrottle;
 use self::watch::Watch;
 use crate::cluster::{self, warn};
 use crate::progress::with_spinner;
@@ -101,7 +101,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
         return cancel(&admin).await;
     }
     let drained: BTreeSet<i32> = arguments.drain.iter().copied().collect();
-    let mut throttle = Throttle::new(&admin, arguments.throttle);
+    let mut throttle = RebalanceThrottle::new(&admin, arguments.throttle);
     let mut is_first = true;
     loop {
         let mut scan = with_spinner("reading the cluster", scan(&admin)).await?;
@@ -167,7 +167,7 @@ async fn carry_out(
     admin: &Admin,
     scan: &ClusterScan,
     moves: &[Reassignment],
-    throttle: &mut Throttle<'_>,
+    throttle: &mut RebalanceThrottle<'_>,
 ) -> Result<()> {
     let mut watch = Watch::new(admin, &scan.sizes, scan.running.iter().chain(moves));
     let running = scan.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
@@ -201,7 +201,7 @@ async fn cancel(admin: &Admin) -> Result<()> {
         admin.reassign(&targets, false).await.context("cannot cancel a move")?;
     }
     say(&format!("Cancelled {}.\n", plural(running.len(), "reassignment")));
-    Throttle::new(admin, None).remove().await
+    RebalanceThrottle::new(admin, None).remove().await
 }
 
 async fn scan(admin: &Admin) -> Result<ClusterScan> {
@@ -254,8 +254,9 @@ async fn internal_factors(admin: &Admin, layout: &Layout) -> Result<BTreeMap<Str
         return Ok(factors);
     }
     for broker in layout.racks.keys() {
-        let settings =
-            admin.settings(&Resource::broker(*broker), &FACTOR_SETTINGS.map(|(_, key)| key)).await;
+        let settings = admin
+            .settings(&SettingsResource::broker(*broker), &FACTOR_SETTINGS.map(|(_, key)| key))
+            .await;
         let settings =
             settings.context("cannot read the replication factors of internal topics")?;
         for (topic, key) in FACTOR_SETTINGS {

@@ -101,7 +101,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "create")]
     exclude_internal: bool,
     #[command(flatten)]
-    report: describe::Report,
+    report: describe::TopicsReport,
     #[arg(long, hide = true, value_parser = unsupported("use kafka-configs --delete-config"))]
     delete_config: Option<String>,
     #[arg(long, hide = true, value_parser = unsupported("give a broker with --bootstrap-server"))]

@@ -8,7 +8,7 @@ use wording::importance::Verbosity;
 
 use crate::cluster::warn;
 use crate::interrupt::Interrupt;
-use crate::progress::Progress;
+use crate::progress::StepProgress;
 
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ pub fn with_verbosity(
 ) -> WaitOptions<WaitStatus> {
     let mut progress = None;
     interruptible(timeout, move |status: WaitStatus| {
-        let begin = || Progress::on_stderr(label, LINE_PERIOD, verbosity);
+        let begin = || StepProgress::on_stderr(label, LINE_PERIOD, verbosity);
         let [done, total] =
             [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
         progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));

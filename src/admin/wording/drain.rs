@@ -2,7 +2,7 @@
 
 use mirror::problem::List;
 use operations::notice::Notice;
-use operations::partitions::Partitions;
+use operations::partitions::PartitionsByTopic;
 use operations::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
 
 /// Completes "Waiting for".
@@ -30,11 +30,11 @@ pub fn activity(activity: &Activity) -> Notice {
 pub(crate) fn quiet_period(period: &QuietPeriod) -> Notice {
     Notice::QuietPeriod {
         length: humantime::format_duration(period.length).to_string(),
-        slowest: period.slowest.iter().collect::<Partitions>().non_empty(),
+        slowest: period.slowest.iter().collect::<PartitionsByTopic>().non_empty(),
     }
 }
 
-fn of_partitions(activity: PartitionActivity, partitions: Partitions) -> Notice {
+fn of_partitions(activity: PartitionActivity, partitions: PartitionsByTopic) -> Notice {
     match activity {
         PartitionActivity::NotMirroring { state, reason } => {
             Notice::AwaitsMirroring { partitions, state, cause: reason.map(Box::new) }

@@ -1,7 +1,7 @@
 //! Names the partitions that are below their minimum ISR at the source.
 
 use operations::notice::Notice;
-use operations::partitions::Partitions;
+use operations::partitions::PartitionsByTopic;
 use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
 /// Why these partitions cannot be drained. A missing permission is named first.
@@ -22,7 +22,7 @@ pub fn warning(all: &[SourcePartitionStatus]) -> Option<Notice> {
 fn select(
     all: &[SourcePartitionStatus],
     is_selected: fn(&SourcePartitionStatus) -> bool,
-) -> Partitions {
+) -> PartitionsByTopic {
     let selected = all.iter().filter(|status| is_selected(status));
     selected.map(|status| (status.topic_name.as_str(), status.partition_index)).collect()
 }

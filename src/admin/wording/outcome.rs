@@ -2,7 +2,7 @@
 
 use mirror::problem::{Clusters, List};
 use operations::notice::Notice;
-use operations::outcome::{Change, OperationError, Outcome};
+use operations::outcome::{OperationError, RecordedChange, TopicsOutcome};
 use operations::wait::WaitError;
 
 use crate::line::printed;
@@ -10,25 +10,25 @@ use crate::{drain, min_isr, start};
 
 /// A line about the change in the words of KIP-1279's tool, down to "topic(s)", because
 /// scripts may match them. Empty if there was no change.
-pub fn text(outcome: &Outcome, mirror: &str) -> String {
+pub fn text(outcome: &TopicsOutcome, mirror: &str) -> String {
     let (verb, noun, names) = match &outcome.change {
         None => return String::new(),
-        Some(Change::PatternsSaved) => {
+        Some(RecordedChange::PatternsSaved) => {
             return format!(
                 "No matching topics found yet. Patterns saved to mirror {mirror} for \
                  auto-discovery.\n"
             );
         }
-        Some(Change::Started(names)) => ("Started", "mirror topic(s)", names),
-        Some(Change::Stopped(names)) => ("Stopped mirroring for", "topic(s)", names),
-        Some(Change::Paused(names)) => ("Paused mirroring for", "topic(s)", names),
-        Some(Change::Resumed(names)) => ("Resumed mirroring for", "topic(s)", names),
+        Some(RecordedChange::Started(names)) => ("Started", "mirror topic(s)", names),
+        Some(RecordedChange::Stopped(names)) => ("Stopped mirroring for", "topic(s)", names),
+        Some(RecordedChange::Paused(names)) => ("Paused mirroring for", "topic(s)", names),
+        Some(RecordedChange::Resumed(names)) => ("Resumed mirroring for", "topic(s)", names),
     };
     format!("{verb} {} {noun} in mirror {mirror}: [{}]\n", names.len(), names.join(", "))
 }
 
 /// The failures as a terminal shows them.
-pub fn failure_lines(outcome: &Outcome, mirror: &str, clusters: Clusters) -> Vec<String> {
+pub fn failure_lines(outcome: &TopicsOutcome, mirror: &str, clusters: Clusters) -> Vec<String> {
     printed(&failures(&outcome.failures, mirror), clusters)
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use operations::admin::TopicOutcome;
     use operations::request::TopicSelector;
     use operations::rows::{PartitionRow, row};
-    use operations::selection::{Scope, select};
+    use operations::selection::{PatternScope, select};
     use operations::start;
     use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 
@@ -123,7 +123,7 @@ mod tests {
             "Started 2 mirror topic(s) in mirror m: [orders-eu, orders-us]\n"
         );
         assert_eq!(
-            text(&Outcome::of(Change::Stopped, &outcomes[..1]), "m"),
+            text(&TopicsOutcome::of(RecordedChange::Stopped, &outcomes[..1]), "m"),
             "Stopped mirroring for 1 topic(s) in mirror m: [orders-us]\n"
         );
     }
@@ -132,13 +132,13 @@ mod tests {
     fn failed_topics_have_a_line_each_and_fail_the_command() {
         let outcomes =
             [outcome("b", Some("no")), outcome("a", None), outcome("aa", Some("never"))];
-        let result = Outcome::of(Change::Stopped, &outcomes);
+        let result = TopicsOutcome::of(RecordedChange::Stopped, &outcomes);
         assert_eq!(text(&result, "m"), "Stopped mirroring for 1 topic(s) in mirror m: [a]\n");
         assert_eq!(
             failure_lines(&result, "m", Clusters::MIRROR),
             ["Topic aa failed: never", "Topic b failed: no"]
         );
-        assert_eq!(Outcome::of(Change::Stopped, &[]).failures.len(), 1);
+        assert_eq!(TopicsOutcome::of(RecordedChange::Stopped, &[]).failures.len(), 1);
     }
 
     #[test]
@@ -155,10 +155,10 @@ mod tests {
         let rows = [row("new-1", 0, 0), row("new-1", 1, 0), row("new-2", 0, 0), stopped];
         let select =
             |list: &str, scope| select(&TopicSelector::parse(list), scope, &rows).unwrap();
-        assert_eq!(select("new-.*,x", Scope::NotStopped).names, ["new-1", "new-2", "x"]);
-        assert_eq!(select(".*", Scope::NotStopped).names, ["new-1", "new-2"]);
-        assert_eq!(select(".*", Scope::All).names, ["new-1", "new-2", "old-1"]);
-        let none = select("old.*,y.*", Scope::NotStopped);
+        assert_eq!(select("new-.*,x", PatternScope::NotStopped).names, ["new-1", "new-2", "x"]);
+        assert_eq!(select(".*", PatternScope::NotStopped).names, ["new-1", "new-2"]);
+        assert_eq!(select(".*", PatternScope::All).names, ["new-1", "new-2", "old-1"]);
+        let none = select("old.*,y.*", PatternScope::NotStopped);
         assert_eq!(none.names, [""; 0]);
         assert_eq!(
             printed(&failures(&none.failures, "m"), Clusters::MIRROR),

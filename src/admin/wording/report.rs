@@ -8,10 +8,10 @@ use mirror::problem::{List, Problem};
 use mirror::sync_step::SyncStep;
 use operations::count::Count;
 use operations::notice::Notice;
-use operations::partitions::Partitions;
+use operations::partitions::PartitionsByTopic;
 use operations::rows::PartitionRow;
 use operations::stop::removals::Removals;
-use operations::stop::report::{Loss, Report, aborted_producers, past_copy};
+use operations::stop::report::{Loss, StopSummary, aborted_producers, past_copy};
 use operations::stop::source::is_timeout;
 
 use crate::text::partitions_of;
@@ -19,7 +19,7 @@ use crate::timestamp::utc;
 use crate::{gaps, min_isr, problems, standby, syncs};
 
 /// A header, and a row per partition with the end of its copy.
-pub fn table(report: &Report) -> Vec<[String; 5]> {
+pub fn table(report: &StopSummary) -> Vec<[String; 5]> {
     let cells = |loss: &Loss| {
         let last_offset = match loss.copied_end() {
             None => "?".to_owned(),
@@ -40,7 +40,7 @@ pub fn table(report: &Report) -> Vec<[String; 5]> {
 }
 
 /// A sentence per topic for a dry run.
-pub fn forecast(report: &Report) -> Vec<String> {
+pub fn forecast(report: &StopSummary) -> Vec<String> {
     let lines = report.topics().map(|(topic, records, _)| {
         let records = match records {
             Count::Unknown => "an unknown number of records".to_owned(),
@@ -52,7 +52,7 @@ pub fn forecast(report: &Report) -> Vec<String> {
 }
 
 /// How current the figures are, the aborted transactions, and where consumers resume.
-pub fn details(report: &Report) -> Vec<Notice> {
+pub fn details(report: &StopSummary) -> Vec<Notice> {
     let mut details = source_details(report);
     details.extend(uncompared(report));
     details.extend(standby::forwarded_writes(report));
@@ -69,7 +69,7 @@ pub fn details(report: &Report) -> Vec<Notice> {
 }
 
 /// Whether the source has responded, and when it last did for the other partitions.
-fn source_details(report: &Report) -> Vec<Notice> {
+fn source_details(report: &StopSummary) -> Vec<Notice> {
     let mut details = Vec::new();
     let status = &report.source.status;
     let is_slow = report.source.is_unconfirmed;
@@ -94,11 +94,14 @@ fn rows_of(losses: &[Loss]) -> impl Iterator<Item = &PartitionRow> {
     losses.iter().filter_map(|loss| loss.row.as_ref())
 }
 
-fn partitions_of_losses<'a>(losses: impl Iterator<Item = &'a Loss>) -> Option<Partitions> {
-    losses.map(|loss| (loss.topic.as_str(), loss.partition)).collect::<Partitions>().non_empty()
+fn partitions_of_losses<'a>(losses: impl Iterator<Item = &'a Loss>) -> Option<PartitionsByTopic> {
+    losses
+        .map(|loss| (loss.topic.as_str(), loss.partition))
+        .collect::<PartitionsByTopic>()
+        .non_empty()
 }
 
-fn uncompared(report: &Report) -> Option<Notice> {
+fn uncompared(report: &StopSummary) -> Option<Notice> {
     let rows = report.description.rows.iter().filter(|row| past_copy(row, &report.source) > 0);
     let rows: Vec<&PartitionRow> = rows.collect();
     let offsets = rows.iter().map(|row| past_copy(row, &report.source)).sum();
@@ -106,7 +109,7 @@ fn uncompared(report: &Report) -> Option<Notice> {
     Some(Notice::StoppedBeforeComparison { partitions, offsets })
 }
 
-fn rewinds(report: &Report) -> Option<Notice> {
+fn rewinds(report: &StopSummary) -> Option<Notice> {
     let rewinds = report.losses.iter().filter_map(|loss| {
         let partition = loss.partition;
         let offset = loss.rewind_offset()?;
@@ -115,7 +118,7 @@ fn rewinds(report: &Report) -> Option<Notice> {
     Some(Notice::OffsetsReused { rewinds: List::abbreviated(rewinds).non_empty()? })
 }
 
-fn aborted_transactions(report: &Report, topic: &str, losses: &[Loss]) -> Option<Notice> {
+fn aborted_transactions(report: &StopSummary, topic: &str, losses: &[Loss]) -> Option<Notice> {
     let mut ids = BTreeSet::new();
     for row in rows_of(losses) {
         ids.extend(report.removals.producers(row).chain(aborted_producers(row).iter().copied()));
@@ -128,7 +131,7 @@ fn aborted_transactions(report: &Report, topic: &str, losses: &[Loss]) -> Option
 }
 
 /// A warning for each topic that has records past its retention.
-fn expiry_warnings(report: &Report) -> impl Iterator<Item = Notice> {
+fn expiry_warnings(report: &StopSummary) -> impl Iterator<Item = Notice> {
     report.topics().filter_map(|(topic, _, losses)| {
         let expired: Count = rows_of(losses).map(|row| report.removals.expired(row)).sum();
         let (records @ 1.., minimum) = expired.bound() else { return None };
@@ -142,7 +145,7 @@ fn expiry_warnings(report: &Report) -> impl Iterator<Item = Notice> {
 }
 
 /// A warning for each stopped topic that is known to lack records.
-pub fn loss_warnings(report: &Report) -> Vec<Notice> {
+pub fn loss_warnings(report: &StopSummary) -> Vec<Notice> {
     let warnings = report.topics().filter_map(|(topic, lost, losses)| {
         let lacking = losses.iter().filter(|loss| loss.uncopied != Count::Exact(0));
         let early = lacking.flat_map(|loss| &loss.row).any(|row| row.destination.copy_incomplete);
@@ -159,7 +162,7 @@ pub fn loss_warnings(report: &Report) -> Vec<Notice> {
 }
 
 /// Everything else that the operator may have to act on.
-pub fn warnings(report: &Report) -> Vec<Notice> {
+pub fn warnings(report: &StopSummary) -> Vec<Notice> {
     let rows = &report.description.rows;
     // Forwarded writes make the source grow too. A dry run's check names the direct ones.
     let forwarding = rows.iter().filter(|row| row.forwarding.is_some());

@@ -7,7 +7,7 @@ use mirror::standby::verdict::direct_writers;
 use operations::count::Count;
 use operations::notice::Notice;
 use operations::rows::PartitionRow;
-use operations::stop::report::Report;
+use operations::stop::report::StopSummary;
 
 use crate::importance::{Remark, of_problem};
 use crate::text::places_of;
@@ -38,7 +38,7 @@ pub(crate) fn backfills(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
 }
 
 /// Says that a stop which may lack records still has the forwarded ones.
-pub(crate) fn forwarded_writes(report: &Report) -> Option<Notice> {
+pub(crate) fn forwarded_writes(report: &StopSummary) -> Option<Notice> {
     report.description.rows.first()?.mirror_status.protection.as_ref()?.forwarding.as_ref()?;
     let may_lack_records = report.losses.iter().any(|loss| loss.uncopied != Count::Exact(0));
     may_lack_records.then_some(Notice::ForwardedWritesKept)

@@ -1,14 +1,14 @@
 //! Tests the codes of the brokers and the tools.
 
-use mirror::problem::field::Field;
+use mirror::problem::field::ProblemField;
 use mirror::problem::{Clusters, Item, Problem};
 use operations::notice::Notice;
-use operations::partitions::Partitions;
+use operations::partitions::PartitionsByTopic;
 use serde_json::{Value, json};
 
 #[test]
 fn notice_has_typed_fields_and_the_words_of_its_tool() {
-    let partitions: Partitions = [("a", 0), ("a", 1), ("b\n", 3)].into_iter().collect();
+    let partitions: PartitionsByTopic = [("a", 0), ("a", 1), ("b\n", 3)].into_iter().collect();
     let notice = Notice::AwaitsSourceEnds { partitions };
     assert_eq!(json!(notice)["fields"], json!({"partitions": {"a": [0, 1], "b\n": [3]}}));
     assert!(notice.text(Clusters::STANDBY).ends_with(r"Kafka did not report: a 0-1, b\n 3"));

@@ -4,7 +4,7 @@ use std::borrow::{Borrow, Cow};
 use std::fmt::Display;
 
 use mirror::problem::{escape, quote};
-use operations::partitions::Partitions;
+use operations::partitions::PartitionsByTopic;
 use operations::rows::PartitionRow;
 use protocol::ids::TopicPartition;
 
@@ -27,7 +27,7 @@ pub fn some_phrases(phrases: &[impl Borrow<str>]) -> String {
 }
 
 /// The partitions of these rows.
-pub(crate) fn partitions_of(rows: &[&PartitionRow]) -> Partitions {
+pub(crate) fn partitions_of(rows: &[&PartitionRow]) -> PartitionsByTopic {
     rows.iter().map(|row| (row.topic.as_str(), row.partition)).collect()
 }
 
@@ -38,7 +38,7 @@ pub fn places_of(rows: &[&PartitionRow]) -> String {
 
 /// Like [`places_of`], for the names of partitions.
 pub fn partition_list(partitions: &[TopicPartition]) -> String {
-    partitions.iter().collect::<Partitions>().to_string()
+    partitions.iter().collect::<PartitionsByTopic>().to_string()
 }
 
 /// Escapes a whole text, but keeps its lines. This is the last defence of a terminal: a name must

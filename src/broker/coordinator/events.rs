@@ -6,7 +6,7 @@ use protocol::ids::TopicPartition;
 
 /// Something that explains what clients have seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum CoordinatorEvent {
     /// A group has to rebalance, or has one more reason to.
     RebalanceCause {
         /// The group.
@@ -47,7 +47,7 @@ pub struct MemberAssignment {
 
 /// The events that the actor has not taken yet.
 #[derive(Debug, Default)]
-pub struct Events(Option<Vec<Event>>);
+pub struct Events(Option<Vec<CoordinatorEvent>>);
 
 impl Events {
     /// Collects events from now on.
@@ -56,7 +56,7 @@ impl Events {
     }
 
     /// Removes and returns the events, oldest first.
-    pub fn take(&mut self) -> Vec<Event> {
+    pub fn take(&mut self) -> Vec<CoordinatorEvent> {
         self.0.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
@@ -64,7 +64,7 @@ impl Events {
         self.0.is_some()
     }
 
-    pub(crate) fn add(&mut self, event: impl FnOnce() -> Event) {
+    pub(crate) fn add(&mut self, event: impl FnOnce() -> CoordinatorEvent) {
         if let Some(events) = &mut self.0 {
             events.push(event());
         }

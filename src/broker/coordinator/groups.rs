@@ -40,7 +40,8 @@ use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
 use crate::events::Events;
 use crate::machine::{
-    CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
+    CoordinatorEffect, CoordinatorRecord, EffectToken, Effects, Machine, RequestId,
+    UnreadableRecord,
 };
 use crate::standby::CallResult;
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
@@ -51,14 +52,14 @@ pub use commands::{
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
 pub use disruption::STREAMS_ASSIGNOR;
-use group::{Group, GroupState, Member};
+use group::{ClassicMember, Group, GroupState};
 pub use listing::GroupFilter;
 pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
 use observers::Observers;
 use offset_store::OffsetStore;
-use offsets::Commit;
+use offsets::PendingCommit;
 pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
@@ -160,11 +161,11 @@ enum Pending {
     /// the group could come back with that member.
     EmptyGeneration { leave: Option<LeaveReply> },
     /// A static member returned under a new id, and nothing else changed.
-    StaticMember { group_id: String, old: Box<Member>, new_id: String, reply: JoinReply },
+    StaticMember { group_id: String, old: Box<ClassicMember>, new_id: String, reply: JoinReply },
     /// The changes of a modern group.
     Journal { group_id: String },
     /// Committed offsets.
-    Offsets { group_id: String, to: RequestId, commit: Commit },
+    Offsets { group_id: String, to: RequestId, commit: PendingCommit },
     /// The end of a transaction.
     Marker { to: RequestId, producer_id: ProducerId, end: TransactionEnd },
     /// Tombstones of offsets and groups.
@@ -204,9 +205,9 @@ pub struct GroupMachine {
     metadata: Box<dyn ClusterMetadata>,
     groups: Groups,
     offsets: OffsetStore,
-    standby: standby::StandbyState,
+    standby: standby::GroupsStandby,
     observers: Observers,
-    pending: BTreeMap<Token, Pending>,
+    pending: BTreeMap<EffectToken, Pending>,
     last_token: u64,
 }
 
@@ -270,11 +271,11 @@ struct Context<'a> {
     mirrored: &'a dyn MirroredPartitions,
     metadata: &'a dyn ClusterMetadata,
     offsets: &'a mut OffsetStore,
-    pending: &'a mut BTreeMap<Token, Pending>,
+    pending: &'a mut BTreeMap<EffectToken, Pending>,
     last_token: &'a mut u64,
     observers: &'a mut Observers,
     has_reported_cause: bool,
-    out: Vec<Effect<GroupResponse, GroupTimer>>,
+    out: Vec<CoordinatorEffect<GroupResponse, GroupTimer>>,
 }
 
 impl Context<'_> {
@@ -283,22 +284,22 @@ impl Context<'_> {
         (0..i64::from(pause_ms)).contains(&self.now.0.saturating_sub(since.0))
     }
 
-    fn append(&mut self, records: Vec<CoordinatorRecord>, pending: Pending) -> Token {
+    fn append(&mut self, records: Vec<CoordinatorRecord>, pending: Pending) -> EffectToken {
         let token = self.begin_append(pending);
-        self.out.push(Effect::Append { records, token });
+        self.out.push(CoordinatorEffect::Append { records, token });
         token
     }
 
-    fn begin_append(&mut self, pending: Pending) -> Token {
+    fn begin_append(&mut self, pending: Pending) -> EffectToken {
         *self.last_token += 1;
-        let token = Token(*self.last_token);
+        let token = EffectToken(*self.last_token);
         self.pending.insert(token, pending);
         token
     }
 
     /// Responds to a LeaveGroup. If it emptied the group, waits until that generation is appended.
     fn reply_to_leave(&mut self, reply: LeaveReply, last_token_before: u64) {
-        let newest = Token(*self.last_token);
+        let newest = EffectToken(*self.last_token);
         match self.pending.get_mut(&newest) {
             Some(Pending::EmptyGeneration { leave }) if newest.0 > last_token_before => {
                 *leave = Some(reply);
@@ -308,15 +309,15 @@ impl Context<'_> {
     }
 
     fn reply(&mut self, to: RequestId, response: GroupResponse) {
-        self.out.push(Effect::Reply { to, response });
+        self.out.push(CoordinatorEffect::Reply { to, response });
     }
 
     fn set_timer(&mut self, timer: GroupTimer, after_ms: i32) {
-        self.out.push(Effect::SetTimer { timer, after_ms: after_ms.max(0) });
+        self.out.push(CoordinatorEffect::SetTimer { timer, after_ms: after_ms.max(0) });
     }
 
     fn cancel_timer(&mut self, timer: GroupTimer) {
-        self.out.push(Effect::CancelTimer { timer });
+        self.out.push(CoordinatorEffect::CancelTimer { timer });
     }
 }
 
@@ -334,7 +335,7 @@ impl GroupMachine {
             metadata,
             groups: Groups::default(),
             offsets: OffsetStore::default(),
-            standby: standby::StandbyState::default(),
+            standby: standby::GroupsStandby::default(),
             observers: Observers::default(),
             pending: BTreeMap::new(),
             last_token: 0,
@@ -420,14 +421,14 @@ impl Machine for GroupMachine {
         }
     }
 
-    fn needs_sync(&self, token: Token) -> bool {
+    fn needs_sync(&self, token: EffectToken) -> bool {
         self.standby.needs_sync(token)
     }
 
     fn on_appended(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         let Some(pending) = self.pending.remove(&token) else { return Vec::new() };
@@ -440,7 +441,7 @@ impl Machine for GroupMachine {
     fn on_standby_result(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: CallResult,
     ) -> Effects<Self> {
         standby::on_result(self, now, token, &result)

@@ -18,20 +18,21 @@
 //!    for one), with acks = all, and calls [`Machine::on_appended`] when the batch is committed,
 //!    that is below the high watermark, or has failed. Several appends may be pending; they are
 //!    made and reported in the given order.
-//! 4. runs the timers: [`Effect::SetTimer`] replaces one with the same name, and
+//! 4. runs the timers: [`CoordinatorEffect::SetTimer`] replaces one with the same name, and
 //!    [`Machine::on_timer`] reports that it fired. A timer that fires late, after `CancelTimer`,
 //!    does no harm.
-//! 5. sends the markers of an [`Effect::WriteMarkers`] to the leaders of their partitions until
-//!    each is written or no longer needed, and then calls [`Machine::on_markers_written`].
-//!    Likewise, it reports the result of an [`Effect::Standby`] to
-//!    [`Machine::on_standby_result`].
+//! 5. sends the markers of a [`CoordinatorEffect::WriteMarkers`] to the leaders of their
+//!    partitions until each is written or no longer needed, and then calls
+//!    [`Machine::on_markers_written`]. Likewise, it reports the result of a
+//!    [`CoordinatorEffect::Standby`] to [`Machine::on_standby_result`].
 //! 6. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!
 //! A reply is sent only after the records it depends on are committed. While leading, a machine
 //! applies its own records in `on_appended`; `replay` is only for loading. Producers'
 //! transactions reach the partition only through its machine, markers included
-//! ([`Effect::AppendTransactional`]), so that it sees everything in the order of the log.
+//! ([`CoordinatorEffect::AppendTransactional`]), so that it sees everything in the order of the
+//! log.
 
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
@@ -51,8 +52,8 @@ pub use groups::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,
 };
 pub use machine::{
-    CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, TransactionalAppend,
-    TransactionalProducer, UnreadableRecord,
+    CoordinatorEffect, CoordinatorRecord, EffectToken, Machine, Markers, RequestId,
+    TransactionalAppend, TransactionalProducer, UnreadableRecord,
 };
 pub use mirror_state::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 pub use partition_for::partition_for;

@@ -18,7 +18,7 @@ pub struct RequestId(pub u64);
 
 /// Identifies an append, a write of markers or a call. Assigned by the machine, counting from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct EffectToken(pub u64);
 
 /// One record of the internal topic: `int16` type or version, then the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,20 +51,20 @@ pub enum TransactionalAppend {
 
 /// One action for the actor.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect<Response, Timer> {
+pub enum CoordinatorEffect<Response, Timer> {
     /// Append these records as one batch, and report under this token when it is committed.
     Append {
         /// Never empty.
         records: Vec<CoordinatorRecord>,
         /// Identifies the append in the report.
-        token: Token,
+        token: EffectToken,
     },
     /// Like [`Effect::Append`], and in order with it. The log may refuse a fenced producer.
     AppendTransactional {
         /// What to append.
         append: TransactionalAppend,
         /// Identifies the append in the report.
-        token: Token,
+        token: EffectToken,
     },
     /// Respond to a request.
     Reply {
@@ -91,14 +91,14 @@ pub enum Effect<Response, Timer> {
         /// What to write, and where.
         markers: Markers,
         /// Identifies them in the report.
-        token: Token,
+        token: EffectToken,
     },
     /// Call the source of a standby, and report the result under this token.
     Standby {
         /// What to do.
         call: Box<standby::Call>,
         /// Identifies the call in the report.
-        token: Token,
+        token: EffectToken,
     },
 }
 
@@ -118,7 +118,7 @@ pub struct Markers {
 }
 
 /// The effects of a machine.
-pub type Effects<M> = Vec<Effect<<M as Machine>::Response, <M as Machine>::Timer>>;
+pub type Effects<M> = Vec<CoordinatorEffect<<M as Machine>::Response, <M as Machine>::Timer>>;
 
 /// A record of the internal topic that this machine cannot read. The actor logs it and continues
 /// with the next, so that one bad record does not cost the partition its other keys.
@@ -187,7 +187,7 @@ pub trait Machine: Sized {
     ) -> Effects<Self>;
 
     /// Whether the leader syncs an append to its disk before it reports it.
-    fn needs_sync(&self, _token: Token) -> bool {
+    fn needs_sync(&self, _token: EffectToken) -> bool {
         false
     }
 
@@ -195,20 +195,20 @@ pub trait Machine: Sized {
     fn on_appended(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self>;
 
-    /// Called when the markers of an [`Effect::WriteMarkers`] are written.
-    fn on_markers_written(&mut self, _now: TimestampMs, _token: Token) -> Effects<Self> {
+    /// Called when the markers of a [`CoordinatorEffect::WriteMarkers`] are written.
+    fn on_markers_written(&mut self, _now: TimestampMs, _token: EffectToken) -> Effects<Self> {
         Vec::new()
     }
 
-    /// Called with the result of an [`Effect::Standby`].
+    /// Called with the result of a [`CoordinatorEffect::Standby`].
     fn on_standby_result(
         &mut self,
         _now: TimestampMs,
-        _token: Token,
+        _token: EffectToken,
         _result: standby::CallResult,
     ) -> Effects<Self> {
         Vec::new()

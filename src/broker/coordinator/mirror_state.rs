@@ -30,12 +30,14 @@ use protocol::messages::{
 };
 use uuid::Uuid;
 
-use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
+use crate::machine::{
+    CoordinatorEffect, EffectToken, Effects, Machine, RequestId, UnreadableRecord, client_code,
+};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 
 pub use records::MirrorStateRecord;
 pub use rows::{LiveRows, RowKey};
-use rows::{Row, Rows};
+use rows::{StateRow, StateRows};
 
 /// The state byte that leaves the stored state unchanged.
 const LEAVE_STATE: i8 = 16;
@@ -76,7 +78,7 @@ pub enum MirrorStateTimer {}
 /// An append in progress.
 #[derive(Clone, Debug, PartialEq)]
 enum Pending {
-    Write { rows: Vec<(RowKey, Row)> },
+    Write { rows: Vec<(RowKey, StateRow)> },
     Forget { topics: BTreeMap<Uuid, LiveRows>, to: RequestId },
 }
 
@@ -85,15 +87,15 @@ enum Pending {
 struct WaitingWrite {
     response: WriteMirrorStatesResponse,
     /// Which partitions of the response wait for which append: topic and partition positions.
-    places: Vec<(Token, usize, usize)>,
+    places: Vec<(EffectToken, usize, usize)>,
 }
 
 /// The machine behind one partition of `__mirror_state`.
 #[derive(Debug, Default)]
 pub struct MirrorStateMachine {
-    rows: Rows,
-    in_flight: BTreeMap<RowKey, (Token, Row)>,
-    pending: BTreeMap<Token, Pending>,
+    rows: StateRows,
+    in_flight: BTreeMap<RowKey, (EffectToken, StateRow)>,
+    pending: BTreeMap<EffectToken, Pending>,
     waiting: BTreeMap<RequestId, WaitingWrite>,
     last_token: u64,
 }
@@ -117,14 +119,14 @@ impl MirrorStateMachine {
         self.rows.len() == 0
     }
 
-    fn next_token(&mut self) -> Token {
+    fn next_token(&mut self) -> EffectToken {
         self.last_token += 1;
-        Token(self.last_token)
+        EffectToken(self.last_token)
     }
 
     fn on_write(&mut self, to: RequestId, request: &WriteMirrorStatesRequest) -> Effects<Self> {
         let token = self.next_token();
-        let mut accepted: Vec<(RowKey, Row)> = Vec::new();
+        let mut accepted: Vec<(RowKey, StateRow)> = Vec::new();
         let mut places = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for (at_topic, topic) in request.topics.iter().enumerate() {
@@ -170,7 +172,7 @@ impl MirrorStateMachine {
             })
             .collect();
         self.pending.insert(token, Pending::Write { rows: accepted });
-        vec![Effect::Append { records, token }]
+        vec![CoordinatorEffect::Append { records, token }]
     }
 
     fn decide(
@@ -178,7 +180,7 @@ impl MirrorStateMachine {
         mirror: &str,
         topic: &WriteMirrorStateTopic,
         partition: &WriteMirrorStatePartition,
-        token: Token,
+        token: EffectToken,
     ) -> Decision {
         if !rows::is_state(partition.state) || mirror.len() > KEY_STRING_BYTES_MAX {
             return Decision::Refuse(ErrorCode::InvalidRequest);
@@ -249,7 +251,7 @@ impl MirrorStateMachine {
 
     fn on_forget(&mut self, to: RequestId, topics: BTreeMap<Uuid, LiveRows>) -> Effects<Self> {
         // A row in flight replaces the stored one, and reaches the log before the tombstones.
-        let mut newest: BTreeMap<&RowKey, &Row> = self.rows.by_id().iter().collect();
+        let mut newest: BTreeMap<&RowKey, &StateRow> = self.rows.by_id().iter().collect();
         newest.extend(self.in_flight.iter().map(|(key, (_, row))| (key, row)));
         let records: Vec<_> = newest
             .into_iter()
@@ -261,10 +263,14 @@ impl MirrorStateMachine {
         }
         let token = self.next_token();
         self.pending.insert(token, Pending::Forget { topics, to });
-        vec![Effect::Append { records, token }]
+        vec![CoordinatorEffect::Append { records, token }]
     }
 
-    fn finish_write(&mut self, token: Token, result: Result<(), ErrorCode>) -> Effects<Self> {
+    fn finish_write(
+        &mut self,
+        token: EffectToken,
+        result: Result<(), ErrorCode>,
+    ) -> Effects<Self> {
         let code = result.err().map_or(ErrorCode::None, client_code);
         let mut done = Vec::new();
         for (to, waiting) in &mut self.waiting {
@@ -287,9 +293,9 @@ impl MirrorStateMachine {
 
 /// What to do with one written row.
 enum Decision {
-    Accept(RowKey, Row),
+    Accept(RowKey, StateRow),
     /// The same row is already stored, or in flight in this append.
-    Repeat(Option<Token>),
+    Repeat(Option<EffectToken>),
     Refuse(ErrorCode),
 }
 
@@ -325,7 +331,7 @@ impl Machine for MirrorStateMachine {
     fn on_appended(
         &mut self,
         _now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         match self.pending.remove(&token) {
@@ -377,11 +383,11 @@ impl Machine for MirrorStateMachine {
 fn reply(
     to: RequestId,
     response: MirrorStateResponse,
-) -> Effect<MirrorStateResponse, MirrorStateTimer> {
-    Effect::Reply { to, response }
+) -> CoordinatorEffect<MirrorStateResponse, MirrorStateTimer> {
+    CoordinatorEffect::Reply { to, response }
 }
 
-fn read_result(partition: i32, row: Option<&Row>) -> ReadMirrorStatePartitionResult {
+fn read_result(partition: i32, row: Option<&StateRow>) -> ReadMirrorStatePartitionResult {
     let unknown = ReadMirrorStatePartitionResult {
         partition_index: partition,
         last_mirror_epoch: -1,

@@ -20,9 +20,13 @@ use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use crate::groups::MirroredPartitions;
-use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
+use crate::machine::{
+    CoordinatorEffect, EffectToken, Effects, Machine, RequestId, UnreadableRecord, client_code,
+};
 use crate::{CoordinatorRecord, partition_for};
-pub use partition::{Change, Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareTotals};
+pub use partition::{
+    Demand, LogBatch, RENEW, ShareChange, ShareLimits, SharePartition, ShareTotals,
+};
 pub use protocol::messages::read_share_group_state_request::EpochStart;
 pub use protocol::messages::share_snapshot_value::StateBatch;
 use stored::Stored;
@@ -104,7 +108,7 @@ pub const NO_STATE: ErrorCode = ErrorCode::InvalidRequest;
 
 /// What to do with the state of one share partition.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Operation {
+pub enum ShareOperation {
     /// Creates or resets the state.
     Initialize {
         /// The new state epoch, or −1 to raise the current one.
@@ -138,14 +142,14 @@ pub enum Operation {
     Delete,
 }
 
-impl Operation {
+impl ShareOperation {
     /// The operation for a partition of an InitializeShareGroupState request.
-    pub fn initialize(requested: &PartitionData) -> Operation {
+    pub fn initialize(requested: &PartitionData) -> ShareOperation {
         let &PartitionData { state_epoch, start_offset, .. } = requested;
         if requested.is_copy {
-            Operation::Copy { state_epoch, start_offset, is_raised: requested.is_raised }
+            ShareOperation::Copy { state_epoch, start_offset, is_raised: requested.is_raised }
         } else {
-            Operation::Initialize { state_epoch, start_offset }
+            ShareOperation::Initialize { state_epoch, start_offset }
         }
     }
 }
@@ -154,7 +158,7 @@ impl Operation {
 #[derive(Clone, Debug)]
 pub enum ShareStateCommand {
     /// An operation on one share partition.
-    One(ShareKey, Operation),
+    One(ShareKey, ShareOperation),
     /// Removes the state of deleted topics.
     Forget(BTreeSet<Uuid>),
     /// Writes a snapshot of every state, so that the earlier records can be deleted. Fails with
@@ -175,8 +179,8 @@ pub struct ShareMachine {
     mirrored: Option<Box<dyn MirroredPartitions>>,
     states: BTreeMap<ShareKey, Stored>,
     /// The operations on a key run one at a time. The first in each queue is being appended.
-    queues: BTreeMap<ShareKey, VecDeque<(RequestId, Operation)>>,
-    appends: BTreeMap<Token, (ShareKey, CoordinatorRecord)>,
+    queues: BTreeMap<ShareKey, VecDeque<(RequestId, ShareOperation)>>,
+    appends: BTreeMap<EffectToken, (ShareKey, CoordinatorRecord)>,
     last_token: u64,
     /// How many operations each request still waits for.
     requests: BTreeMap<RequestId, usize>,
@@ -216,8 +220,9 @@ impl ShareMachine {
             {
                 Ok(Some(record)) => {
                     self.last_token += 1;
-                    let token = Token(self.last_token);
-                    effects.push(Effect::Append { records: vec![record.clone()], token });
+                    let token = EffectToken(self.last_token);
+                    effects
+                        .push(CoordinatorEffect::Append { records: vec![record.clone()], token });
                     self.appends.insert(token, (key, record));
                     return;
                 }
@@ -234,7 +239,7 @@ impl ShareMachine {
         &mut self,
         key: &ShareKey,
         result: Result<(), ErrorCode>,
-    ) -> Option<Effect<ShareResult, ()>> {
+    ) -> Option<CoordinatorEffect<ShareResult, ()>> {
         let (to, _) = self.queues.get_mut(key)?.pop_front()?;
         let remaining_operations = self.requests.remove(&to)? - 1;
         if remaining_operations > 0 && result.is_ok() {
@@ -243,7 +248,7 @@ impl ShareMachine {
         }
         let response =
             result.map(|()| self.states.get(key).map_or_else(ShareState::none, Stored::state));
-        Some(Effect::Reply { to, response })
+        Some(CoordinatorEffect::Reply { to, response })
     }
 }
 
@@ -270,21 +275,24 @@ impl Machine for ShareMachine {
             ShareStateCommand::One(key, operation) => (vec![key], operation),
             ShareStateCommand::Forget(topics) => {
                 let keys = self.keys().filter(|key| topics.contains(&key.topic_id));
-                (keys.cloned().collect(), Operation::Delete)
+                (keys.cloned().collect(), ShareOperation::Delete)
             }
             ShareStateCommand::Snapshot { log_records }
                 if self.snapshots_would_shorten(log_records) =>
             {
                 // A read without a leader epoch changes nothing, but writes a snapshot.
-                let read = Operation::Read { leader_epoch: -1, epoch_starts: Vec::new() };
+                let read = ShareOperation::Read { leader_epoch: -1, epoch_starts: Vec::new() };
                 (self.keys().cloned().collect(), read)
             }
             ShareStateCommand::Snapshot { .. } => {
-                return vec![Effect::Reply { to, response: Err(ErrorCode::OffsetNotAvailable) }];
+                return vec![CoordinatorEffect::Reply {
+                    to,
+                    response: Err(ErrorCode::OffsetNotAvailable),
+                }];
             }
         };
         if keys.is_empty() {
-            return vec![Effect::Reply { to, response: Ok(ShareState::default()) }];
+            return vec![CoordinatorEffect::Reply { to, response: Ok(ShareState::default()) }];
         }
         self.requests.insert(to, keys.len());
         let mut effects = Vec::new();
@@ -301,7 +309,7 @@ impl Machine for ShareMachine {
     fn on_appended(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         let Some((key, record)) = self.appends.remove(&token) else { return Vec::new() };
@@ -320,7 +328,9 @@ impl Machine for ShareMachine {
 
     fn on_resigned(&mut self) -> Effects<Self> {
         let waiting = std::mem::take(&mut self.requests).into_keys();
-        waiting.map(|to| Effect::Reply { to, response: Err(ErrorCode::NotCoordinator) }).collect()
+        waiting
+            .map(|to| CoordinatorEffect::Reply { to, response: Err(ErrorCode::NotCoordinator) })
+            .collect()
     }
 }
 

@@ -25,15 +25,17 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 
-use crate::events::{Event, Events};
-use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
+use crate::events::{CoordinatorEvent, Events};
+use crate::machine::{
+    CoordinatorEffect, EffectToken, Effects, Machine, RequestId, UnreadableRecord, client_code,
+};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 use crate::standby::CallResult;
 
 pub use crate::producer::Producer;
 pub use command::{ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse};
 pub use listing::{TransactionFilter, unknown_states};
-use transaction::{Phase, RequestAction, Transaction};
+use transaction::{RequestAction, Transaction, TransactionPhase};
 
 /// How long requests are held before they get CONCURRENT_TRANSACTIONS.
 const HOLD_MS: i32 = 500;
@@ -95,9 +97,9 @@ pub struct TransactionMachine {
     transactions: BTreeMap<String, Transaction>,
     transitions: BTreeMap<String, Transition>,
     /// The ids in each awaited append.
-    appends: BTreeMap<Token, Vec<String>>,
+    appends: BTreeMap<EffectToken, Vec<String>>,
     /// The ids whose markers are being written, or that have a call.
-    tasks: BTreeMap<Token, String>,
+    tasks: BTreeMap<EffectToken, String>,
     standby: standby::Calls,
     held: BTreeMap<String, VecDeque<(RequestId, ProducerRequest)>>,
     last_token: u64,
@@ -225,7 +227,7 @@ impl TransactionMachine {
             Some(is_lost) => is_lost,
             None => partitions.iter().any(|at| self.metadata.is_read_only(at)),
         };
-        transaction.phase == Phase::Ongoing
+        transaction.phase == TransactionPhase::Ongoing
             && (has_moved() || self.truncations(transaction) > transaction.mirror_truncations)
     }
 
@@ -235,8 +237,10 @@ impl TransactionMachine {
 
     /// Aborts an open transaction without its producer's consent, in a new epoch.
     fn abort(&mut self, now: TimestampMs, id: &str) {
-        let Some(open) =
-            self.transactions.get(id).filter(|transaction| transaction.phase == Phase::Ongoing)
+        let Some(open) = self
+            .transactions
+            .get(id)
+            .filter(|transaction| transaction.phase == TransactionPhase::Ongoing)
         else {
             return;
         };
@@ -277,10 +281,10 @@ impl TransactionMachine {
         self.transitions.insert(id.to_owned(), Transition { next: Some(next), to });
     }
 
-    fn append(&mut self, id: &str, state: &Transaction) -> Token {
+    fn append(&mut self, id: &str, state: &Transaction) -> EffectToken {
         let token = self.next_token();
         let records = vec![records::record(id, state, self.metadata.transaction_version())];
-        self.effects.push(Effect::Append { records, token });
+        self.effects.push(CoordinatorEffect::Append { records, token });
         token
     }
 
@@ -294,8 +298,8 @@ impl TransactionMachine {
         }
         let phase = next.phase;
         let timeout_ms = next.timeout_ms;
-        if let Phase::Prepare(end) = phase {
-            self.events.add(|| Event::TransactionOutcome {
+        if let TransactionPhase::Prepare(end) = phase {
+            self.events.add(|| CoordinatorEvent::TransactionOutcome {
                 transactional_id: id.to_owned(),
                 end,
                 is_requested: transition.to.is_some(),
@@ -304,17 +308,19 @@ impl TransactionMachine {
         }
         let is_overtaken = self.is_overtaken_by_mirror(&next);
         let before = self.transactions.insert(id.to_owned(), next);
-        let was_open = before.is_some_and(|before| before.phase == Phase::Ongoing);
+        let was_open = before.is_some_and(|before| before.phase == TransactionPhase::Ongoing);
         match phase {
-            Phase::Ongoing if is_overtaken => self.abort(now, id),
-            Phase::Ongoing if !was_open => {
+            TransactionPhase::Ongoing if is_overtaken => self.abort(now, id),
+            TransactionPhase::Ongoing if !was_open => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), timeout_ms);
             }
-            Phase::AwaitingSource | Phase::Prepare(_) => {
+            TransactionPhase::AwaitingSource | TransactionPhase::Prepare(_) => {
                 self.cancel_timer(TransactionTimer::Abort(id.to_owned()));
                 self.proceed(id);
             }
-            Phase::Empty | Phase::Ongoing | Phase::Complete(_) => {}
+            TransactionPhase::Empty
+            | TransactionPhase::Ongoing
+            | TransactionPhase::Complete(_) => {}
         }
         self.run_held(now, id);
     }
@@ -324,10 +330,10 @@ impl TransactionMachine {
         let next = transition.next.as_ref().map(|transaction| transaction.phase);
         match (transition.to, from, next) {
             (Some(to), _, _) => self.reply(to, TransactionResponse::Refused(code)),
-            (None, Some(Phase::AwaitingSource), _) => {
+            (None, Some(TransactionPhase::AwaitingSource), _) => {
                 standby::decide_later(self, id);
             }
-            (None, Some(Phase::Ongoing), Some(Phase::Prepare(_))) => {
+            (None, Some(TransactionPhase::Ongoing), Some(TransactionPhase::Prepare(_))) => {
                 self.set_timer(TransactionTimer::Abort(id.to_owned()), ABORT_RETRY_MS);
             }
             // The client repeats its request, and the next check removes an expired id.
@@ -354,7 +360,7 @@ impl TransactionMachine {
             );
             let token = self.next_token();
             self.tasks.insert(token, id.to_owned());
-            self.effects.push(Effect::WriteMarkers { markers, token });
+            self.effects.push(CoordinatorEffect::WriteMarkers { markers, token });
         }
     }
 
@@ -370,27 +376,27 @@ impl TransactionMachine {
         }
         let token = self.next_token();
         let records = ids.iter().map(|id| records::tombstone(id)).collect();
-        self.effects.push(Effect::Append { records, token });
+        self.effects.push(CoordinatorEffect::Append { records, token });
         let removal = |id: &String| (id.clone(), Transition { next: None, to: None });
         self.transitions.extend(ids.iter().map(removal));
         self.appends.insert(token, ids);
     }
 
-    fn next_token(&mut self) -> Token {
+    fn next_token(&mut self) -> EffectToken {
         self.last_token += 1;
-        Token(self.last_token)
+        EffectToken(self.last_token)
     }
 
     fn reply(&mut self, to: RequestId, response: TransactionResponse) {
-        self.effects.push(Effect::Reply { to, response });
+        self.effects.push(CoordinatorEffect::Reply { to, response });
     }
 
     fn set_timer(&mut self, timer: TransactionTimer, after_ms: i32) {
-        self.effects.push(Effect::SetTimer { timer, after_ms });
+        self.effects.push(CoordinatorEffect::SetTimer { timer, after_ms });
     }
 
     fn cancel_timer(&mut self, timer: TransactionTimer) {
-        self.effects.push(Effect::CancelTimer { timer });
+        self.effects.push(CoordinatorEffect::CancelTimer { timer });
     }
 }
 
@@ -416,9 +422,13 @@ impl Machine for TransactionMachine {
         });
         for (id, phase, time_left_ms) in unfinished.collect::<Vec<_>>() {
             match phase {
-                Phase::Ongoing => self.set_timer(TransactionTimer::Abort(id), time_left_ms),
-                Phase::AwaitingSource | Phase::Prepare(_) => self.proceed(&id),
-                Phase::Empty | Phase::Complete(_) => {}
+                TransactionPhase::Ongoing => {
+                    self.set_timer(TransactionTimer::Abort(id), time_left_ms)
+                }
+                TransactionPhase::AwaitingSource | TransactionPhase::Prepare(_) => {
+                    self.proceed(&id)
+                }
+                TransactionPhase::Empty | TransactionPhase::Complete(_) => {}
             }
         }
         std::mem::take(&mut self.effects)
@@ -437,7 +447,9 @@ impl Machine for TransactionMachine {
             TransactionCommand::Verify { transactional_id, producer, partitions } => {
                 let response = match self.transactions.get(&transactional_id) {
                     Some(known) if known.standby.involves_source() => {
-                        TransactionResponse::Standby(standby::StandbyResponse::OldProtocol)
+                        TransactionResponse::Standby(
+                            standby::TransactionStandbyResponse::OldProtocol,
+                        )
                     }
                     Some(known) => known.verify(producer, partitions),
                     None => TransactionResponse::Refused(ErrorCode::InvalidProducerIdMapping),
@@ -475,7 +487,7 @@ impl Machine for TransactionMachine {
     fn on_appended(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         for id in self.appends.remove(&token).unwrap_or_default() {
@@ -488,7 +500,7 @@ impl Machine for TransactionMachine {
         std::mem::take(&mut self.effects)
     }
 
-    fn on_markers_written(&mut self, now: TimestampMs, token: Token) -> Effects<Self> {
+    fn on_markers_written(&mut self, now: TimestampMs, token: EffectToken) -> Effects<Self> {
         if let Some(id) = self.tasks.remove(&token)
             && let Some(next) =
                 self.transactions.get(&id).and_then(|transaction| transaction.completed(now))
@@ -503,7 +515,7 @@ impl Machine for TransactionMachine {
     fn on_standby_result(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: CallResult,
     ) -> Effects<Self> {
         standby::on_result(self, now, token, result);
@@ -532,6 +544,6 @@ impl Machine for TransactionMachine {
         let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
         let calling = std::mem::take(&mut self.standby).into_requests();
         let waiting = writing.chain(held).chain(calling);
-        waiting.map(|to| Effect::Reply { to, response: response() }).collect()
+        waiting.map(|to| CoordinatorEffect::Reply { to, response: response() }).collect()
     }
 }

@@ -229,7 +229,7 @@ pub enum WriteAccess {
 }
 
 /// The new state and the effects to carry out, in order.
-pub type Outcome = (PartitionMirror, Vec<MirrorEffect>);
+pub type TransitionOutcome = (PartitionMirror, Vec<MirrorEffect>);
 
 /// Handles one event; returns the new state and the effects to carry out, in order.
 ///
@@ -239,7 +239,7 @@ pub fn next(
     state: &PartitionMirror,
     event: MirrorEvent,
     now: TimestampMs,
-) -> Result<Outcome, Error> {
+) -> Result<TransitionOutcome, Error> {
     // Only a leader has effects under way, so no other event can reach a follower.
     if *state == PartitionMirror::Following && !matches!(event, MirrorEvent::Leadership(_)) {
         return Err(Error::NotLeading { event: event.name() });
@@ -256,7 +256,7 @@ impl PartitionMirror {
     /// that would change something. With `keeps_local_records`, the machine first counts the
     /// records that would be removed. `is_copy` is for a partition that was already mirroring.
     #[must_use]
-    pub fn preview(lead: Lead, is_copy: bool) -> Outcome {
+    pub fn preview(lead: Lead, is_copy: bool) -> TransitionOutcome {
         let row = StoredState::unknown().moved_to(MirroringState::Preparing);
         preparing::enter(Context::new(lead, StoredState { has_diverged: is_copy, ..row }))
     }
@@ -395,7 +395,7 @@ impl PartitionMirror {
 }
 
 /// Ignores an event that is late or changes nothing.
-fn keep(state: PartitionMirror) -> Outcome {
+fn keep(state: PartitionMirror) -> TransitionOutcome {
     (state, Vec::new())
 }
 
@@ -404,7 +404,7 @@ fn dispatch(
     state: PartitionMirror,
     event: MirrorEvent,
     now: TimestampMs,
-) -> Result<Outcome, Error> {
+) -> Result<TransitionOutcome, Error> {
     use MirrorEvent::{Fetch, Leadership, Log, Source, StepFailed, Stop, Store, TimerFired};
     use PartitionMirror::{
         EpochFencing, Failed, Following, Loading, Mirroring, Paused, Pausing, Preparing, Stopped,
@@ -474,7 +474,7 @@ fn dispatch(
     })
 }
 
-fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> Outcome {
+fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> TransitionOutcome {
     match state {
         PartitionMirror::Loading { lead, attempt } => {
             (PartitionMirror::Loading { lead, attempt }, vec![MirrorEffect::ReadState])

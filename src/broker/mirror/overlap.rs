@@ -10,7 +10,7 @@ use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use protocol::record::Record;
 
-pub use search::{Conclusion, Probe, Sample, Search};
+pub use search::{Conclusion, OverlapSearch, Probe, ProbeSample};
 
 /// What a part of two logs shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

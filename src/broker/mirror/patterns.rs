@@ -14,7 +14,7 @@ use regex_syntax::hir::translate::TranslatorBuilder;
 use regex_syntax::hir::{Hir, Look};
 
 use crate::{java_regex, names};
-use cache::Cache;
+use cache::PatternCache;
 pub use memo::Memo;
 
 /// Limits on a set of patterns: for its text, its character classes, and its compiled form.
@@ -168,11 +168,11 @@ pub fn is_everything(pattern: &str) -> bool {
 }
 
 fn compile_once(patterns: &[&str]) -> Result<Regex, Error> {
-    if let Some(regex) = Cache::lock().get(patterns) {
+    if let Some(regex) = PatternCache::lock().get(patterns) {
         return Ok(regex);
     }
     let regex = run_slow(|| compile(patterns))?;
-    Cache::lock().insert(patterns, &regex);
+    PatternCache::lock().insert(patterns, &regex);
     Ok(regex)
 }
 

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use protocol::ids::NodeId;
 
 pub use self::codes::{Item, Problem, SENTENCES};
-pub(crate) use self::field::Field;
+pub(crate) use self::field::ProblemField;
 pub use self::field::{List, UnknownCode};
 pub use self::sentences::{Clusters, escape, quote};
 pub use self::subject::Subject;

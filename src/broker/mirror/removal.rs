@@ -98,7 +98,7 @@ pub struct AbortedPart {
 
 /// A COMMIT marker of the same producer in another partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Commit {
+pub struct CommitMarker {
     /// The marker's producer epoch.
     pub epoch: ProducerEpoch,
     /// When the source wrote it.
@@ -116,7 +116,7 @@ pub enum Certainty {
     Certain,
 }
 
-impl Commit {
+impl CommitMarker {
     /// Whether this commits the transaction that `part` belongs to.
     ///
     /// With `transaction.version` 2, each transaction has an epoch of its own, and its markers the
@@ -185,7 +185,7 @@ mod tests {
         for (epoch, time, batch, expected) in cases {
             let last_batch = batch.map(|(epoch, time)| (ProducerEpoch(epoch), TimestampMs(time)));
             let commit =
-                Commit { epoch: ProducerEpoch(epoch), time: TimestampMs(time), last_batch };
+                CommitMarker { epoch: ProducerEpoch(epoch), time: TimestampMs(time), last_batch };
             assert_eq!(commit.ends(&part), expected, "{commit:?}");
         }
     }

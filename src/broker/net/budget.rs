@@ -21,7 +21,7 @@ const OVERDRAFTS_MAX: usize = 2;
 
 /// Whose account it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Owner {
+pub enum BudgetOwner {
     /// This process.
     Process,
     /// The callers from one address that have not authenticated.
@@ -49,16 +49,16 @@ struct Ledger {
     /// The sum of `held`, in which no account counts for more than `total`.
     used: usize,
     /// Only accounts that hold something.
-    held: BTreeMap<Owner, usize>,
+    held: BTreeMap<BudgetOwner, usize>,
     /// Only accounts with waiters: their number, and the permit of the first in line.
-    queues: BTreeMap<Owner, (usize, Arc<Semaphore>)>,
+    queues: BTreeMap<BudgetOwner, (usize, Arc<Semaphore>)>,
 }
 
 /// One owner's access to a budget. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Account {
     budget: Arc<Shared>,
-    owner: Owner,
+    owner: BudgetOwner,
 }
 
 /// An amount that is charged to an account until this is dropped.
@@ -86,23 +86,23 @@ impl Budget {
     }
 
     /// The account of `owner`. It takes no space while it holds nothing.
-    pub fn account(&self, owner: Owner) -> Account {
+    pub fn account(&self, owner: BudgetOwner) -> Account {
         Account { budget: Arc::clone(&self.0), owner }
     }
 }
 
 impl Ledger {
-    fn held(&self, owner: &Owner) -> usize {
+    fn held(&self, owner: &BudgetOwner) -> usize {
         self.held.get(owner).copied().unwrap_or(0)
     }
 
-    fn room(&self, owner: &Owner) -> usize {
+    fn room(&self, owner: &BudgetOwner) -> usize {
         let own = self.held(owner).min(self.total);
         let others = self.used - own;
         (self.total - own).saturating_sub(others - others / 3)
     }
 
-    fn replace(&mut self, owner: &Owner, old: usize, new: usize) {
+    fn replace(&mut self, owner: &BudgetOwner, old: usize, new: usize) {
         let held = self.held.entry(owner.clone()).or_default();
         self.used -= self.total.min(*held);
         *held = *held - old + new;
@@ -116,7 +116,7 @@ impl Ledger {
 impl Account {
     /// Has no limit: for peers that are trusted.
     pub fn unlimited() -> Account {
-        Budget::new(usize::MAX).account(Owner::Process)
+        Budget::new(usize::MAX).account(BudgetOwner::Process)
     }
 
     /// A grant of nothing, which can grow.
@@ -142,7 +142,7 @@ impl Account {
     }
 
     /// Whose it is.
-    pub fn owner(&self) -> &Owner {
+    pub fn owner(&self) -> &BudgetOwner {
         &self.owner
     }
 
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     fn account(budget: &Budget, number: u8) -> Account {
-        budget.account(Owner::Address([10, 0, 0, number].into()))
+        budget.account(BudgetOwner::Address([10, 0, 0, number].into()))
     }
 
     async fn take(account: &Account, amount: usize) -> Grant {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::budget::Owner;
+use crate::budget::BudgetOwner;
 
 /// Each account has its own queue, and only the head of each queue competes for a permit.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub struct FairSemaphore {
 }
 
 /// The queues of the accounts that have waiters.
-type Queues = Arc<Mutex<BTreeMap<Owner, Queue>>>;
+type Queues = Arc<Mutex<BTreeMap<BudgetOwner, Queue>>>;
 
 #[derive(Debug)]
 struct Queue {
@@ -29,7 +29,7 @@ struct Queue {
 #[derive(Debug)]
 struct Waiter {
     queues: Queues,
-    owner: Owner,
+    owner: BudgetOwner,
 }
 
 /// A permit whose holder stays at the head of its queue. The account cannot get a second permit
@@ -48,12 +48,12 @@ impl FairSemaphore {
     }
 
     /// Waits for a permit. Safe to cancel.
-    pub async fn acquire(&self, owner: Owner) -> OwnedSemaphorePermit {
+    pub async fn acquire(&self, owner: BudgetOwner) -> OwnedSemaphorePermit {
         self.acquire_only(owner).await.permit
     }
 
     /// Waits for a permit. The account cannot get another permit until this one is dropped.
-    pub async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
+    pub async fn acquire_only(&self, owner: BudgetOwner) -> OnlyPermit {
         let head = {
             let mut queues = self.queues.lock();
             let queue = queues
@@ -72,7 +72,7 @@ impl FairSemaphore {
     }
 
     /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or is waiting for a permit.
-    pub(crate) fn is_exhausted_with(&self, owner: &Owner) -> bool {
+    pub(crate) fn is_exhausted_with(&self, owner: &BudgetOwner) -> bool {
         self.permits.available_permits() == 0 && self.queues.lock().contains_key(owner)
     }
 }
@@ -99,7 +99,7 @@ mod tests {
         let semaphore = &FairSemaphore::new(1);
         let order = &Mutex::new(String::new());
         join_all(["a", "a", "a", "a", "b"].map(|name| async move {
-            let _permit = semaphore.acquire(Owner::Principal(name.into())).await;
+            let _permit = semaphore.acquire(BudgetOwner::Principal(name.into())).await;
             order.lock().push_str(name);
             tokio::task::yield_now().await;
         }))

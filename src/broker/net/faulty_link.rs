@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::jitter::Jitter;
 use crate::peer_link::{BoxFuture, LinkError, PeerLink};
-use crate::route::{Cut, Route};
+use crate::route::{Cut, LinkRoute};
 use crate::stream::BoxedStream;
 
 /// Controls the faults of links. Clones control the same links.
 #[derive(Debug, Clone)]
-pub struct Faults {
+pub struct LinkFaults {
     shared: Arc<Shared>,
 }
 
@@ -31,7 +31,7 @@ struct Shared {
     /// Wakes the calls in flight in order, which a watch channel would not do.
     cut_now: Notify,
     plan: Mutex<Plan>,
-    streams: Route,
+    streams: LinkRoute,
 }
 
 #[derive(Debug)]
@@ -52,9 +52,9 @@ enum Fate {
     ResponseLost,
 }
 
-impl Faults {
+impl LinkFaults {
     /// Starts without faults.
-    pub fn new(seed: u64) -> Faults {
+    pub fn new(seed: u64) -> LinkFaults {
         let plan = Plan {
             delay_min: Duration::ZERO,
             delay_max: Duration::ZERO,
@@ -66,9 +66,9 @@ impl Faults {
             cut: AtomicBool::new(false),
             cut_now: Notify::new(),
             plan: Mutex::new(plan),
-            streams: Route::default(),
+            streams: LinkRoute::default(),
         };
-        Faults { shared: Arc::new(shared) }
+        LinkFaults { shared: Arc::new(shared) }
     }
 
     /// Cuts the links: calls in flight lose their responses, new ones fail immediately.
@@ -144,15 +144,15 @@ impl Faults {
     }
 }
 
-/// A link with the faults set through its [`Faults`].
+/// A link with the faults set through its [`LinkFaults`].
 pub struct FaultyLink {
     inner: Arc<dyn PeerLink>,
-    faults: Faults,
+    faults: LinkFaults,
 }
 
 impl FaultyLink {
     /// Wraps any link.
-    pub fn new(inner: Arc<dyn PeerLink>, faults: Faults) -> FaultyLink {
+    pub fn new(inner: Arc<dyn PeerLink>, faults: LinkFaults) -> FaultyLink {
         FaultyLink { inner, faults }
     }
 

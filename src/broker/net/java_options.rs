@@ -1,7 +1,7 @@
 //! Reads Java system properties from the environment variables that Kafka's scripts and the JVM
 //! use. Existing deployments configure their JAAS file and their default truststore that way.
 
-use config::{Properties, Secret, Store};
+use config::{Properties, Secret, TlsStore};
 
 /// The system property that names the JAAS file.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
@@ -36,12 +36,12 @@ pub fn is_understood(option: &str) -> bool {
 }
 
 /// The truststore that replaces the system's certificates. Its type is detected from its content.
-pub(crate) fn truststore() -> Option<Store> {
+pub(crate) fn truststore() -> Option<TlsStore> {
     let mut properties = system_properties();
     // With NONE, Java uses a store of the operating system.
     let path = properties.remove(TRUSTSTORE).filter(|path| !path.is_empty() && path != "NONE")?;
     let password = properties.remove(&format!("{TRUSTSTORE}Password")).map(Secret::new);
-    Some(Store::File { path, format: None, password })
+    Some(TlsStore::File { path, format: None, password })
 }
 
 /// Splits `-Dname=value` into the name and the value.

@@ -38,15 +38,15 @@ mod versions;
 mod wake_gate;
 
 pub use batcher::Batcher;
-pub use budget::{Account, Budget, Grant, Owner};
+pub use budget::{Account, Budget, BudgetOwner, Grant};
 pub use chunks::write_chunks;
-pub use client::peek::{PEEK_BYTES, Position};
+pub use client::peek::{PEEK_BYTES, ReadPosition};
 pub use client::slow_calls::SLOW_CALL_MAX;
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType, address};
 pub use connection::{Connection, ConnectionOptions, IN_FLIGHT_MAX};
 pub use error::Error;
 pub use fair_semaphore::{FairSemaphore, OnlyPermit};
-pub use faulty_link::{Faults, FaultyLink};
+pub use faulty_link::{FaultyLink, LinkFaults};
 pub use framing::{Frame, FrameReader};
 pub use http::{HttpLimits, serve_http};
 pub use http_client::JsonApi;

@@ -30,7 +30,7 @@ pub enum Cut {
 
 /// The faults of one direction; none by default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Condition {
+pub struct LinkCondition {
     pub cut: Option<Cut>,
     /// Added latency.
     pub delay: Duration,
@@ -47,7 +47,7 @@ pub struct Direction {
 
 #[derive(Debug, Default)]
 struct State {
-    condition: Condition,
+    condition: LinkCondition,
     streams: Vec<Weak<RouteSlot>>,
 }
 
@@ -58,15 +58,15 @@ impl Direction {
     }
 
     /// Its current faults.
-    pub fn condition(&self) -> Condition {
-        if self.is_faulty() { self.state.lock().condition } else { Condition::default() }
+    pub fn condition(&self) -> LinkCondition {
+        if self.is_faulty() { self.state.lock().condition } else { LinkCondition::default() }
     }
 
     /// Changes its faults, for open connections and data in transit too.
-    pub fn change(&self, change: impl FnOnce(&mut Condition)) {
+    pub fn change(&self, change: impl FnOnce(&mut LinkCondition)) {
         let mut state = self.state.lock();
         change(&mut state.condition);
-        self.is_faulty.store(state.condition != Condition::default(), Ordering::Release);
+        self.is_faulty.store(state.condition != LinkCondition::default(), Ordering::Release);
         for stream in state.streams.iter().filter_map(Weak::upgrade) {
             stream.on_condition(state.condition);
         }
@@ -81,7 +81,7 @@ impl Direction {
     pub async fn arrival(&self, sent: Instant) -> io::Result<()> {
         loop {
             let changed = self.changed.notified();
-            let Condition { cut, delay } = self.condition();
+            let LinkCondition { cut, delay } = self.condition();
             match cut {
                 Some(Cut::Reset) => return Err(io::ErrorKind::ConnectionReset.into()),
                 Some(Cut::Silent) => changed.await,
@@ -114,12 +114,12 @@ impl Direction {
 
 /// Both directions, as one party sees them.
 #[derive(Debug, Clone, Default)]
-pub struct Route {
+pub struct LinkRoute {
     pub outbound: Arc<Direction>,
     pub inbound: Arc<Direction>,
 }
 
-impl Route {
+impl LinkRoute {
     /// Runs `serve` at the other end of the route.
     ///
     /// # Errors
@@ -152,7 +152,7 @@ impl Route {
 
 struct RoutedConnector {
     inner: Arc<dyn Connector>,
-    route: Route,
+    route: LinkRoute,
 }
 
 impl Connector for RoutedConnector {

@@ -262,8 +262,8 @@ impl<'a> Exchange<'a> {
     async fn request_token(&self, tokens: &TokenSource) -> Result<Ready, Error> {
         match tokens.first_message().await {
             Ok(message) => Ok(Ready::Token(message)),
-            Err(fault @ oauth::Fault::Refused { .. }) => Err(self.fault(fault)),
-            Err(fault @ oauth::Fault::Unavailable { .. }) => {
+            Err(fault @ oauth::TokenFault::Refused { .. }) => Err(self.fault(fault)),
+            Err(fault @ oauth::TokenFault::Unavailable { .. }) => {
                 let peer = self.connection.peer().to_owned();
                 Err(Error::Unreachable { peer, reason: fault.to_string() })
             }

@@ -137,7 +137,7 @@ impl Records {
 
     fn read_next(&mut self) -> Result<Record, Error> {
         let mut cursor = Cursor { bytes: &self.rest, position: 0 };
-        let fault = |fault: Fault| fault.at(self.index, self.count);
+        let fault = |fault: ParseFault| fault.at(self.index, self.count);
         let announced = i64::from(cursor.varint("length").map_err(fault)?);
         let start = cursor.position;
         cursor.take(1).map_err(fault)?;
@@ -185,16 +185,16 @@ impl Iterator for Records {
 /// bytes of memory wherever the record is read.
 const HEADERS_MAX: usize = 100_000;
 
-fn read_headers(cursor: &mut Cursor<'_>, bytes: &Bytes) -> Result<Vec<RecordHeader>, Fault> {
+fn read_headers(cursor: &mut Cursor<'_>, bytes: &Bytes) -> Result<Vec<RecordHeader>, ParseFault> {
     let count = cursor.varint("header count")?;
-    let count = usize::try_from(count).map_err(|_| Fault::Impossible("header count"))?;
+    let count = usize::try_from(count).map_err(|_| ParseFault::Impossible("header count"))?;
     if count > HEADERS_MAX || count > cursor.remaining() / 2 {
-        return Err(Fault::Impossible("header count"));
+        return Err(ParseFault::Impossible("header count"));
     }
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
         let key = cursor.nullable("header key length")?;
-        let key = key.ok_or(Fault::Impossible("header key length"))?;
+        let key = key.ok_or(ParseFault::Impossible("header key length"))?;
         let value = cursor.nullable("header value length")?;
         headers.push(RecordHeader {
             key: bytes.slice(key),
@@ -205,18 +205,18 @@ fn read_headers(cursor: &mut Cursor<'_>, bytes: &Bytes) -> Result<Vec<RecordHead
 }
 
 /// An error without its place in the batch, which the caller adds.
-enum Fault {
+enum ParseFault {
     Truncated,
     Impossible(&'static str),
     Read(io::Error),
 }
 
-impl Fault {
+impl ParseFault {
     fn at(self, index: i32, count: i32) -> Error {
         match self {
-            Fault::Truncated => Error::Truncated { index, count },
-            Fault::Impossible(what) => Error::Impossible { index, what },
-            Fault::Read(error) => Error::Read(error),
+            ParseFault::Truncated => Error::Truncated { index, count },
+            ParseFault::Impossible(what) => Error::Impossible { index, what },
+            ParseFault::Read(error) => Error::Read(error),
         }
     }
 }
@@ -231,20 +231,23 @@ impl Cursor<'_> {
         self.bytes.len() - self.position
     }
 
-    fn take(&mut self, count: usize) -> Result<std::ops::Range<usize>, Fault> {
+    fn take(&mut self, count: usize) -> Result<std::ops::Range<usize>, ParseFault> {
         if count > self.remaining() {
-            return Err(Fault::Truncated);
+            return Err(ParseFault::Truncated);
         }
         let start = self.position;
         self.position += count;
         Ok(start..self.position)
     }
 
-    fn nullable(&mut self, what: &'static str) -> Result<Option<std::ops::Range<usize>>, Fault> {
+    fn nullable(
+        &mut self,
+        what: &'static str,
+    ) -> Result<Option<std::ops::Range<usize>>, ParseFault> {
         match self.varint(what)? {
             -1 => Ok(None),
             length => {
-                let length = usize::try_from(length).map_err(|_| Fault::Impossible(what))?;
+                let length = usize::try_from(length).map_err(|_| ParseFault::Impossible(what))?;
                 self.take(length).map(Some)
             }
         }
@@ -253,11 +256,11 @@ impl Cursor<'_> {
 
 /// A source of record bytes: memory or a decompressor.
 trait Source {
-    fn byte(&mut self) -> Result<u8, Fault>;
+    fn byte(&mut self) -> Result<u8, ParseFault>;
 
     // Validation reads six of these per record, and the calls cost as much as the reading.
     #[inline(always)]
-    fn varlong(&mut self, what: &'static str) -> Result<i64, Fault> {
+    fn varlong(&mut self, what: &'static str) -> Result<i64, ParseFault> {
         let mut bits = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.byte()?;
@@ -266,18 +269,18 @@ trait Source {
                 return Ok(unzigzag(bits));
             }
         }
-        Err(Fault::Impossible(what))
+        Err(ParseFault::Impossible(what))
     }
 
     #[inline(always)]
-    fn varint(&mut self, what: &'static str) -> Result<i32, Fault> {
-        i32::try_from(self.varlong(what)?).map_err(|_| Fault::Impossible(what))
+    fn varint(&mut self, what: &'static str) -> Result<i32, ParseFault> {
+        i32::try_from(self.varlong(what)?).map_err(|_| ParseFault::Impossible(what))
     }
 }
 
 impl Source for Cursor<'_> {
-    fn byte(&mut self) -> Result<u8, Fault> {
-        let byte = *self.bytes.get(self.position).ok_or(Fault::Truncated)?;
+    fn byte(&mut self) -> Result<u8, ParseFault> {
+        let byte = *self.bytes.get(self.position).ok_or(ParseFault::Truncated)?;
         self.position += 1;
         Ok(byte)
     }
@@ -333,9 +336,9 @@ impl<R: BufRead> RecordScan<R> {
         Ok(Some(shape))
     }
 
-    fn read_shape(&mut self, announced: i64) -> Result<RecordShape, Fault> {
+    fn read_shape(&mut self, announced: i64) -> Result<RecordShape, ParseFault> {
         if announced < 0 {
-            return Err(Fault::Impossible("length"));
+            return Err(ParseFault::Impossible("length"));
         }
         let end = self.consumed + announced;
         self.byte()?;
@@ -347,11 +350,11 @@ impl<R: BufRead> RecordScan<R> {
         let is_possible = usize::try_from(headers).is_ok_and(|count| count <= HEADERS_MAX)
             && i64::from(headers) <= (end - self.consumed) / 2;
         if !is_possible {
-            return Err(Fault::Impossible("header count"));
+            return Err(ParseFault::Impossible("header count"));
         }
         for _ in 0..headers {
             if !self.skip_nullable("header key length", end)? {
-                return Err(Fault::Impossible("header key length"));
+                return Err(ParseFault::Impossible("header key length"));
             }
             self.skip_nullable("header value length", end)?;
         }
@@ -360,19 +363,19 @@ impl<R: BufRead> RecordScan<R> {
 
     /// Skips length-prefixed bytes, or returns false if they are null. Never goes beyond the
     /// record's `end`.
-    fn skip_nullable(&mut self, what: &'static str, end: i64) -> Result<bool, Fault> {
+    fn skip_nullable(&mut self, what: &'static str, end: i64) -> Result<bool, ParseFault> {
         let length = self.varint(what)?;
         if length == -1 {
             return Ok(false);
         }
         if length < 0 || i64::from(length) > end - self.consumed {
-            return Err(Fault::Impossible(what));
+            return Err(ParseFault::Impossible(what));
         }
-        let mut left = usize::try_from(length).map_err(|_| Fault::Impossible(what))?;
+        let mut left = usize::try_from(length).map_err(|_| ParseFault::Impossible(what))?;
         while left > 0 {
-            let available = self.input.fill_buf().map_err(Fault::Read)?.len();
+            let available = self.input.fill_buf().map_err(ParseFault::Read)?.len();
             if available == 0 {
-                return Err(Fault::Truncated);
+                return Err(ParseFault::Truncated);
             }
             let step = available.min(left);
             self.input.consume(step);
@@ -384,8 +387,13 @@ impl<R: BufRead> RecordScan<R> {
 }
 
 impl<R: BufRead> Source for RecordScan<R> {
-    fn byte(&mut self) -> Result<u8, Fault> {
-        let byte = *self.input.fill_buf().map_err(Fault::Read)?.first().ok_or(Fault::Truncated)?;
+    fn byte(&mut self) -> Result<u8, ParseFault> {
+        let byte = *self
+            .input
+            .fill_buf()
+            .map_err(ParseFault::Read)?
+            .first()
+            .ok_or(ParseFault::Truncated)?;
         self.input.consume(1);
         self.consumed += 1;
         Ok(byte)

@@ -35,7 +35,7 @@ pub enum ToLeader {
     Heartbeat,
     /// Adds a partition to the stream.
     Follow(Follow),
-    /// Acknowledges an [`Append`] with the bounds of the follower's log after it.
+    /// Acknowledges an [`AppendHeader`] with the bounds of the follower's log after it.
     Appended(FollowNumber, LogBounds),
     /// Removes a partition from the stream.
     End(FollowNumber),
@@ -47,7 +47,7 @@ pub enum ToFollower {
     /// The reply to [`ToLeader::Hello`], which is repeated for as long as the stream lasts.
     Heartbeat,
     /// Continues a partition with these whole batches, which may be none.
-    Append(Append, Bytes),
+    Append(AppendHeader, Bytes),
     /// Removes a partition from the stream. A Fetch tells the follower why.
     End(FollowNumber),
 }
@@ -95,7 +95,7 @@ pub struct LogBounds {
 
 /// What precedes the batches of a partition.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Append {
+pub struct AppendHeader {
     /// The partition.
     pub number: FollowNumber,
     /// Whether the leader sends nothing more for it until [`ToLeader::Appended`].
@@ -189,7 +189,7 @@ impl ToFollower {
     }
 
     /// Appends the frame of [`ToFollower::Append`], except for the `batch_bytes` that end it.
-    pub fn encode_append(append: &Append, batch_bytes: usize, out: &mut BytesMut) {
+    pub fn encode_append(append: &AppendHeader, batch_bytes: usize, out: &mut BytesMut) {
         put_frame(out, APPEND, batch_bytes, |out| {
             out.put_u64(append.number);
             out.put_u8(append.awaits_ack.into());
@@ -242,8 +242,8 @@ fn read_number(input: &mut Reader) -> Result<FollowNumber, Error> {
     input.i64().map(i64::cast_unsigned)
 }
 
-fn read_append(input: &mut Reader) -> Result<Append, Error> {
-    Ok(Append {
+fn read_append(input: &mut Reader) -> Result<AppendHeader, Error> {
+    Ok(AppendHeader {
         number: read_number(input)?,
         awaits_ack: input.bool()?,
         from: Offset(input.i64()?),
@@ -335,7 +335,7 @@ mod tests {
     #[test]
     fn append_round_trips_with_batches_that_are_sent_separately() {
         let reach = CompactionReach { end_offset: 30, leader_epoch: 4, at_source: true };
-        let append = Append {
+        let append = AppendHeader {
             number: 3,
             awaits_ack: true,
             from: Offset(20),

@@ -16,7 +16,7 @@ use crate::open_files::Files;
 use crate::pending_write::{Chunk, PendingWrite, write_chunks};
 use crate::segment::{Indexes, Segment, SegmentFile, create_empty_transaction_index};
 use crate::standby::hard_links;
-use crate::summary::{Extent, IndexChecksums, Summary};
+use crate::summary::{BatchExtent, IndexChecksums, Summary};
 use crate::time_index::{self, TimeEntry};
 
 /// An active segment of at most this size needs no index files: one read rebuilds the indexes,
@@ -43,7 +43,7 @@ pub(crate) struct ActiveSegment {
     /// How many entries of each index are in its file.
     persisted: Persisted,
     /// The offsets of the written and staged batches.
-    extent: Extent,
+    extent: BatchExtent,
     /// Whether the summary must be written before further batches: it lacks a gap, or describes
     /// batches that were truncated.
     is_summary_due: bool,
@@ -75,7 +75,7 @@ impl ActiveSegment {
         let jitter_seed = crc32c(segment.path().as_os_str().as_encoded_bytes());
         Self {
             jitter_seed,
-            extent: Extent::empty(segment.base),
+            extent: BatchExtent::empty(segment.base),
             is_unshared: false,
             is_summary_due: false,
             is_summary_durable: false,
@@ -110,14 +110,14 @@ impl ActiveSegment {
     pub(crate) fn end_with(&mut self, last: Option<&BatchHeader>) {
         let known = Some(self.extent).filter(|extent| extent.bytes >= self.bytes);
         self.extent = match last {
-            Some(last) => Extent::part_of(known, self.bytes, last),
-            None => Extent::empty(self.segment.base),
+            Some(last) => BatchExtent::part_of(known, self.bytes, last),
+            None => BatchExtent::empty(self.segment.base),
         };
         self.is_summary_due |= self.extent.may_have_gaps() && self.segment.summary().is_none();
     }
 
     /// The offsets of the batches so far.
-    pub(crate) fn extent(&self) -> Extent {
+    pub(crate) fn extent(&self) -> BatchExtent {
         self.extent
     }
 

@@ -14,7 +14,7 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 
 use crate::checkpoints::SharedCheckpoints;
-use crate::command::{Command, Queue};
+use crate::command::{CommandQueue, WriterCommand};
 use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
 use crate::open_files::Files;
@@ -56,7 +56,7 @@ pub(crate) enum Job {
 }
 
 /// The outcome of a job, for the writer.
-pub(crate) enum Outcome {
+pub(crate) enum JobOutcome {
     /// The write to the log of this slot has ended.
     Copied(usize, Arc<PendingWrite>),
     Synced(SyncOutcome),
@@ -74,31 +74,33 @@ pub(crate) enum Outcome {
 
 impl Job {
     /// Runs the job. Returns an outcome if the writer needs one.
-    pub(crate) fn run(self, files: &Files) -> Option<Outcome> {
+    pub(crate) fn run(self, files: &Files) -> Option<JobOutcome> {
         match self {
             Job::Copy(slot, write) => {
                 write.run();
-                return Some(Outcome::Copied(slot, write));
+                return Some(JobOutcome::Copied(slot, write));
             }
-            Job::Sync(job) => return Some(Outcome::Synced(job.run(files))),
-            Job::Recover(recovery) => return Some(Outcome::Recovered(Box::new(recovery.run()))),
-            Job::Compact(job) => return Some(Outcome::Compacted(Box::new(job.run(files)))),
+            Job::Sync(job) => return Some(JobOutcome::Synced(job.run(files))),
+            Job::Recover(recovery) => {
+                return Some(JobOutcome::Recovered(Box::new(recovery.run())));
+            }
+            Job::Compact(job) => return Some(JobOutcome::Compacted(Box::new(job.run(files)))),
             Job::AwaitSwap(slot, sealed) => {
                 drop(sealed.lock());
-                return Some(Outcome::Swapped(slot));
+                return Some(JobOutcome::Swapped(slot));
             }
-            Job::Seed(job) => return Some(Outcome::Seeded(Box::new(job.run(files)))),
+            Job::Seed(job) => return Some(JobOutcome::Seeded(Box::new(job.run(files)))),
             Job::Unshare(slot, segment, sealed) => {
                 let bytes = segment.bytes();
                 let copied = hard_links::replace_with_copy(files, &segment, bytes, Some(&sealed));
                 if let Err(error) = copied {
                     tracing::debug!(%error, "the writer has to copy a shared segment itself");
                 }
-                return Some(Outcome::Swapped(slot));
+                return Some(JobOutcome::Swapped(slot));
             }
             Job::Repair(mut job) => {
                 let step = job.prepare_step(files);
-                return Some(Outcome::RepairPrepared(job, step));
+                return Some(JobOutcome::RepairPrepared(job, step));
             }
             Job::ReviewSetAside(review) => review.run(files),
             Job::Checkpoint(checkpoints) => {
@@ -181,7 +183,7 @@ pub(crate) enum Background {
 pub(crate) struct Threads {
     directory: String,
     /// Receives the outcomes.
-    queue: Weak<Queue>,
+    queue: Weak<CommandQueue>,
     workers: BTreeMap<ThreadKind, Worker>,
     /// Whether to drop jobs that have not started, and to end long ones.
     is_stopping: Arc<AtomicBool>,
@@ -199,7 +201,7 @@ const STOPPING_THREADS: usize = 16;
 
 impl Background {
     /// Background threads for each writer of the named directory. Outcomes go to its queue.
-    pub(crate) fn threads(directory: &str, queues: &[Arc<Queue>]) -> Vec<Self> {
+    pub(crate) fn threads(directory: &str, queues: &[Arc<CommandQueue>]) -> Vec<Self> {
         let is_stopping = Arc::new(AtomicBool::new(false));
         let threads = queues.iter().map(|queue| Threads {
             directory: directory.to_owned(),
@@ -219,7 +221,7 @@ impl Background {
     }
 
     /// Runs the job, or hands it to a thread. Returns the outcome if it ran immediately.
-    pub(crate) fn run(&mut self, job: Job, files: &Files) -> Option<Outcome> {
+    pub(crate) fn run(&mut self, job: Job, files: &Files) -> Option<JobOutcome> {
         match self {
             Background::Inline => job.run(files),
             Background::Threads(threads) => match threads.send(job, files) {
@@ -230,7 +232,7 @@ impl Background {
     }
 
     /// The queue that gets the outcomes; none if jobs run in place.
-    pub(crate) fn queue(&self) -> Weak<Queue> {
+    pub(crate) fn queue(&self) -> Weak<CommandQueue> {
         match self {
             Background::Inline => Weak::new(),
             Background::Threads(threads) => Weak::clone(&threads.queue),
@@ -300,10 +302,10 @@ impl Threads {
                     return;
                 }
                 let outcome = catch_unwind(AssertUnwindSafe(|| job.run(&files)))
-                    .unwrap_or_else(|panic| Some(Outcome::Panicked(panic)));
+                    .unwrap_or_else(|panic| Some(JobOutcome::Panicked(panic)));
                 if let (Some(outcome), Some(queue)) = (outcome, queue.upgrade()) {
                     // A closed queue no longer needs outcomes.
-                    let _ = queue.push(Command::Done(outcome));
+                    let _ = queue.push(WriterCommand::Done(outcome));
                 }
             }
         };

@@ -7,66 +7,66 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
-use crate::background::Outcome;
+use crate::background::JobOutcome;
 use crate::cleaning::Cleaning;
 use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
+use crate::lease::{Appended, Follows, Lease, LogAppend, LogReply, Truncated};
 use crate::log_id::LogId;
 use crate::partition_log::repair::RepairPlan;
 use crate::standby::{Lineage, OldLogFate};
 
-/// The arguments of [`Command::Lease`].
+/// The arguments of [`WriterCommand::Lease`].
 pub(crate) struct LeaseRequest {
     pub(crate) id: LogId,
     pub(crate) config: LogConfig,
     pub(crate) lineage: Lineage,
-    pub(crate) reply: Reply<Lease>,
+    pub(crate) reply: LogReply<Lease>,
 }
 
-pub(crate) enum Command {
+pub(crate) enum WriterCommand {
     /// Create or open a log, and end its older leases.
     Lease(Box<LeaseRequest>),
     /// Apply new settings.
-    Configure { lease: Lease, config: LogConfig, reply: Reply<()> },
+    Configure { lease: Lease, config: LogConfig, reply: LogReply<()> },
     /// Reply once the earlier commands have run.
-    Settle { lease: Lease, reply: Reply<()> },
+    Settle { lease: Lease, reply: LogReply<()> },
     /// Append batches.
-    Append { lease: Lease, append: Append, reply: Reply<Appended> },
+    Append { lease: Lease, append: LogAppend, reply: LogReply<Appended> },
     /// Truncate the log.
-    Truncate { lease: Lease, to: Offset, follows: Follows, reply: Reply<Truncated> },
+    Truncate { lease: Lease, to: Offset, follows: Follows, reply: LogReply<Truncated> },
     /// Empty the log and restart it at an offset.
-    Reset { lease: Lease, start: Offset, follows: Follows, reply: Reply<Truncated> },
+    Reset { lease: Lease, start: Offset, follows: Follows, reply: LogReply<Truncated> },
     /// Remove a follower's damaged segments and those after them, to copy them again.
-    DropDamaged { lease: Lease, from: Offset, reply: Reply<Truncated> },
+    DropDamaged { lease: Lease, from: Offset, reply: LogReply<Truncated> },
     /// Replace a log's damaged batches.
-    Repair { lease: Lease, plan: Box<RepairPlan>, reply: Reply<()> },
+    Repair { lease: Lease, plan: Box<RepairPlan>, reply: LogReply<()> },
     /// Raise the log's start.
-    SetLogStart { lease: Lease, start: Offset, reply: Reply<Offset> },
+    SetLogStart { lease: Lease, start: Offset, reply: LogReply<Offset> },
     /// Start a new leader epoch at the log's end.
-    StartLeaderEpoch { lease: Lease, epoch: LeaderEpoch, reply: Reply<()> },
+    StartLeaderEpoch { lease: Lease, epoch: LeaderEpoch, reply: LogReply<()> },
     /// List the logs of some topics.
-    List { has_topic: fn(&str) -> bool, reply: Reply<Vec<LogId>> },
+    List { has_topic: fn(&str) -> bool, reply: LogReply<Vec<LogId>> },
     /// Remove a log and its files.
-    Delete { id: LogId, reply: Reply<()> },
+    Delete { id: LogId, reply: LogReply<()> },
     /// Rename a log's directory, so that it is kept but not opened.
-    SetAside { id: LogId, now: TimestampMs, reply: Reply<()> },
+    SetAside { id: LogId, now: TimestampMs, reply: LogReply<()> },
     /// Remove or set aside the log that this one has replaced.
     DisposeOfOldLog(LogId, OldLogFate),
     /// Process the outcome of a background job.
-    Done(Outcome),
+    Done(JobOutcome),
     /// Make a log durable up to its current end.
-    Sync { id: LogId, end: Offset, reply: Reply<Offset> },
+    Sync { id: LogId, end: Offset, reply: LogReply<Offset> },
     /// Sync the logs with this `flush.ms`.
     SyncDue(Duration),
     /// Measure the disk's free space.
     MeasureSpace,
     /// Run the periodic work due at `now`: retention, compaction, checkpoints, removals, expiry.
-    Tick { now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()> },
+    Tick { now: TimestampMs, cleanup: CleanupConfig, reply: LogReply<()> },
     /// Run retention or compaction on one log, whether or not it is due.
-    Clean { cleaning: Box<Cleaning>, reply: Reply<bool> },
+    Clean { cleaning: Box<Cleaning>, reply: LogReply<bool> },
     /// Stop; a clean stop leaves nothing to recover.
-    Close { clean: bool, reply: Reply<()> },
+    Close { clean: bool, reply: LogReply<()> },
 }
 
 /// Logs created or deleted before the commands queued meanwhile get their turn.
@@ -77,22 +77,22 @@ const DIRECTORIES_AT_ONCE: usize = 8;
 /// these directory commands, in their own order. Unbounded: callers hold permits for what they
 /// queue.
 #[derive(Default)]
-pub(crate) struct Queue {
+pub(crate) struct CommandQueue {
     state: Mutex<QueueState>,
     filled: Condvar,
 }
 
 #[derive(Default)]
 struct QueueState {
-    commands: VecDeque<Command>,
-    directories: VecDeque<Command>,
+    commands: VecDeque<WriterCommand>,
+    directories: VecDeque<WriterCommand>,
     closed: bool,
 }
 
 /// The commands that the writer runs next.
 #[derive(Default)]
-pub(crate) struct Group {
-    pub(crate) commands: VecDeque<Command>,
+pub(crate) struct CommandGroup {
+    pub(crate) commands: VecDeque<WriterCommand>,
     /// Whether more logs wait to be created or deleted.
     pub(crate) has_more_directories: bool,
 }
@@ -102,51 +102,52 @@ impl QueueState {
         self.commands.is_empty() && self.directories.is_empty()
     }
 
-    fn push(&mut self, command: Command) {
+    fn push(&mut self, command: WriterCommand) {
         match command {
-            Command::Lease(_) | Command::List { .. } | Command::Delete { .. } => {
-                self.directories.push_back(command)
-            }
-            Command::Close { .. } => {
+            WriterCommand::Lease(_)
+            | WriterCommand::List { .. }
+            | WriterCommand::Delete { .. } => self.directories.push_back(command),
+            WriterCommand::Close { .. } => {
                 // Run pending deletions before the close; logs that do not exist yet are not
                 // needed.
-                let is_removal = |command: &Command| matches!(command, Command::Delete { .. });
+                let is_removal =
+                    |command: &WriterCommand| matches!(command, WriterCommand::Delete { .. });
                 let (removals, leases) = self.directories.drain(..).partition(is_removal);
                 self.commands.extend::<VecDeque<_>>(removals);
                 self.directories = leases;
                 self.commands.push_back(command);
             }
-            Command::Configure { .. }
-            | Command::Settle { .. }
-            | Command::Append { .. }
-            | Command::Truncate { .. }
-            | Command::Reset { .. }
-            | Command::DropDamaged { .. }
-            | Command::Repair { .. }
-            | Command::SetLogStart { .. }
-            | Command::StartLeaderEpoch { .. }
-            | Command::SetAside { .. }
-            | Command::Done(_)
-            | Command::SyncDue(_)
-            | Command::DisposeOfOldLog(..)
-            | Command::MeasureSpace
-            | Command::Sync { .. }
-            | Command::Clean { .. }
-            | Command::Tick { .. } => self.commands.push_back(command),
+            WriterCommand::Configure { .. }
+            | WriterCommand::Settle { .. }
+            | WriterCommand::Append { .. }
+            | WriterCommand::Truncate { .. }
+            | WriterCommand::Reset { .. }
+            | WriterCommand::DropDamaged { .. }
+            | WriterCommand::Repair { .. }
+            | WriterCommand::SetLogStart { .. }
+            | WriterCommand::StartLeaderEpoch { .. }
+            | WriterCommand::SetAside { .. }
+            | WriterCommand::Done(_)
+            | WriterCommand::SyncDue(_)
+            | WriterCommand::DisposeOfOldLog(..)
+            | WriterCommand::MeasureSpace
+            | WriterCommand::Sync { .. }
+            | WriterCommand::Clean { .. }
+            | WriterCommand::Tick { .. } => self.commands.push_back(command),
         }
     }
 
-    fn take_group(&mut self) -> Group {
+    fn take_group(&mut self) -> CommandGroup {
         let mut commands = std::mem::take(&mut self.commands);
         let count = DIRECTORIES_AT_ONCE.min(self.directories.len());
         commands.extend(self.directories.drain(..count));
-        Group { commands, has_more_directories: !self.directories.is_empty() }
+        CommandGroup { commands, has_more_directories: !self.directories.is_empty() }
     }
 }
 
-impl Queue {
+impl CommandQueue {
     /// Adds a command; returns it if the queue is closed.
-    pub(crate) fn push(&self, command: Command) -> Result<(), Box<Command>> {
+    pub(crate) fn push(&self, command: WriterCommand) -> Result<(), Box<WriterCommand>> {
         let mut state = self.state.lock();
         if state.closed {
             return Err(Box::new(command));
@@ -158,7 +159,7 @@ impl Queue {
     }
 
     /// Takes the next group, waiting for the first command. `None` once the queue is closed.
-    pub(crate) fn take_next(&self) -> Option<Group> {
+    pub(crate) fn take_next(&self) -> Option<CommandGroup> {
         let mut state = self.state.lock();
         while state.is_empty() && !state.closed {
             self.filled.wait(&mut state);
@@ -167,7 +168,7 @@ impl Queue {
     }
 
     /// Takes the next group, which may be empty, without waiting.
-    pub(crate) fn take_ready(&self) -> Group {
+    pub(crate) fn take_ready(&self) -> CommandGroup {
         self.state.lock().take_group()
     }
 
@@ -176,7 +177,7 @@ impl Queue {
     }
 
     /// Closes the queue and returns the commands still in it.
-    pub(crate) fn close(&self) -> VecDeque<Command> {
+    pub(crate) fn close(&self) -> VecDeque<WriterCommand> {
         let mut state = self.state.lock();
         state.closed = true;
         let mut remaining = std::mem::take(&mut state.commands);
@@ -187,57 +188,57 @@ impl Queue {
     }
 }
 
-impl Command {
+impl WriterCommand {
     /// The log whose directory the command creates, opens, removes or renames.
     pub(crate) fn directory(&self) -> Option<&LogId> {
         match self {
-            Command::Lease(lease) => Some(&lease.id),
-            Command::Delete { id, .. } | Command::SetAside { id, .. } => Some(id),
-            Command::Configure { .. }
-            | Command::Settle { .. }
-            | Command::Append { .. }
-            | Command::Truncate { .. }
-            | Command::Reset { .. }
-            | Command::DropDamaged { .. }
-            | Command::Repair { .. }
-            | Command::SetLogStart { .. }
-            | Command::StartLeaderEpoch { .. }
-            | Command::Done(_)
-            | Command::SyncDue(_)
-            | Command::DisposeOfOldLog(..)
-            | Command::MeasureSpace
-            | Command::Sync { .. }
-            | Command::Clean { .. }
-            | Command::Tick { .. }
-            | Command::List { .. }
-            | Command::Close { .. } => None,
+            WriterCommand::Lease(lease) => Some(&lease.id),
+            WriterCommand::Delete { id, .. } | WriterCommand::SetAside { id, .. } => Some(id),
+            WriterCommand::Configure { .. }
+            | WriterCommand::Settle { .. }
+            | WriterCommand::Append { .. }
+            | WriterCommand::Truncate { .. }
+            | WriterCommand::Reset { .. }
+            | WriterCommand::DropDamaged { .. }
+            | WriterCommand::Repair { .. }
+            | WriterCommand::SetLogStart { .. }
+            | WriterCommand::StartLeaderEpoch { .. }
+            | WriterCommand::Done(_)
+            | WriterCommand::SyncDue(_)
+            | WriterCommand::DisposeOfOldLog(..)
+            | WriterCommand::MeasureSpace
+            | WriterCommand::Sync { .. }
+            | WriterCommand::Clean { .. }
+            | WriterCommand::Tick { .. }
+            | WriterCommand::List { .. }
+            | WriterCommand::Close { .. } => None,
         }
     }
 
     /// The lease by which the command changes a log.
     pub(crate) fn lease(&self) -> Option<&Lease> {
         match self {
-            Command::Configure { lease, .. }
-            | Command::Settle { lease, .. }
-            | Command::Append { lease, .. }
-            | Command::Truncate { lease, .. }
-            | Command::Reset { lease, .. }
-            | Command::DropDamaged { lease, .. }
-            | Command::Repair { lease, .. }
-            | Command::SetLogStart { lease, .. }
-            | Command::StartLeaderEpoch { lease, .. } => Some(lease),
-            Command::Lease(_)
-            | Command::Delete { .. }
-            | Command::SetAside { .. }
-            | Command::Done(_)
-            | Command::SyncDue(_)
-            | Command::DisposeOfOldLog(..)
-            | Command::MeasureSpace
-            | Command::Sync { .. }
-            | Command::Clean { .. }
-            | Command::Tick { .. }
-            | Command::List { .. }
-            | Command::Close { .. } => None,
+            WriterCommand::Configure { lease, .. }
+            | WriterCommand::Settle { lease, .. }
+            | WriterCommand::Append { lease, .. }
+            | WriterCommand::Truncate { lease, .. }
+            | WriterCommand::Reset { lease, .. }
+            | WriterCommand::DropDamaged { lease, .. }
+            | WriterCommand::Repair { lease, .. }
+            | WriterCommand::SetLogStart { lease, .. }
+            | WriterCommand::StartLeaderEpoch { lease, .. } => Some(lease),
+            WriterCommand::Lease(_)
+            | WriterCommand::Delete { .. }
+            | WriterCommand::SetAside { .. }
+            | WriterCommand::Done(_)
+            | WriterCommand::SyncDue(_)
+            | WriterCommand::DisposeOfOldLog(..)
+            | WriterCommand::MeasureSpace
+            | WriterCommand::Sync { .. }
+            | WriterCommand::Clean { .. }
+            | WriterCommand::Tick { .. }
+            | WriterCommand::List { .. }
+            | WriterCommand::Close { .. } => None,
         }
     }
 
@@ -245,38 +246,40 @@ impl Command {
     pub(crate) fn removes_segments(&self) -> bool {
         matches!(
             self,
-            Command::Truncate { .. }
-                | Command::Reset { .. }
-                | Command::DropDamaged { .. }
-                | Command::SetLogStart { .. }
-                | Command::Delete { .. }
-                | Command::SetAside { .. }
+            WriterCommand::Truncate { .. }
+                | WriterCommand::Reset { .. }
+                | WriterCommand::DropDamaged { .. }
+                | WriterCommand::SetLogStart { .. }
+                | WriterCommand::Delete { .. }
+                | WriterCommand::SetAside { .. }
         )
     }
 
     /// Replies with `error` instead of running the command.
     pub(crate) fn refuse(self, error: Error) {
         match self {
-            Command::Lease(lease) => (lease.reply)(Err(error)),
-            Command::Append { reply, .. } => reply(Err(error)),
-            Command::Truncate { reply, .. }
-            | Command::Reset { reply, .. }
-            | Command::DropDamaged { reply, .. } => reply(Err(error)),
-            Command::List { reply, .. } => reply(Err(error)),
-            Command::Clean { reply, .. } => reply(Err(error)),
-            Command::SetLogStart { reply, .. } | Command::Sync { reply, .. } => reply(Err(error)),
-            Command::Configure { reply, .. }
-            | Command::Settle { reply, .. }
-            | Command::Repair { reply, .. }
-            | Command::StartLeaderEpoch { reply, .. }
-            | Command::Delete { reply, .. }
-            | Command::SetAside { reply, .. }
-            | Command::Tick { reply, .. }
-            | Command::Close { reply, .. } => reply(Err(error)),
-            Command::Done(_)
-            | Command::SyncDue(_)
-            | Command::DisposeOfOldLog(..)
-            | Command::MeasureSpace => {}
+            WriterCommand::Lease(lease) => (lease.reply)(Err(error)),
+            WriterCommand::Append { reply, .. } => reply(Err(error)),
+            WriterCommand::Truncate { reply, .. }
+            | WriterCommand::Reset { reply, .. }
+            | WriterCommand::DropDamaged { reply, .. } => reply(Err(error)),
+            WriterCommand::List { reply, .. } => reply(Err(error)),
+            WriterCommand::Clean { reply, .. } => reply(Err(error)),
+            WriterCommand::SetLogStart { reply, .. } | WriterCommand::Sync { reply, .. } => {
+                reply(Err(error))
+            }
+            WriterCommand::Configure { reply, .. }
+            | WriterCommand::Settle { reply, .. }
+            | WriterCommand::Repair { reply, .. }
+            | WriterCommand::StartLeaderEpoch { reply, .. }
+            | WriterCommand::Delete { reply, .. }
+            | WriterCommand::SetAside { reply, .. }
+            | WriterCommand::Tick { reply, .. }
+            | WriterCommand::Close { reply, .. } => reply(Err(error)),
+            WriterCommand::Done(_)
+            | WriterCommand::SyncDue(_)
+            | WriterCommand::DisposeOfOldLog(..)
+            | WriterCommand::MeasureSpace => {}
         }
     }
 }

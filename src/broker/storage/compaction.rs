@@ -24,11 +24,11 @@ use crate::pending_write::Chunk;
 use crate::read_view::ReadView;
 use crate::scan::Scan;
 use crate::segment::Segment;
-use crate::summary::Order;
+use crate::summary::BatchOrder;
 
 use self::keys::{Full, LatestOffsets};
 use self::pace::Pace;
-use self::rules::{AbortedRecords, Rules};
+use self::rules::{AbortedRecords, CompactionRules};
 use self::swap::Swap;
 
 mod keys;
@@ -133,7 +133,7 @@ impl CompactionJob {
         // Segments whose keys were not read would not change.
         let unread = segments.iter().find(|segment| segment.base >= latest.end());
         self.end = unread.map_or(self.end, |segment| segment.base);
-        let mut rules = Rules::new(&latest, &aborted, &self.view.producers(), self.now);
+        let mut rules = CompactionRules::new(&latest, &aborted, &self.view.producers(), self.now);
         rules.delete_retention_ms =
             self.config.compaction.map_or(i64::MAX, |config| config.delete_retention_ms);
         rules.tombstones_kept_from =
@@ -233,7 +233,7 @@ impl CompactionJob {
         latest: &mut LatestOffsets,
     ) -> Result<Option<Offset>, Interruption> {
         // With a damaged offset, a key's latest record could look old.
-        let mut order = Order::new(segment, end);
+        let mut order = BatchOrder::new(segment, end);
         let mut scan = Scan::whole(segment, files, 0, segment.bytes())
             .with_window(self.memory.io_buffer_bytes / 2);
         while let Some(found) = scan.next()? {
@@ -263,7 +263,7 @@ impl CompactionJob {
         group: &[Arc<Segment>],
         end: Offset,
         swap: &Swap<'_>,
-        rules: &mut Rules<'_>,
+        rules: &mut CompactionRules<'_>,
     ) -> Result<ActiveSegment, Interruption> {
         let mut new = ActiveSegment::over(swap.create(files)?);
         let buffer = self.memory.io_buffer_bytes / 2;
@@ -273,7 +273,7 @@ impl CompactionJob {
         check_space(files, &self.dir, free_min)?;
         for (at, segment) in group.iter().enumerate() {
             let end = group.get(at + 1).map_or(end, |next| next.base);
-            let mut order = Order::new(segment, end);
+            let mut order = BatchOrder::new(segment, end);
             let mut scan = Scan::whole(segment, files, 0, segment.bytes()).with_window(buffer);
             while let Some(found) = scan.next()? {
                 order.check(&found.header, segment)?;

@@ -195,7 +195,7 @@ pub(crate) enum Expectation {
 }
 
 /// A part of a file.
-pub(crate) enum Part {
+pub(crate) enum FilePart {
     /// An intact batch, and its position.
     Intact(u64, RecordBatch),
     Damaged(Damage),
@@ -271,7 +271,7 @@ impl DamageScan {
     }
 
     /// The next part, or `None` at the end of the file.
-    pub(crate) fn next(&mut self) -> Result<Option<Part>, Error> {
+    pub(crate) fn next(&mut self) -> Result<Option<FilePart>, Error> {
         let position = self.position;
         if position >= self.file.size {
             return Ok(None);
@@ -280,12 +280,12 @@ impl DamageScan {
             let damage = self.measure_damage()?;
             self.position = damage.positions.end;
             self.offsets.start = damage.offsets.end;
-            return Ok(Some(Part::Damaged(damage)));
+            return Ok(Some(FilePart::Damaged(damage)));
         };
         self.position += size_of_batch(&batch.header);
         self.offsets.start = batch.header.next_offset();
         self.last_epoch = self.last_epoch.max(batch.header.leader_epoch);
-        Ok(Some(Part::Intact(position, batch)))
+        Ok(Some(FilePart::Intact(position, batch)))
     }
 
     fn intact_at(&mut self, position: u64) -> Result<Option<RecordBatch>, Error> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use protocol::ids::TimestampMs;
 
-pub use self::faults::{Fault, FaultSwitch};
+pub use self::faults::{FaultSwitch, InjectedFault};
 pub use self::memory::{MemoryDisk, MemoryFile, Remains};
 pub use self::os::{OsDisk, OsFile};
 
@@ -121,8 +121,8 @@ impl Disk {
         }
     }
 
-    /// Ends the delays of [`Fault::Slow`] for this value and its clones, so that their user can
-    /// stop promptly.
+    /// Ends the delays of [`InjectedFault::Slow`] for this value and its clones, so that their
+    /// user can stop promptly.
     pub fn skip_delays(&self) {
         if let Disk::Os(disk) = self {
             disk.skip_delays();
@@ -496,10 +496,10 @@ mod tests {
         let disk = Disk::os().with_faults(Arc::clone(&switch));
         let file = disk.create(&directory.path().join("a")).unwrap();
         file.write_at(0, b"old").unwrap();
-        switch.set(Some(Fault::Full));
+        switch.set(Some(InjectedFault::Full));
         assert!(crate::disk_space::is_full_at(disk.free_bytes(directory.path()).unwrap()));
         assert_eq!(read_all(&file), b"old");
-        switch.set(Some(Fault::Failing));
+        switch.set(Some(InjectedFault::Failing));
         assert!(file.read_at(0, &mut [0], ReadMode::MayBlock).is_err());
         assert!(file.write_at(0, b"new").is_err() && file.sync_data().is_err());
         switch.set(None);

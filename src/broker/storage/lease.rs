@@ -27,7 +27,7 @@ pub enum Follows {
 
 /// Receives the result of a command. Called on a writer's thread, so it must be quick and must not
 /// block.
-pub type Reply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
+pub type LogReply<T> = Box<dyn FnOnce(Result<T, Error>) + Send>;
 
 /// Whether `found` differs from `known` in exactly one character, as after a flipped bit in its
 /// file. Ids are random, so no other topic's id comes that close.
@@ -56,7 +56,7 @@ pub struct Lease {
 
 /// An append to a log.
 #[derive(Debug, Clone)]
-pub struct Append {
+pub struct LogAppend {
     /// One or more record batches. A torn last batch is dropped if it was copied from a leader;
     /// otherwise it is an error.
     pub batches: Bytes,

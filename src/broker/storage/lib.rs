@@ -55,7 +55,7 @@ pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, Ti
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
 pub use disk_space::WritePriority;
 pub use error::Error;
-pub use lease::{Append, Appended, DeferredReset, Follows, Lease, Reply, Truncated};
+pub use lease::{Appended, DeferredReset, Follows, Lease, LogAppend, LogReply, Truncated};
 pub use log_dir::{Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;
 pub use open_files::OpenFiles;

@@ -24,12 +24,12 @@ use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
 use crate::cleaning::Cleaning;
-use crate::command::{Command, LeaseRequest};
+use crate::command::{LeaseRequest, WriterCommand};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
-use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
+use crate::lease::{Appended, Follows, Lease, LogAppend, LogReply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::partition_log::repair::RepairPlan;
@@ -155,7 +155,7 @@ impl LogDir {
     /// Has the free space measured before any later append. Call this regularly: only then does
     /// an idle directory notice that its disk is full, or has space again.
     pub fn measure_space(&self) {
-        self.push_to_all(|| Command::MeasureSpace);
+        self.push_to_all(|| WriterCommand::MeasureSpace);
     }
 
     /// The directory's path.
@@ -228,7 +228,7 @@ impl LogDir {
     /// # Errors
     /// [`Error::OtherTopic`] if the existing log of that name belongs to another topic, or to a
     /// later incarnation of this one: delete it first.
-    pub fn lease(&self, id: LogId, config: LogConfig, reply: Reply<Lease>) {
+    pub fn lease(&self, id: LogId, config: LogConfig, reply: LogReply<Lease>) {
         self.lease_related(id, config, Lineage::None, reply);
     }
 
@@ -238,34 +238,37 @@ impl LogDir {
         id: LogId,
         config: LogConfig,
         lineage: Lineage,
-        reply: Reply<Lease>,
+        reply: LogReply<Lease>,
     ) {
         let writer = self.writer_of(&id);
         if let Some(other) = lineage.related_log() {
             assert_eq!(writer, self.writer_of(other), "{id} and {other} need the same writer");
         }
-        self.push(writer, Command::Lease(Box::new(LeaseRequest { id, config, lineage, reply })));
+        self.push(
+            writer,
+            WriterCommand::Lease(Box::new(LeaseRequest { id, config, lineage, reply })),
+        );
     }
 
     /// Makes a log durable at least up to `end`, in the background. Replies with the offset below
     /// which it is durable; that is lower only if the log ends below `end`.
-    pub fn sync(&self, id: LogId, end: Offset, reply: Reply<Offset>) {
-        self.push(self.writer_of(&id), Command::Sync { id, end, reply });
+    pub fn sync(&self, id: LogId, end: Offset, reply: LogReply<Offset>) {
+        self.push(self.writer_of(&id), WriterCommand::Sync { id, end, reply });
     }
 
     /// Applies new settings, from the next append on.
-    pub fn configure(&self, lease: &Lease, config: LogConfig, reply: Reply<()>) {
-        self.push_for(lease, Command::Configure { lease: lease.clone(), config, reply });
+    pub fn configure(&self, lease: &Lease, config: LogConfig, reply: LogReply<()>) {
+        self.push_for(lease, WriterCommand::Configure { lease: lease.clone(), config, reply });
     }
 
     /// Replies once the earlier commands of this lease have run.
-    pub fn settle(&self, lease: &Lease, reply: Reply<()>) {
-        self.push_for(lease, Command::Settle { lease: lease.clone(), reply });
+    pub fn settle(&self, lease: &Lease, reply: LogReply<()>) {
+        self.push_for(lease, WriterCommand::Settle { lease: lease.clone(), reply });
     }
 
     /// Appends batches.
-    pub fn append(&self, lease: &Lease, append: Append, reply: Reply<Appended>) {
-        self.push_for(lease, Command::Append { lease: lease.clone(), append, reply });
+    pub fn append(&self, lease: &Lease, append: LogAppend, reply: LogReply<Appended>) {
+        self.push_for(lease, WriterCommand::Append { lease: lease.clone(), append, reply });
     }
 
     /// Truncates the log to `to`, or lower if that is inside a batch. A log that ends at or below
@@ -273,14 +276,26 @@ impl LogDir {
     ///
     /// # Errors
     /// [`Error::OffsetOutOfRange`] if `to` is below the log's start: reset the log instead.
-    pub fn truncate(&self, lease: &Lease, to: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push_for(lease, Command::Truncate { lease: lease.clone(), to, follows, reply });
+    pub fn truncate(
+        &self,
+        lease: &Lease,
+        to: Offset,
+        follows: Follows,
+        reply: LogReply<Truncated>,
+    ) {
+        self.push_for(lease, WriterCommand::Truncate { lease: lease.clone(), to, follows, reply });
     }
 
     /// Empties the log, which then starts (and ends) at `start`. A follower's log notes what it
     /// lacks until then, see [`ReadView::loss`](crate::ReadView::loss).
-    pub fn reset(&self, lease: &Lease, start: Offset, follows: Follows, reply: Reply<Truncated>) {
-        self.push_for(lease, Command::Reset { lease: lease.clone(), start, follows, reply });
+    pub fn reset(
+        &self,
+        lease: &Lease,
+        start: Offset,
+        follows: Follows,
+        reply: LogReply<Truncated>,
+    ) {
+        self.push_for(lease, WriterCommand::Reset { lease: lease.clone(), start, follows, reply });
     }
 
     /// Removes everything from [`ReadView::repair_start`](crate::ReadView::repair_start) on from a
@@ -289,8 +304,8 @@ impl LogDir {
     ///
     /// # Errors
     /// [`Error::Contended`] if the damage is gone, or more has turned up below `from`.
-    pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: Reply<Truncated>) {
-        self.push_for(lease, Command::DropDamaged { lease: lease.clone(), from, reply });
+    pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: LogReply<Truncated>) {
+        self.push_for(lease, WriterCommand::DropDamaged { lease: lease.clone(), from, reply });
     }
 
     /// Carries out a plan for the log's damage, in the background. The segments that it replaces
@@ -300,9 +315,9 @@ impl LogDir {
     /// # Errors
     /// [`Error::OutcomeUnknown`] if the plan would lose a transaction's marker.
     /// [`Error::Contended`] or [`Error::OtherEnd`] if the log has changed too much since the plan.
-    pub fn repair(&self, lease: &Lease, plan: RepairPlan, reply: Reply<()>) {
+    pub fn repair(&self, lease: &Lease, plan: RepairPlan, reply: LogReply<()>) {
         let plan = Box::new(plan);
-        self.push_for(lease, Command::Repair { lease: lease.clone(), plan, reply });
+        self.push_for(lease, WriterCommand::Repair { lease: lease.clone(), plan, reply });
     }
 
     /// How many files were set aside because of damage since the directory was opened.
@@ -315,74 +330,77 @@ impl LogDir {
     ///
     /// # Errors
     /// [`Error::OffsetOutOfRange`] above the high watermark.
-    pub fn set_log_start(&self, lease: &Lease, start: Offset, reply: Reply<Offset>) {
-        self.push_for(lease, Command::SetLogStart { lease: lease.clone(), start, reply });
+    pub fn set_log_start(&self, lease: &Lease, start: Offset, reply: LogReply<Offset>) {
+        self.push_for(lease, WriterCommand::SetLogStart { lease: lease.clone(), start, reply });
     }
 
     /// Starts leader epoch `epoch` at the log's end. A new leader does this first, except on a
     /// mirror that is not stopped, whose epochs come only from its batches.
-    pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: Reply<()>) {
-        self.push_for(lease, Command::StartLeaderEpoch { lease: lease.clone(), epoch, reply });
+    pub fn start_leader_epoch(&self, lease: &Lease, epoch: LeaderEpoch, reply: LogReply<()>) {
+        self.push_for(
+            lease,
+            WriterCommand::StartLeaderEpoch { lease: lease.clone(), epoch, reply },
+        );
     }
 
     /// Decides about the log that `id` has replaced in a takeover, which stays until then. Does
     /// nothing if there is none.
     pub fn dispose_of_old_log(&self, id: LogId, fate: OldLogFate) {
-        self.push(self.writer_of(&id), Command::DisposeOfOldLog(id, fate));
+        self.push(self.writer_of(&id), WriterCommand::DisposeOfOldLog(id, fate));
     }
 
     /// Lists the logs of some topics, after the leases that were requested so far. That includes
     /// logs that are being seeded, and [missing](Self::missing) ones, which have the zero id.
-    pub fn list(&self, has_topic: fn(&str) -> bool, reply: Reply<Vec<LogId>>) {
+    pub fn list(&self, has_topic: fn(&str) -> bool, reply: LogReply<Vec<LogId>>) {
         self.request_from_all(
-            |reply| Command::List { has_topic, reply },
+            |reply| WriterCommand::List { has_topic, reply },
             move |lists: Result<Vec<Vec<LogId>>, Error>| reply(lists.map(|lists| lists.concat())),
         );
     }
 
     /// Deletes a log and its files; its leases become stale. Succeeds even if the log does not
     /// exist or belongs to another topic id; the zero id matches any log of the name.
-    pub fn delete(&self, id: LogId, reply: Reply<()>) {
-        self.push(self.writer_of(&id), Command::Delete { id, reply });
+    pub fn delete(&self, id: LogId, reply: LogReply<()>) {
+        self.push(self.writer_of(&id), WriterCommand::Delete { id, reply });
     }
 
     /// Renames the directory of a log that the cluster does not know, so that it is not served and
     /// a new log can have its name. It is removed after a month. Succeeds even if the log does not
     /// exist or belongs to another topic id.
-    pub fn set_aside(&self, id: LogId, now: TimestampMs, reply: Reply<()>) {
-        self.push(self.writer_of(&id), Command::SetAside { id, now, reply });
+    pub fn set_aside(&self, id: LogId, now: TimestampMs, reply: LogReply<()>) {
+        self.push(self.writer_of(&id), WriterCommand::SetAside { id, now, reply });
     }
 
     /// Runs the periodic work due at `now`: retention, compaction, checkpoints, removal of files,
     /// expiry of producers. Nothing happens more often than this is called.
-    pub fn tick(&self, now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()>) {
+    pub fn tick(&self, now: TimestampMs, cleanup: CleanupConfig, reply: LogReply<()>) {
         self.request_from_all(
-            |reply| Command::Tick { now, cleanup, reply },
+            |reply| WriterCommand::Tick { now, cleanup, reply },
             move |all| reply(all.map(drop)),
         );
     }
 
     /// Runs retention or compaction on a log now. Replies whether that is complete; if not, the
     /// log was not ready or needs another pass, and the caller repeats the request.
-    pub fn clean(&self, cleaning: Cleaning, reply: Reply<bool>) {
+    pub fn clean(&self, cleaning: Cleaning, reply: LogReply<bool>) {
         let writer = self.writer_of(&cleaning.id);
-        self.push(writer, Command::Clean { cleaning: Box::new(cleaning), reply });
+        self.push(writer, WriterCommand::Clean { cleaning: Box::new(cleaning), reply });
     }
 
     /// Reports that the timer started with `delay` has expired, see [`StartSyncTimer`].
     pub fn sync_due(&self, delay: Duration) {
         self.shared.timers.on_expired(delay);
-        self.push_to_all(|| Command::SyncDue(delay));
+        self.push_to_all(|| WriterCommand::SyncDue(delay));
     }
 
     /// Stops the writers after the commands queued so far; later ones fail with
     /// [`Error::DirectoryClosed`]. A clean stop syncs every log and writes the clean-shutdown
     /// file, so that the next start has nothing to recover. Once the reply arrives, the directory
     /// may be reopened.
-    pub fn close(&self, clean: bool, reply: Reply<()>) {
+    pub fn close(&self, clean: bool, reply: LogReply<()>) {
         self.shared.disk.skip_delays();
         self.request_from_all(
-            |reply| Command::Close { clean, reply },
+            |reply| WriterCommand::Close { clean, reply },
             move |all| reply(all.map(drop)),
         );
     }
@@ -408,11 +426,11 @@ impl LogDir {
         writer_of(&id.topic, id.partition, self.writer_count())
     }
 
-    fn push_for(&self, lease: &Lease, command: Command) {
+    fn push_for(&self, lease: &Lease, command: WriterCommand) {
         self.push(self.writer_of(&lease.id), command);
     }
 
-    fn push_to_all(&self, command: impl Fn() -> Command) {
+    fn push_to_all(&self, command: impl Fn() -> WriterCommand) {
         (0..self.writer_count()).for_each(|writer| self.push(writer, command()));
     }
 
@@ -420,7 +438,7 @@ impl LogDir {
     /// or one of the errors.
     fn request_from_all<T: Send + 'static>(
         &self,
-        command: impl Fn(Reply<T>) -> Command,
+        command: impl Fn(LogReply<T>) -> WriterCommand,
         reply: impl FnOnce(Result<Vec<T>, Error>) + Send + 'static,
     ) {
         let count = self.writer_count();
@@ -441,7 +459,7 @@ impl LogDir {
         });
     }
 
-    fn push(&self, writer: usize, command: Command) {
+    fn push(&self, writer: usize, command: WriterCommand) {
         match self.shared.writers.queues()[writer].push(command) {
             Ok(()) => {
                 if let Some(on_queued) = &self.shared.on_queued {

@@ -29,7 +29,7 @@ use crate::checkpoint::PartitionMetadata;
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::log_id::LogId;
-use crate::summary::{Extent, Summary};
+use crate::summary::{BatchExtent, Summary};
 
 /// The name of the file in the log directory.
 pub(crate) const SAVED_STATES_FILE: &str = "clean-shutdown-state";
@@ -38,7 +38,7 @@ pub(crate) const SAVED_STATES_FILE: &str = "clean-shutdown-state";
 #[derive(Debug, Clone)]
 pub(crate) struct SavedState {
     /// The batches of the active segment.
-    pub(crate) extent: Extent,
+    pub(crate) extent: BatchExtent,
     /// Whether the active segment has aborted transactions, and so must have an index of them.
     pub(crate) has_aborts: bool,
     /// A snapshot of the producers after the last batch.

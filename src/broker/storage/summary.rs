@@ -40,7 +40,7 @@ const NO_GAPS: Option<u32> = Some(0);
 /// What the writer recorded about a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
-    pub(crate) extent: Extent,
+    pub(crate) extent: BatchExtent,
     /// `None` if the indexes were not written together with this summary.
     pub(crate) indexes: Option<IndexChecksums>,
 }
@@ -58,7 +58,7 @@ pub(crate) struct IndexChecksums {
 
 /// The bytes and offsets that the first batches of a segment take up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct BatchExtent {
     pub(crate) bytes: u64,
     /// The offset after the last batch.
     pub(crate) next_offset: Offset,
@@ -77,7 +77,7 @@ pub(crate) struct BatchIdentity {
     pub(crate) crc: u32,
 }
 
-impl Extent {
+impl BatchExtent {
     /// The extent of an empty segment that starts at `base`.
     pub(crate) fn empty(base: Offset) -> Self {
         Self {
@@ -177,7 +177,7 @@ impl Summary {
             return None;
         }
         let mut fields = content;
-        let extent = Extent {
+        let extent = BatchExtent {
             bytes: fields.get_u64(),
             next_offset: Offset(fields.get_i64()),
             last_epoch: LeaderEpoch(fields.get_i64().try_into().ok()?),
@@ -208,17 +208,17 @@ fn read_index_checksums(fields: &mut &[u8]) -> Option<IndexChecksums> {
 
 /// Checks that a segment's batches follow each other up to its end, with the gaps that its summary
 /// records.
-pub(crate) struct Order {
-    seen: Extent,
-    recorded: Option<Extent>,
+pub(crate) struct BatchOrder {
+    seen: BatchExtent,
+    recorded: Option<BatchExtent>,
     end: Offset,
 }
 
-impl Order {
+impl BatchOrder {
     /// Begins at the first batch of a segment whose batches must end at or below `end`.
     pub(crate) fn new(segment: &Segment, end: Offset) -> Self {
         let recorded = segment.summary().map(|summary| summary.extent);
-        Self { seen: Extent::empty(segment.base), recorded, end }
+        Self { seen: BatchExtent::empty(segment.base), recorded, end }
     }
 
     /// The offset after the last checked batch.
@@ -234,7 +234,7 @@ impl Order {
         let from = header.base_offset;
         let to = header.next_offset();
         let end = self.end;
-        let Extent { bytes: position, next_offset: expected, .. } = self.seen;
+        let BatchExtent { bytes: position, next_offset: expected, .. } = self.seen;
         if from < expected || to > end {
             return Err(segment.damaged(format!(
                 "the batch at position {position} has the offsets {from} to {to}, outside the \

@@ -11,17 +11,17 @@ use parking_lot::Mutex;
 use protocol::ids::{Offset, TopicPartition};
 
 use self::cleaners::Cleaners;
-use self::standby::StandbyState;
+use self::standby::WriterStandby;
 use self::sync_requests::SyncRequest;
 use self::sync_timers::{RunningTimers, SyncTimers};
 use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
-use crate::background::{Background, Job, Outcome};
+use crate::background::{Background, Job, JobOutcome};
 use crate::checkpoints::{NamedCheckpoint, SharedCheckpoints};
-use crate::command::{Command, Group};
+use crate::command::{CommandGroup, WriterCommand};
 use crate::disk::DiskLock;
 use crate::error::Error;
-use crate::lease::{Lease, Reply};
+use crate::lease::{Lease, LogReply};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::pending_write::PendingWrite;
@@ -42,7 +42,7 @@ mod upkeep;
 /// Suffix of a directory that is being deleted: `t-0.7-delete`.
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
 
-pub(crate) struct Writer {
+pub(crate) struct LogWriter {
     /// Its position among the directory's writers. The first one also does the work that belongs
     /// to no log.
     index: usize,
@@ -77,12 +77,12 @@ pub(crate) struct Writer {
     /// has registered and every log is open.
     must_record_registration: bool,
     /// Commands that wait for the recovery of their log, by slot.
-    waiting: BTreeMap<usize, Vec<Command>>,
+    waiting: BTreeMap<usize, Vec<WriterCommand>>,
     /// Commands to logs in which a background thread is replacing segments, by slot.
-    swapping: BTreeMap<usize, Vec<Command>>,
+    swapping: BTreeMap<usize, Vec<WriterCommand>>,
     /// Truncations that wait for the checkpoints, by slot.
     truncations: BTreeMap<usize, PendingTruncation>,
-    standby: StandbyState,
+    standby: WriterStandby,
     /// Callers that wait for a running sync, by slot.
     sync_requests: BTreeMap<usize, Vec<SyncRequest>>,
     /// A close that waits for recoveries.
@@ -112,10 +112,10 @@ type Confirmation = Box<dyn FnOnce(Result<(), Error>) + Send>;
 /// A request to close the directory, which is completed once all its writers have ended.
 pub(crate) struct CloseRequest {
     pub(crate) clean: bool,
-    pub(crate) reply: Reply<()>,
+    pub(crate) reply: LogReply<()>,
 }
 
-impl Writer {
+impl LogWriter {
     /// A writer without logs.
     fn new(
         index: usize,
@@ -146,7 +146,7 @@ impl Writer {
             waiting: BTreeMap::new(),
             swapping: BTreeMap::new(),
             truncations: BTreeMap::new(),
-            standby: StandbyState::default(),
+            standby: WriterStandby::default(),
             sync_requests: BTreeMap::new(),
             closing: None,
             background,
@@ -156,12 +156,12 @@ impl Writer {
 
     /// Runs a group of commands. Consecutive appends to a log are written together. Returns `Some`
     /// if the writer was closed; the remaining commands were then refused.
-    pub(crate) fn run(&mut self, group: Group) -> Option<CloseRequest> {
+    pub(crate) fn run(&mut self, group: CommandGroup) -> Option<CloseRequest> {
         let mut commands = group.commands.into_iter();
         while let Some(command) = commands.next() {
-            if let Command::Close { clean, reply } = command {
+            if let WriterCommand::Close { clean, reply } = command {
                 self.closing = Some(CloseRequest { clean, reply });
-            } else if self.closing.is_some() && !matches!(command, Command::Done(_)) {
+            } else if self.closing.is_some() && !matches!(command, WriterCommand::Done(_)) {
                 command.refuse(self.is_closed());
             } else {
                 self.run_one(command);
@@ -211,7 +211,7 @@ impl Writer {
         syncs.for_each(|request| (request.reply)(Err(closed.clone())));
     }
 
-    fn run_one(&mut self, command: Command) {
+    fn run_one(&mut self, command: WriterCommand) {
         standby::before_command(self, &command);
         if let Some(slot) = self.slot_in_recovery(&command) {
             self.waiting.entry(slot).or_default().push(command);
@@ -223,64 +223,72 @@ impl Writer {
         }
     }
 
-    fn run_now(&mut self, command: Command) {
+    fn run_now(&mut self, command: WriterCommand) {
         match command {
-            Command::Append { lease, append, reply } => self.on_append(&lease, append, reply),
-            Command::Lease(lease) => {
+            WriterCommand::Append { lease, append, reply } => {
+                self.on_append(&lease, append, reply)
+            }
+            WriterCommand::Lease(lease) => {
                 self.write_staged();
                 self.flush();
                 self.on_lease(*lease);
             }
-            Command::Configure { lease, config, reply } => {
+            WriterCommand::Configure { lease, config, reply } => {
                 self.change(&lease, reply, |log| {
                     log.config = config;
                     Ok(())
                 });
             }
-            Command::Settle { lease, reply } => self.change(&lease, reply, |_| Ok(())),
-            Command::Truncate { lease, to, follows, reply } => {
+            WriterCommand::Settle { lease, reply } => self.change(&lease, reply, |_| Ok(())),
+            WriterCommand::Truncate { lease, to, follows, reply } => {
                 reply(self.remove_records(&lease, |log| log.truncate(to, follows)));
             }
-            Command::Reset { lease, start, follows, reply } => {
+            WriterCommand::Reset { lease, start, follows, reply } => {
                 reply(self.remove_records(&lease, |log| log.reset(start, follows)));
             }
-            Command::DropDamaged { lease, from, reply } => reply(self.drop_damaged(&lease, from)),
-            Command::Repair { lease, plan, reply } => repairs::begin(self, lease, *plan, reply),
-            Command::SetLogStart { lease, start, reply } => {
+            WriterCommand::DropDamaged { lease, from, reply } => {
+                reply(self.drop_damaged(&lease, from))
+            }
+            WriterCommand::Repair { lease, plan, reply } => {
+                repairs::begin(self, lease, *plan, reply)
+            }
+            WriterCommand::SetLogStart { lease, start, reply } => {
                 self.on_log_start(&lease, start, reply);
             }
-            Command::StartLeaderEpoch { lease, epoch, reply } => {
+            WriterCommand::StartLeaderEpoch { lease, epoch, reply } => {
                 self.change(&lease, reply, |log| log.start_leader_epoch(epoch));
             }
-            Command::List { has_topic, reply } => reply(Ok(self.list(has_topic))),
-            Command::Delete { id, reply } => {
+            WriterCommand::List { has_topic, reply } => reply(Ok(self.list(has_topic))),
+            WriterCommand::Delete { id, reply } => {
                 self.write_staged();
                 reply(self.delete(&id));
             }
-            Command::SetAside { id, now, reply } => {
+            WriterCommand::SetAside { id, now, reply } => {
                 self.write_staged();
                 reply(self.set_aside(&id, now));
             }
-            Command::Done(outcome) => self.on_done(outcome),
-            Command::Sync { id, end, reply } => self.on_sync(&id, end, reply),
-            Command::DisposeOfOldLog(id, fate) => standby::dispose_of_old_log(self, id, fate),
-            Command::SyncDue(delay) => self.on_sync_due(delay),
-            Command::MeasureSpace => self.on_measure_space(),
-            Command::Clean { cleaning, reply } => {
+            WriterCommand::Done(outcome) => self.on_done(outcome),
+            WriterCommand::Sync { id, end, reply } => self.on_sync(&id, end, reply),
+            WriterCommand::DisposeOfOldLog(id, fate) => {
+                standby::dispose_of_old_log(self, id, fate)
+            }
+            WriterCommand::SyncDue(delay) => self.on_sync_due(delay),
+            WriterCommand::MeasureSpace => self.on_measure_space(),
+            WriterCommand::Clean { cleaning, reply } => {
                 self.write_staged();
                 self.flush();
                 self.on_clean(&cleaning, reply);
             }
-            Command::Tick { now, cleanup, reply } => {
+            WriterCommand::Tick { now, cleanup, reply } => {
                 self.flush();
                 reply(self.on_tick(now, cleanup));
             }
-            Command::Close { reply, .. } => reply(Err(self.is_closed())),
+            WriterCommand::Close { reply, .. } => reply(Err(self.is_closed())),
         }
     }
 
     /// The slot of the command's log, if that log is being recovered.
-    fn slot_in_recovery(&self, command: &Command) -> Option<usize> {
+    fn slot_in_recovery(&self, command: &WriterCommand) -> Option<usize> {
         if self.waiting.is_empty() {
             return None;
         }
@@ -295,10 +303,10 @@ impl Writer {
         }
     }
 
-    fn on_done(&mut self, outcome: Outcome) {
+    fn on_done(&mut self, outcome: JobOutcome) {
         match outcome {
-            Outcome::Copied(slot, write) => self.on_copied(slot, &write),
-            Outcome::Synced(synced) => {
+            JobOutcome::Copied(slot, write) => self.on_copied(slot, &write),
+            JobOutcome::Synced(synced) => {
                 let slot = synced.slot;
                 if let Some(log) = self.logs.get_mut(slot).and_then(Option::as_mut) {
                     log.on_synced(synced);
@@ -306,7 +314,7 @@ impl Writer {
                 }
                 self.continue_syncs(slot);
             }
-            Outcome::Recovered(outcome) => {
+            JobOutcome::Recovered(outcome) => {
                 let slot = outcome.slot;
                 let waiting = self.waiting.remove(&slot).unwrap_or_default();
                 let log = self.logs[slot].as_mut().expect("a log in recovery keeps its slot");
@@ -314,17 +322,19 @@ impl Writer {
                 for command in waiting {
                     match (&recovered, command) {
                         // Another recovery would fail too.
-                        (Err(error), lease @ Command::Lease(_)) => lease.refuse(error.clone()),
+                        (Err(error), lease @ WriterCommand::Lease(_)) => {
+                            lease.refuse(error.clone())
+                        }
                         (_, command) => self.run_one(command),
                     }
                 }
             }
-            Outcome::Compacted(outcome) => self.on_compacted(*outcome),
-            Outcome::CleanerFree => self.compact(),
-            Outcome::Seeded(outcome) => standby::on_seeded(self, *outcome),
-            Outcome::RepairPrepared(job, step) => repairs::on_step_prepared(self, job, step),
-            Outcome::Swapped(slot) => self.on_swapped(slot),
-            Outcome::Panicked(panic) => std::panic::resume_unwind(panic),
+            JobOutcome::Compacted(outcome) => self.on_compacted(*outcome),
+            JobOutcome::CleanerFree => self.compact(),
+            JobOutcome::Seeded(outcome) => standby::on_seeded(self, *outcome),
+            JobOutcome::RepairPrepared(job, step) => repairs::on_step_prepared(self, job, step),
+            JobOutcome::Swapped(slot) => self.on_swapped(slot),
+            JobOutcome::Panicked(panic) => std::panic::resume_unwind(panic),
         }
     }
 
@@ -332,7 +342,7 @@ impl Writer {
     fn change<T>(
         &mut self,
         lease: &Lease,
-        reply: Reply<T>,
+        reply: LogReply<T>,
         change: impl FnOnce(&mut PartitionLog) -> Result<T, Error>,
     ) {
         let outcome = leased_log(&mut self.logs, lease).and_then(|log| {

@@ -7,7 +7,7 @@ use super::consumers::{ConsumerAction, millis};
 use super::help;
 
 #[derive(Subcommand, Debug)]
-pub enum Action {
+pub enum ChaosAction {
     /// Kill actors; their supervisors restart them
     #[command(after_help = help::KILL)]
     Kill(Actors),
@@ -282,29 +282,29 @@ pub struct Injection {
     transactional_id: Option<String>,
 }
 
-impl Action {
+impl ChaosAction {
     pub fn into_command(self) -> Command {
         match self {
-            Action::Kill(Actors { actors }) => Command::Kill { actors },
-            Action::Panic(Actors { actors }) => Command::Panic { actors },
-            Action::Pause(Actors { actors }) => Command::Pause { actors },
-            Action::Resume(Actors { actors }) => Command::Resume { actors },
-            Action::Crash(Node { node }) => Command::Crash { node },
-            Action::Stop(Node { node }) => Command::Stop { node },
-            Action::Start(Node { node }) => Command::Start { node },
-            Action::Restart(Node { node }) => Command::Restart { node },
-            Action::Freeze(Node { node }) => Command::Freeze { node },
-            Action::Thaw(Node { node }) => Command::Thaw { node },
-            Action::Cut { link, reset, dial } => {
+            ChaosAction::Kill(Actors { actors }) => Command::Kill { actors },
+            ChaosAction::Panic(Actors { actors }) => Command::Panic { actors },
+            ChaosAction::Pause(Actors { actors }) => Command::Pause { actors },
+            ChaosAction::Resume(Actors { actors }) => Command::Resume { actors },
+            ChaosAction::Crash(Node { node }) => Command::Crash { node },
+            ChaosAction::Stop(Node { node }) => Command::Stop { node },
+            ChaosAction::Start(Node { node }) => Command::Start { node },
+            ChaosAction::Restart(Node { node }) => Command::Restart { node },
+            ChaosAction::Freeze(Node { node }) => Command::Freeze { node },
+            ChaosAction::Thaw(Node { node }) => Command::Thaw { node },
+            ChaosAction::Cut { link, reset, dial } => {
                 Command::Cut { to: link.to(), from: link.from, one_way: link.one_way, reset, dial }
             }
-            Action::Slow { link, delay: delay_ms } => {
+            ChaosAction::Slow { link, delay: delay_ms } => {
                 Command::Slow { to: link.to(), from: link.from, one_way: link.one_way, delay_ms }
             }
-            Action::Heal(link) => {
+            ChaosAction::Heal(link) => {
                 Command::Heal { to: link.to(), from: link.from, one_way: link.one_way }
             }
-            Action::Disk { target, condition, delay } => {
+            ChaosAction::Disk { target, condition, delay } => {
                 let fault = match condition {
                     Condition::Full => DiskFault::Full,
                     Condition::Slow => DiskFault::Slow,
@@ -313,28 +313,28 @@ impl Action {
                 };
                 Command::Disk { node: target.node, fault, delay_ms: delay }
             }
-            Action::Inject(injection) => Command::Inject(injection.into_rule()),
-            Action::Await { rule, hits, timeout } => {
+            ChaosAction::Inject(injection) => Command::Inject(injection.into_rule()),
+            ChaosAction::Await { rule, hits, timeout } => {
                 Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) }
             }
-            Action::Release { rule } => Command::Release { rule },
-            Action::DropHeld { rule } => Command::DropHeld { rule },
-            Action::Consumers(action) => action.into_command(),
-            Action::Remove { rule } => Command::RemoveRule { rule },
-            Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
-            Action::Reset { .. } => Command::Reset {},
-            Action::RunRetention { topic } => Command::RunRetention { topic },
-            Action::RunCompaction { topic } => Command::RunCompaction { topic },
-            Action::ExpireOffsets { group } => Command::ExpireOffsets { group },
-            Action::ExpireTransactions { transactional_id } => {
+            ChaosAction::Release { rule } => Command::Release { rule },
+            ChaosAction::DropHeld { rule } => Command::DropHeld { rule },
+            ChaosAction::Consumers(action) => action.into_command(),
+            ChaosAction::Remove { rule } => Command::RemoveRule { rule },
+            ChaosAction::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
+            ChaosAction::Reset { .. } => Command::Reset {},
+            ChaosAction::RunRetention { topic } => Command::RunRetention { topic },
+            ChaosAction::RunCompaction { topic } => Command::RunCompaction { topic },
+            ChaosAction::ExpireOffsets { group } => Command::ExpireOffsets { group },
+            ChaosAction::ExpireTransactions { transactional_id } => {
                 Command::ExpireTransactions { transactional_id }
             }
-            Action::AddNode => Command::AddNode {},
-            Action::RemoveNode { node } => Command::RemoveNode { node },
-            Action::MoveLeader { partition: (topic, partition), node } => {
+            ChaosAction::AddNode => Command::AddNode {},
+            ChaosAction::RemoveNode { node } => Command::RemoveNode { node },
+            ChaosAction::MoveLeader { partition: (topic, partition), node } => {
                 Command::MoveLeader { topic, partition, node }
             }
-            Action::MoveCoordinator { name, node } => Command::MoveCoordinator { name, node },
+            ChaosAction::MoveCoordinator { name, node } => Command::MoveCoordinator { name, node },
         }
     }
 }

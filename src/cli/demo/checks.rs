@@ -13,7 +13,7 @@ use protocol::ids::ProducerId;
 use serde::Deserialize;
 use wording::text::thousands;
 
-use crate::workload::{self, Entry};
+use crate::workload::{self, WorkloadEntry};
 
 /// The value of the only record in the open transaction.
 pub const TRANSACTION_VALUE: &[u8] = b"unfinished";
@@ -30,7 +30,7 @@ pub struct Reading {
 
 /// The offset and number of each order. The transaction's record and control records are no
 /// orders.
-pub fn orders_in(log: &[RecordBatch]) -> Vec<Entry> {
+pub fn orders_in(log: &[RecordBatch]) -> Vec<WorkloadEntry> {
     log.iter()
         .filter(|batch| !batch.header.is_transactional() && !batch.header.is_control())
         .flat_map(|batch| workload::entries(0, 0, batch))

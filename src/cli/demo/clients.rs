@@ -11,7 +11,7 @@ use client::admin::topics::{metadata_request, new_topic};
 use client::member::Protocol;
 use client::only;
 use client::producer::record::ProducerRecord;
-use client::producer::{ACKS_ALL, Producer, ProducerSettings};
+use client::producer::{ACKS_ALL, ProducerClient, ProducerSettings};
 use client::topic::{Isolation, PartitionReader, Topic};
 use net::Client;
 use protocol::batch::{BatchBuilder, RecordBatch};
@@ -79,7 +79,7 @@ impl Orders {
 
     /// A new producer, whose first order has this number.
     pub fn producer(&self, first_order: u64) -> OrderProducer {
-        let producer = Producer::new(self.admin.clone(), TOPIC, PRODUCER);
+        let producer = ProducerClient::new(self.admin.clone(), TOPIC, PRODUCER);
         OrderProducer { producer, next_order: first_order }
     }
 
@@ -206,7 +206,7 @@ impl Orders {
 
 /// Writes orders with consecutive numbers.
 pub struct OrderProducer {
-    producer: Producer,
+    producer: ProducerClient,
     next_order: u64,
 }
 

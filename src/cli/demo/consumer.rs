@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use client::Result;
 use client::admin::Admin;
-use client::admin::fetch::{FetchOptions, Isolation, Position};
-use client::admin::group::Group;
-use client::admin::group::commits::{Commit, Committer};
+use client::admin::fetch::{FetchOptions, Isolation, ReadPosition};
+use client::admin::group::GroupClient;
+use client::admin::group::commits::{Committer, GroupCommit};
 use client::admin::offsets::OffsetSpec;
-use client::member::{GroupSettings, Member, Protocol, Subscription};
+use client::member::{ConsumerClient, GroupSettings, Protocol, Subscription};
 use protocol::batch::RecordBatch;
 use protocol::ids::TopicPartition;
 use tokio_util::sync::CancellationToken;
@@ -45,7 +45,7 @@ impl Consumer<'_> {
         let id = self.group.to_owned();
         let settings = GroupSettings { id, rebalance_timeout: REBALANCE_TIMEOUT, protocol };
         let (member, mut assignments) =
-            Member::new(self.admin.clone(), subscription, Some(settings));
+            ConsumerClient::new(self.admin.clone(), subscription, Some(settings));
         let group = self.admin.group(self.group);
         let mut assigned = Vec::new();
         let read = async {
@@ -77,7 +77,7 @@ impl Consumer<'_> {
     /// Fetches each partition once from its committed offset, and commits the new positions.
     async fn poll(
         &self,
-        group: &Group,
+        group: &GroupClient,
         committer: &Committer,
         assigned: &[TopicPartition],
     ) -> Result<PollResult> {
@@ -90,11 +90,11 @@ impl Consumer<'_> {
         for (partition, start) in starts {
             let Some(leader) = topic.leader(partition.partition.0) else { continue };
             let offset = commits.get(&partition).map_or(start, |commit| commit.offset.max(start));
-            let position = [Position { partition, topic_id: topic.id, offset }];
+            let position = [ReadPosition { partition, topic_id: topic.id, offset }];
             for (position, fetched) in admin.fetch(leader, &position, FETCH).await? {
                 let fetched = fetched?;
                 batches.extend(fetched.batches.into_iter().map(|batch| (offset, batch)));
-                let commit = Commit { offset: fetched.next_offset, leader_epoch: -1 };
+                let commit = GroupCommit { offset: fetched.next_offset, leader_epoch: -1 };
                 commits.insert(position.partition, commit);
             }
         }

@@ -18,7 +18,7 @@ use tools::say;
 
 use super::consumer::Consumer;
 use super::shell::Shell;
-use super::stage::{self, Stage};
+use super::stage::{self, DemoStage};
 
 /// Names and numbers of partitions. The group reads the first.
 const TOPICS: [(&str, i32); 2] = [("orders", 6), ("payments", 3)];
@@ -33,7 +33,7 @@ const POLL_PERIOD: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
-pub async fn run(stage: &Stage, shell: &mut Shell<'_>) -> Result<Infallible> {
+pub async fn run(stage: &DemoStage, shell: &mut Shell<'_>) -> Result<Infallible> {
     say("Two clusters run in this process: A is the source, and B the destination.\n\n");
     let mut topics = Vec::new();
     for (name, partitions) in TOPICS {

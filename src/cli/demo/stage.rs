@@ -32,7 +32,7 @@ const B: &str = "destination";
 
 /// The two clusters.
 #[derive(Debug)]
-pub struct Stage {
+pub struct DemoStage {
     /// The source of the first mirror.
     pub a: DevCluster,
     /// The destination of the first mirror.
@@ -44,12 +44,12 @@ pub struct Stage {
 /// Set once the clusters have their ports.
 type Consoles = Arc<OnceLock<Vec<ConsoleLink>>>;
 
-impl Stage {
+impl DemoStage {
     /// Starts both clusters, and waits until they can create topics.
     ///
     /// # Errors
     /// One sentence: a cluster does not start, or the demo was interrupted.
-    pub async fn set(directory: &Path, interrupt: &Interrupt) -> Result<Stage> {
+    pub async fn set(directory: &Path, interrupt: &Interrupt) -> Result<DemoStage> {
         let process = ProcessHandle::start().await.context("cannot start the root actor")?;
         let consoles = Consoles::default();
         // Waits for both even if one fails: nodes that are still starting would run on.
@@ -58,7 +58,7 @@ impl Stage {
             start(&process, directory, B, &consoles)
         );
         let stage = match started {
-            (Ok(a), Ok(b)) => Stage { a, b, consoles, _process: process },
+            (Ok(a), Ok(b)) => DemoStage { a, b, consoles, _process: process },
             (Err(error), Ok(mut other)) | (Ok(mut other), Err(error)) => {
                 other.crash().await;
                 return Err(error);

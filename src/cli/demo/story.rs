@@ -16,7 +16,7 @@ use super::checks::{self, EXPORT_FILE, Reading};
 use super::clients::{OrderProducer, Orders, TOPIC};
 use super::narrator::Narrator;
 use super::shell::Shell;
-use super::stage::{self, Stage, TIMEOUT, eventually};
+use super::stage::{self, DemoStage, TIMEOUT, eventually};
 use crate::dev::banner::program;
 
 const MIRROR: &str = "a-to-b";
@@ -31,7 +31,7 @@ const NEW_ORDERS: u64 = 20;
 
 /// What the steps share.
 struct Story<'a> {
-    stage: &'a mut Stage,
+    stage: &'a mut DemoStage,
     shell: &'a Shell<'a>,
     narrator: &'a Narrator,
 }
@@ -58,7 +58,7 @@ impl Crash {
 }
 
 /// Runs all steps, and fails at the first command or check that fails.
-pub async fn run(stage: &mut Stage, shell: &mut Shell<'_>, narrator: &Narrator) -> Result<()> {
+pub async fn run(stage: &mut DemoStage, shell: &mut Shell<'_>, narrator: &Narrator) -> Result<()> {
     narrator.step("Cluster B mirrors cluster A, as in KIP-1279. Each has three nodes.");
     let orders_on_a = Orders::create(stage::client(&stage.a)).await?;
     let transaction = Box::pin(orders_on_a.open_transaction()).await?;

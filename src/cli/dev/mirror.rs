@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use client::admin::configs::{self, Resource};
+use client::admin::configs::{self, SettingsResource};
 use client::settings::ClientSettings;
 use client::text::plural;
 use config::Properties;
@@ -20,7 +20,7 @@ use mirror::patterns::PatternSet;
 use operations::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::{ListRow, PartitionRow};
-use operations::start::{self, Verdict};
+use operations::start::{self, StartVerdict};
 use protocol::error_code::ErrorCode;
 use tools::properties::read_properties;
 
@@ -132,7 +132,7 @@ async fn start_requested(
         let policy = LocalRecordsPolicy::Keep;
         let verdict = start::if_allowed(admin, &request, policy).await;
         let problem = match verdict {
-            Ok(Verdict::Blocked(previews)) => {
+            Ok(StartVerdict::Blocked(previews)) => {
                 let passing =
                     previews.iter().find(|one| one.outcome.code == NOT_COMPARABLE_NOW.code());
                 let Some(problem) = passing.and_then(|one| one.outcome.failure_line()) else {
@@ -143,7 +143,7 @@ async fn start_requested(
                 };
                 problem
             }
-            Ok(Verdict::Allowed(outcomes)) => {
+            Ok(StartVerdict::Allowed(outcomes)) => {
                 let (started, absent) = started_and_absent(source, outcomes)?;
                 names.extend(started);
                 if absent.is_empty() {
@@ -286,7 +286,7 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
 
 /// Changes settings of the mirror. An error names the `option` that they come from.
 async fn update(admin: &MirrorAdmin, settings: &Properties, option: &'static str) -> Result<()> {
-    let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
+    let resource = SettingsResource { kind: configs::MIRROR, name: MIRROR.to_owned() };
     let changes = settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
     admin.admin.ensure_configs(&[(resource, changes.collect())]).await.context(option)
 }

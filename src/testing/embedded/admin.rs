@@ -10,11 +10,11 @@ use client::settings::ClientSettings;
 use client::text::plural;
 use mirror::MirroringState;
 use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
-use operations::outcome::{Change, OperationError, Outcome};
+use operations::outcome::{OperationError, RecordedChange, TopicsOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::{ListRow, PartitionRow, PartitionState};
-use operations::selection::{self, Scope};
-use operations::start::{self, Verdict};
+use operations::selection::{self, PatternScope};
+use operations::start::{self, StartVerdict};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
 use self::command::{AdminCommand, AdminReport, MirrorListing, MirrorPartition};
@@ -132,7 +132,7 @@ impl AdminClient {
     ) -> Result<(Vec<MirrorPartition>, Vec<String>)> {
         let mut rows = self.connect().describe(Some(mirror)).await?;
         let wanted = selector(topics);
-        let selected = selection::select(&wanted, Scope::All, &rows)?.names;
+        let selected = selection::select(&wanted, PatternScope::All, &rows)?.names;
         let missing = selection::unmatched(&wanted, &rows)?;
         rows.retain(|row| topics.is_empty() || selected.contains(&row.topic));
         Ok((sorted(rows), missing))
@@ -157,8 +157,8 @@ async fn start_topics(
 ) -> Result<Vec<String>> {
     let policy = if may_discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
     match start::if_allowed(admin, request, policy).await? {
-        Verdict::Allowed(outcomes) => names(outcomes),
-        Verdict::Blocked(previews) => {
+        StartVerdict::Allowed(outcomes) => names(outcomes),
+        StartVerdict::Blocked(previews) => {
             let losses: String = previews.iter().flat_map(losses).collect();
             if !may_discard && !losses.is_empty() {
                 let message = format!(
@@ -203,7 +203,7 @@ fn sorted(mut rows: Vec<PartitionRow>) -> Vec<MirrorPartition> {
 }
 
 /// The topics that were paused or resumed, unless any was refused or a pattern selects none.
-fn changed(outcome: Outcome) -> Result<Vec<String>> {
+fn changed(outcome: TopicsOutcome) -> Result<Vec<String>> {
     let mut code = None;
     let mut lines = Vec::new();
     for failure in outcome.failures {
@@ -220,7 +220,8 @@ fn changed(outcome: Outcome) -> Result<Vec<String>> {
     if let Some(code) = code {
         return Err(Error::Refused { code, message: lines.join("\n") });
     }
-    let Some(Change::Paused(names) | Change::Resumed(names)) = outcome.change else {
+    let Some(RecordedChange::Paused(names) | RecordedChange::Resumed(names)) = outcome.change
+    else {
         return Ok(Vec::new());
     };
     Ok(names)

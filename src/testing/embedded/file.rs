@@ -18,11 +18,11 @@ use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
 pub(crate) use self::place::Sources;
-pub use self::place::{Error, Place};
-pub(crate) use self::records::{Part, Schemas};
+pub use self::place::{Error, FilePlace};
+pub(crate) use self::records::{EncodedPart, Schemas};
 pub use self::records::{SeedRecord, TopicSchema};
 pub(crate) use self::retention::may_delete_records;
-pub use self::yaml::{Entry, Node};
+pub use self::yaml::{YamlEntry, YamlNode};
 use crate::additions::registry::{self, Subject};
 use crate::security::SecurityOptions;
 use crate::topics::NewTopic;
@@ -57,13 +57,13 @@ pub struct ClusterFile {
     pub schema_registry: bool,
     pub topics: Vec<DeclaredTopic>,
     /// Only `heliograph chaos test` reads these, and runs their commands.
-    pub tests: Vec<Entry>,
+    pub tests: Vec<YamlEntry>,
     /// Each comes after those that it refers to.
     pub(crate) subjects: Vec<Subject>,
     /// `None` if only options declare the cluster.
     pub(crate) sources: Option<Sources>,
     /// The lines of the broker settings, by node and name.
-    setting_places: BTreeMap<(Option<NodeId>, String), Place>,
+    setting_places: BTreeMap<(Option<NodeId>, String), FilePlace>,
 }
 
 /// A topic with its schemas and its first records.
@@ -74,8 +74,8 @@ pub struct DeclaredTopic {
     pub value_schema: Option<TopicSchema>,
     pub records: Vec<SeedRecord>,
     /// `None` if only an option names the topic.
-    pub(crate) place: Option<Place>,
-    replicas_place: Option<Place>,
+    pub(crate) place: Option<FilePlace>,
+    replicas_place: Option<FilePlace>,
 }
 
 impl ClusterFile {
@@ -84,7 +84,7 @@ impl ClusterFile {
     /// # Errors
     /// The first mistake, with its file and line.
     pub fn read(path: &Path) -> Result<ClusterFile, Error> {
-        let root = Node::parse(&place::read_text(path)?, Place::start_of(path))?;
+        let root = YamlNode::parse(&place::read_text(path)?, FilePlace::start_of(path))?;
         root.check_keys(&KEYS)?;
         let mut file = ClusterFile {
             nodes: root.number("nodes", 1..=NODES_MAX)?,
@@ -151,7 +151,11 @@ impl ClusterFile {
         ClusterFile { schema_registry: false, topics: Vec::new(), subjects: Vec::new(), ..self }
     }
 
-    fn read_settings(&mut self, node: Option<NodeId>, settings: &[Entry]) -> Result<(), Error> {
+    fn read_settings(
+        &mut self,
+        node: Option<NodeId>,
+        settings: &[YamlEntry],
+    ) -> Result<(), Error> {
         for setting in settings {
             self.set(node, setting.key.clone(), setting_value(setting)?);
             self.setting_places.insert((node, setting.key.clone()), setting.place.clone());
@@ -161,18 +165,18 @@ impl ClusterFile {
 }
 
 /// A list becomes Kafka's comma-separated form.
-fn setting_value(setting: &Entry) -> Result<String, Error> {
+fn setting_value(setting: &YamlEntry) -> Result<String, Error> {
     let expected = format!("a value for '{}'", setting.key);
     let items = setting.value.items().iter().map(|item| item.text(&expected));
     Ok(items.collect::<Result<Vec<_>, _>>()?.join(","))
 }
 
-fn read_security(root: &Node) -> Result<SecurityOptions, Error> {
+fn read_security(root: &YamlNode) -> Result<SecurityOptions, Error> {
     let mut users = Vec::new();
     if let Some(map) = root.get("users") {
         // The usual error would repeat the text, which may hold a password.
         let unexpected = |_| map.place.error("expected a map of NAME: PASSWORD for 'users'");
-        for Entry { key, place, value } in map.entries("").map_err(unexpected)? {
+        for YamlEntry { key, place, value } in map.entries("").map_err(unexpected)? {
             let password = Secret::new(value.text("a password")?);
             let user = Credentials { username: key.clone(), password };
             let alone = SecurityOptions { users: vec![user], ..SecurityOptions::default() };
@@ -187,7 +191,7 @@ fn read_security(root: &Node) -> Result<SecurityOptions, Error> {
 }
 
 fn read_topic(
-    Entry { key: name, place, value: node }: &Entry,
+    YamlEntry { key: name, place, value: node }: &YamlEntry,
     schemas: &Schemas,
 ) -> Result<DeclaredTopic, Error> {
     node.check_keys(&TOPIC_KEYS)?;

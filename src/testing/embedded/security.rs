@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use chaos_api::{Command, Endpoint, NodeRef};
 use config::{
     Credentials, HostPort, KeyStore, SCRAM_ITERATIONS_MIN, SaltedPassword, SaslConfig,
-    ScramMechanism, Secret, SecurityProtocol, SourceSecurity, Store, TlsConfig,
+    ScramMechanism, Secret, SecurityProtocol, SourceSecurity, TlsConfig, TlsStore,
 };
 use net::CertificateAuthority;
 use protocol::error_code::ErrorCode;
@@ -188,7 +188,7 @@ impl Security {
 
     /// How this process connects as a client: as the first user.
     pub fn of_own_client(&self) -> SourceSecurity {
-        let store = |path: &PathBuf| Store::File {
+        let store = |path: &PathBuf| TlsStore::File {
             path: path.display().to_string(),
             format: None,
             password: None,

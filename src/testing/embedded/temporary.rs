@@ -22,7 +22,7 @@ pub struct TemporaryDir {
 
 /// Whether the process that created a directory still runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Owner {
+pub enum DirectoryOwner {
     Running,
     Gone,
 }
@@ -60,7 +60,7 @@ impl Drop for TemporaryDir {
 ///
 /// # Errors
 /// `parent` cannot be read.
-pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
+pub fn list(parent: &Path, state: DirectoryOwner) -> io::Result<Vec<PathBuf>> {
     let user = rustix::process::geteuid().as_raw();
     let paths = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
     Ok(paths.filter(|path| has_prefix(path) && owner(path, user) == Some(state)).collect())
@@ -68,7 +68,7 @@ pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
 
 /// Removes the directories that killed processes of this user have left in `parent`.
 pub fn remove_abandoned(parent: &Path) {
-    for path in list(parent, Owner::Gone).unwrap_or_default() {
+    for path in list(parent, DirectoryOwner::Gone).unwrap_or_default() {
         if let Err(error) = remove(&path) {
             // Most likely another process is removing it, too.
             tracing::debug!(%error, path = %path.display(), "an abandoned directory stays");
@@ -85,7 +85,7 @@ pub fn adopt(path: &Path) -> io::Result<()> {
     let path = path.canonicalize()?;
     let user = rustix::process::geteuid().as_raw();
     path.ancestors()
-        .filter(|path| has_prefix(path) && owner(path, user) == Some(Owner::Gone))
+        .filter(|path| has_prefix(path) && owner(path, user) == Some(DirectoryOwner::Gone))
         .try_for_each(|path| fs::remove_file(lock_path(path)))
 }
 
@@ -114,7 +114,7 @@ fn remove(path: &Path) -> io::Result<()> {
 
 /// `None` unless `path` is a temporary directory that nobody but `user` can have written to.
 /// Symbolic links are not followed.
-fn owner(path: &Path, user: u32) -> Option<Owner> {
+fn owner(path: &Path, user: u32) -> Option<DirectoryOwner> {
     let found = fs::symlink_metadata(path).ok()?;
     let lock = lock_path(path);
     let is_private = found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0;
@@ -122,8 +122,8 @@ fn owner(path: &Path, user: u32) -> Option<Owner> {
         return None;
     }
     match File::open(lock).ok()?.try_lock_shared() {
-        Ok(()) => Some(Owner::Gone),
-        Err(TryLockError::WouldBlock) => Some(Owner::Running),
+        Ok(()) => Some(DirectoryOwner::Gone),
+        Err(TryLockError::WouldBlock) => Some(DirectoryOwner::Running),
         Err(TryLockError::Error(_)) => None,
     }
 }
@@ -162,7 +162,7 @@ mod tests {
         for kept in [adopted, shared, renamed, linked] {
             assert!(kept.join("node-1/data").exists(), "{}", kept.display());
         }
-        assert_eq!(list(parent, Owner::Running).unwrap(), [running.path()]);
+        assert_eq!(list(parent, DirectoryOwner::Running).unwrap(), [running.path()]);
     }
 
     #[test]
@@ -180,7 +180,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let path = abandoned(parent.path());
         let user = rustix::process::geteuid().as_raw();
-        assert_eq!(owner(&path, user), Some(Owner::Gone));
+        assert_eq!(owner(&path, user), Some(DirectoryOwner::Gone));
         assert_eq!(owner(&path, user + 1), None);
     }
 
@@ -190,6 +190,6 @@ mod tests {
         let path = abandoned(parent.path());
         let probe = File::open(lock_path(&path)).unwrap();
         probe.lock_shared().unwrap();
-        assert_eq!(list(parent.path(), Owner::Gone).unwrap(), [path]);
+        assert_eq!(list(parent.path(), DirectoryOwner::Gone).unwrap(), [path]);
     }
 }

@@ -14,8 +14,8 @@ use protocol::control::{
 };
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId, TimestampMs};
 use storage::{
-    Append, CleanupConfig, CompactionConfig, Disk, Driver, Error, Follows, Lease, LogConfig,
-    LogDir, LogDirOptions, LogId, MemoryDisk, Origin, ReadMode, ReadUpTo, Reply,
+    CleanupConfig, CompactionConfig, Disk, Driver, Error, Follows, Lease, LogAppend, LogConfig,
+    LogDir, LogDirOptions, LogId, LogReply, MemoryDisk, Origin, ReadMode, ReadUpTo,
 };
 
 use super::number;
@@ -122,7 +122,7 @@ impl Log {
     }
 
     fn append(&self, batches: Bytes, origin: Origin) -> Result<(), Error> {
-        let append = Append {
+        let append = LogAppend {
             batches,
             leader_epoch: OWN_EPOCH,
             origin,
@@ -193,7 +193,7 @@ impl Log {
     }
 }
 
-fn call<T: Send + 'static>(dir: &LogDir, command: impl FnOnce(Reply<T>)) -> Result<T, Error> {
+fn call<T: Send + 'static>(dir: &LogDir, command: impl FnOnce(LogReply<T>)) -> Result<T, Error> {
     let (sender, receiver) = mpsc::channel();
     command(Box::new(move |result| sender.send(result).expect("the caller waits")));
     dir.run_pending();

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use actors::api;
-use actors::api::authorization::Rule;
+use actors::api::authorization::AccessRule;
 use actors::host::peers::LinkMode;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::ids::TopicId;
@@ -219,7 +219,7 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
     for (api, version) in rows() {
         let [single, mixed] = [1, 2].map(|items| cases_with(&ids, api, version, items));
         assert!(!single.is_empty(), "{api:?} needs a case in cases.rs");
-        if let Rule::InHandler(of, operation) = api::rule(api) {
+        if let AccessRule::InHandler(of, operation) = api::rule(api) {
             assert_eq!(single[0].needs[0], (of, operation), "the table's rule for {api:?}");
         }
         for (number, (case, mixed)) in single.iter().zip(&mixed).enumerate() {

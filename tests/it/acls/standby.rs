@@ -1,7 +1,7 @@
 //! No client of a forwarding standby gains a permission of the mirror's user, who may do
 //! everything at the source.
 
-use actors::api::standby::effects::{Effect, effect};
+use actors::api::standby::effects::{RequestEffect, effect};
 
 use super::matrix::{insufficient, user};
 use super::*;
@@ -25,14 +25,18 @@ async fn clusters(name: &str, settings: &[(&str, &str)]) -> (Fixture, Fixture) {
 fn changes_received(source: &Fixture) -> Vec<(ApiKey, u64)> {
     let own = [ApiKey::Metadata, ApiKey::Heartbeat];
     let all = source.any().request_totals.requested();
-    let changes = all.filter(|(api, _)| effect(*api) != Effect::None && !own.contains(api));
+    let changes = all.filter(|(api, _)| effect(*api) != RequestEffect::None && !own.contains(api));
     changes.map(|(api, totals)| (api, totals.requests.get())).collect()
 }
 
 #[test]
 fn only_the_apis_of_nodes_are_classified_as_such() {
     for &key in ApiKey::ALL {
-        assert_eq!(effect(key) == Effect::BetweenNodes, api::callers(key).are_nodes(), "{key:?}");
+        assert_eq!(
+            effect(key) == RequestEffect::BetweenNodes,
+            api::callers(key).are_nodes(),
+            "{key:?}"
+        );
     }
 }
 
@@ -47,10 +51,10 @@ async fn only_forwarded_apis_reach_the_source_and_only_with_the_callers_permissi
     let mut inputs = Inputs { version: 0, topics, groups: vec![GROUP.to_owned()] };
     let before = changes_received(&source);
     send(ADMIN, 4, sample(&standby, ApiKey::FindCoordinator, 4)).await;
-    for &api in ApiKey::ALL.iter().filter(|api| effect(**api) != Effect::BetweenNodes) {
+    for &api in ApiKey::ALL.iter().filter(|api| effect(**api) != RequestEffect::BetweenNodes) {
         inputs.version = *api.versions().end();
         for case in cases::cases(api, &inputs) {
-            if effect(api) != Effect::Forwarded {
+            if effect(api) != RequestEffect::Forwarded {
                 send(ADMIN, inputs.version, case.request).await;
             } else if case.hides.is_none() {
                 for permissions in insufficient(&case) {

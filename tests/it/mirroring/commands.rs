@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::configs::Resource;
+use client::admin::configs::SettingsResource;
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
@@ -194,7 +194,7 @@ impl Fixture {
 
     /// Sets a key of a resource, or removes it.
     pub async fn set(&self, kind: i8, name: &str, key: &str, value: Option<&str>) {
-        let resource = Resource { kind, name: name.to_owned() };
+        let resource = SettingsResource { kind, name: name.to_owned() };
         let changes = [(resource, vec![(key.to_owned(), value.map(str::to_owned))])];
         self.admin().alter_configs(&changes).await.unwrap().remove(0).unwrap();
     }

@@ -11,7 +11,7 @@ use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use protocol::messages::{
     StartMirrorTopicsResponse, StartMirroringRequest, StartMirroringResponse,
 };
-use storage::{Append, CompactionReach, Follows, Lease, LogDir, Origin, Reply};
+use storage::{CompactionReach, Follows, Lease, LogAppend, LogDir, LogReply, Origin};
 
 use crate::fixture::{Fixture, eventually};
 use crate::mirroring::commands::{MIRROR, TOPIC_CONFIG, start};
@@ -42,7 +42,7 @@ impl<'a> Log<'a> {
         Log { cluster, dir: host.log_dir().unwrap(), lease }
     }
 
-    async fn run<T: Send + 'static>(&self, command: impl FnOnce(Reply<T>)) -> T {
+    async fn run<T: Send + 'static>(&self, command: impl FnOnce(LogReply<T>)) -> T {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         command(Box::new(move |result| drop(sender.send(result))));
         receiver.await.unwrap().unwrap()
@@ -61,7 +61,7 @@ impl<'a> Log<'a> {
                 .record(TimestampMs(1), Some(value.as_bytes()), Some(value.as_bytes()))
                 .base_offset(Offset(*offset))
                 .leader_epoch(LeaderEpoch(epoch));
-            let append = Append {
+            let append = LogAppend {
                 batches: batch.build(),
                 leader_epoch: LeaderEpoch(epoch),
                 origin: Origin::Mirror,

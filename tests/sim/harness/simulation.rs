@@ -13,7 +13,7 @@ use actors::process::chaos::Chaos;
 use actors::process::dev::{DevCluster, DevSpec, World};
 use actors::request::broker::Broker;
 use actors::runtime::entropy::Entropy;
-use net::Faults;
+use net::LinkFaults;
 use protocol::ids::NodeId;
 use raft::consensus::MemoryStore;
 use storage::disk::{Disk, MemoryDisk};
@@ -245,7 +245,7 @@ impl Simulation {
     }
 
     /// The faults on the way from one node to another.
-    pub fn faults(&self, from: NodeId, to: NodeId) -> Faults {
+    pub fn faults(&self, from: NodeId, to: NodeId) -> LinkFaults {
         self.cluster.handle().neighbours().faults(from, to)
     }
 

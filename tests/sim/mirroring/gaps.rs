@@ -23,7 +23,7 @@ use crate::harness::seeds::seeds;
 use crate::harness::simulation::{Crash, in_virtual_time};
 use crate::harness::trace::Trace;
 use crate::transactions::PARTITIONS;
-use crate::transactions::application::{Application, Outcome};
+use crate::transactions::application::{Application, AttemptOutcome};
 
 const BREAKS: usize = 4;
 const DELAY: &str = "mirror.deletion.delay.ms";
@@ -68,7 +68,7 @@ impl Story {
         let mut committed = BTreeSet::new();
         for application in applications {
             let mut history = application.await.expect("an application failed");
-            history.retain(|transaction| transaction.outcome == Outcome::Committed);
+            history.retain(|transaction| transaction.outcome == AttemptOutcome::Committed);
             committed.extend(history.into_iter().flat_map(|transaction| transaction.values));
         }
         for partition in 0..PARTITIONS {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use operations::admin::MirrorAdmin;
 use operations::request::{TopicRequest, TopicSelector};
-use operations::stop::{self, source::Observation};
+use operations::stop::{self, source::StopObservation};
 use operations::wait::WaitOptions;
 use tokio::join;
 use tokio::time::sleep;
@@ -15,7 +15,7 @@ use crate::harness::mirroring::site::TOPIC;
 use crate::harness::mirroring::tool::Tool;
 use crate::harness::simulation::WAIT_TIMEOUT;
 
-async fn stop_topic(admin: &MirrorAdmin) -> Observation {
+async fn stop_topic(admin: &MirrorAdmin) -> StopObservation {
     let topics = TopicSelector::parse(TOPIC);
     let request = TopicRequest::new(MIRROR, &topics);
     let stopped = stop::run(admin, &request, WaitOptions::silent(WAIT_TIMEOUT)).await;

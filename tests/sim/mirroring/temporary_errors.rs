@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::topic::Topic;
 use mirror::problem::Problem;
 use protocol::api::ApiKey;
@@ -170,7 +170,7 @@ fn tools_do_not_take_a_topic_without_leaders_for_a_missing_one() {
         let tool = Tool::new(pair);
         tool.faults.insert_error(Some(NO_LEADERS));
         let source = tool.source().with_timeout(Duration::from_secs(1));
-        let commit = Commit { offset: 1, leader_epoch: -1 };
+        let commit = GroupCommit { offset: 1, leader_epoch: -1 };
         let commits = Commits::from([(TopicPartition::new(TOPIC, 0), commit)]);
         let group = source.group(GROUP);
         let committer = Committer::OUTSIDER;

@@ -7,7 +7,7 @@ use actors::host::Host;
 use actors::process::rebuild::{Error, Recovery, Survivor};
 use actors::runtime::entropy::Entropy;
 use protocol::ids::NodeId;
-use raft::consensus::Store;
+use raft::consensus::StoreLocation;
 use raft::generation;
 use storage::disk::Disk;
 use tokio::time::{sleep, timeout};
@@ -45,7 +45,7 @@ fn directory_of(simulation: &Simulation, host: &Host) -> Survivor {
     Survivor {
         config: Arc::clone(&host.config),
         disk: Disk::Memory(simulation.disk(host.node_id()).clone()),
-        store: Store::Memory(simulation.store(host.node_id()).clone()),
+        store: StoreLocation::Memory(simulation.store(host.node_id()).clone()),
         entropy: Entropy::seeded(simulation.random.next_u64()),
     }
 }

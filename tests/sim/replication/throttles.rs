@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use actors::host::controller_client::{Forwarding, forward};
+use actors::host::controller_client::{ForwardingInfo, forward};
 use actors::runtime::entropy::Entropy;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
@@ -45,7 +45,7 @@ async fn alter(client: &Client, kind: ResourceKind, name: &str, key: &str, value
     let request =
         Request::from(IncrementalAlterConfigsRequest { resources, validate_only: false });
     let node = client.any_node().await;
-    let response = Box::pin(forward(&node.host, Forwarding::default(), &request)).await;
+    let response = Box::pin(forward(&node.host, ForwardingInfo::default(), &request)).await;
     let Ok(Response::IncrementalAlterConfigs(done)) = response else { panic!("{key} is not set") };
     assert_eq!(done.responses[0].error_code, 0, "{done:?}");
     sleep(Duration::from_millis(100)).await;

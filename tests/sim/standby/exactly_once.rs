@@ -15,7 +15,7 @@ mod window;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use self::story::{Ending, Event, Fault, Story};
+use self::story::{Ending, Story, StoryEvent, StoryFault};
 use self::window::Window;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
@@ -23,13 +23,13 @@ use crate::harness::trace::Trace;
 /// This many seeds have even the rarest event several times.
 const SEEDS_FOR_ALL_EVENTS: usize = 500;
 
-fn run(seed: u64) -> (Trace, BTreeSet<Event>) {
+fn run(seed: u64) -> (Trace, BTreeSet<StoryEvent>) {
     let ending = Ending::ALL[usize::try_from(seed % 3).unwrap()];
     clusters::run(seed, async |clusters| Story::run(clusters, ending).await)
 }
 
 /// Returns the number of seeds that had each event.
-fn run_all(seeds: impl Iterator<Item = u64>) -> BTreeMap<Event, usize> {
+fn run_all(seeds: impl Iterator<Item = u64>) -> BTreeMap<StoryEvent, usize> {
     let counts = Mutex::new(BTreeMap::new());
     check_seeds(seeds, |seed| {
         for event in run(seed).1 {
@@ -50,20 +50,20 @@ fn many_seeds_of_forwarded_transactions() {
     let counts = run_all(seeds(2_000));
     eprintln!("the number of seeds with each event: {counts:?}");
     let mut missing = vec![
-        Event::TaskMoved,
-        Event::ZombieRefused,
-        Event::ProducerFenced,
-        Event::EpochsExhausted,
-        Event::LeaderMoved,
-        Event::CoordinatorMoved,
-        Event::TimeoutAtSource,
-        Event::DisasterBetweenMarkers,
-        Event::CommittedOnlyOnStandby,
-        Event::RepeatedAtSource,
+        StoryEvent::TaskMoved,
+        StoryEvent::ZombieRefused,
+        StoryEvent::ProducerFenced,
+        StoryEvent::EpochsExhausted,
+        StoryEvent::LeaderMoved,
+        StoryEvent::CoordinatorMoved,
+        StoryEvent::TimeoutAtSource,
+        StoryEvent::DisasterBetweenMarkers,
+        StoryEvent::CommittedOnlyOnStandby,
+        StoryEvent::RepeatedAtSource,
     ];
-    missing.extend(Fault::ALL.map(Event::Fault));
-    missing.extend(Ending::ALL.map(Event::Ending));
-    missing.extend(Window::all().into_iter().map(Event::Window));
+    missing.extend(StoryFault::ALL.map(StoryEvent::Fault));
+    missing.extend(Ending::ALL.map(StoryEvent::Ending));
+    missing.extend(Window::all().into_iter().map(StoryEvent::Window));
     missing.retain(|event| !counts.contains_key(event));
     if seeds(2_000).count() >= SEEDS_FOR_ALL_EVENTS {
         assert!(missing.is_empty(), "no seed had {missing:?}");

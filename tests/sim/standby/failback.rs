@@ -22,17 +22,17 @@ mod users;
 use std::time::Duration;
 
 use self::applications::ACTIVE;
-use self::plan::{Disaster, Incident, Outage, Plan, PowerCut, Setup, Trigger};
+use self::plan::{Disaster, Incident, Outage, PowerCut, Setup, StoryPlan, Trigger};
 use self::story::Story;
 use crate::harness::faults::kill_plan::Kills;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
 
 fn run(seed: u64) -> Trace {
-    run_plan(seed, &Plan::of_seed(seed))
+    run_plan(seed, &StoryPlan::of_seed(seed))
 }
 
-fn run_plan(seed: u64, plan: &Plan) -> Trace {
+fn run_plan(seed: u64, plan: &StoryPlan) -> Trace {
     eprintln!("seed {seed}: {plan:?}");
     story::run(seed, plan.setup, async |story| {
         for trip in &plan.trips {

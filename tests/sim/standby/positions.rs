@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::admin::group::Group;
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::GroupClient;
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::admin::{Admin, TIMEOUT};
 use protocol::ids::TopicPartition;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -41,7 +41,7 @@ impl Side<'_> {
         Producer::default().write(self.site, 0, &values.collect::<Vec<_>>()).await;
     }
 
-    fn group(&self, id: &str) -> Group {
+    fn group(&self, id: &str) -> GroupClient {
         self.admin.group(id).of_type(if id == WORKERS { "share" } else { "classic" })
     }
 
@@ -49,10 +49,10 @@ impl Side<'_> {
     async fn consume(&self, group: &str, last: u64) {
         let records = self.site.records(0).await;
         let offset = records.iter().find(|(_, value)| **value == last).unwrap().0 + 1;
-        self.commit(group, Commit { offset, leader_epoch: -1 }).await;
+        self.commit(group, GroupCommit { offset, leader_epoch: -1 }).await;
     }
 
-    async fn commit(&self, group: &str, commit: Commit) {
+    async fn commit(&self, group: &str, commit: GroupCommit) {
         let commits = Commits::from([(TopicPartition::new(TOPIC, 0), commit)]);
         self.group(group).commit(&Committer::OUTSIDER, &commits).await.unwrap();
     }
@@ -392,13 +392,13 @@ fn commit_of_a_position_in_the_old_log_is_translated_even_after_the_swap() {
         let mut consumer = Consumer::default();
         consumer.poll(standby.site, 0).await;
         let (offset, leader_epoch) = consumer.position.unwrap();
-        standby.commit("g", Commit { offset, leader_epoch }).await;
+        standby.commit("g", GroupCommit { offset, leader_epoch }).await;
         standby.site.commit_for("h", 0, offset).await;
         standby.write(104..110).await;
         trip.swap("").await;
         standby.site.commit_for("h", 0, offset).await;
         standby.expect(&[("h", 104)]).await;
-        standby.commit("g", Commit { offset, leader_epoch }).await;
+        standby.commit("g", GroupCommit { offset, leader_epoch }).await;
         standby.expect(&[("g", 104)]).await;
         let commits = standby.group("g").committed(true).await.unwrap();
         assert!(commits.values().all(|commit| commit.leader_epoch == -1));

@@ -21,7 +21,7 @@ use protocol::messages::{
     ProduceResponse, UpdateBackfillRequest, UpdateBackfillResponse,
 };
 use protocol::queries::LATEST;
-use standby::requests::staging::Staging;
+use standby::requests::staging::RunStaging;
 use tokio::time::{sleep, timeout};
 
 use crate::harness::mirroring::clients::Producer;
@@ -73,7 +73,7 @@ pub(super) async fn stage_from(
         }],
     };
     let admin = MirrorAdmin::new(standby.client.clone());
-    Staging::new(&admin, MIRROR, RUN_ID).stage(vec![topic]).await.unwrap();
+    RunStaging::new(&admin, MIRROR, RUN_ID).stage(vec![topic]).await.unwrap();
 }
 
 /// Waits until every staging replica has exactly these records.
@@ -98,7 +98,7 @@ pub(super) async fn await_staged(standby: &Site, expected: &Records) {
 pub(super) async fn swap(standby: &Site, expected: &Records) {
     await_staged(standby, expected).await;
     let admin = MirrorAdmin::new(standby.client.clone());
-    let staging = Staging::new(&admin, MIRROR, RUN_ID);
+    let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
     let seal = staging.seal().await.unwrap();
     let required = PartitionToSwap {
         checkpoint_version: 1,
@@ -308,7 +308,7 @@ fn clients_reach_neither_a_staging_topic_nor_a_sealed_one() {
         assert!(logs.results[0].topics.iter().all(|topic| *topic.name != *hidden.name));
 
         let admin = MirrorAdmin::new(standby.client.clone());
-        let staging = Staging::new(&admin, MIRROR, RUN_ID);
+        let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
         let live_id = hidden.live_id();
         assert_eq!(read_errors(standby, TOPIC, live_id).await, [ErrorCode::None; 2]);
         staging.seal().await.unwrap();

@@ -9,7 +9,7 @@ use operations::request::{TopicRequest, TopicSelector};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
-use standby::requests::staging::{Staging, is_fenced};
+use standby::requests::staging::{RunStaging, is_fenced};
 use tokio::time::sleep;
 
 use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};
@@ -41,7 +41,7 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             await_staged(&pair.standby, &expected).await;
             sleep(SETTLING).await;
             let admin = MirrorAdmin::new(pair.standby.client.clone());
-            let staging = Staging::new(&admin, MIRROR, RUN_ID);
+            let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
             let id = TopicPartition::new(TOPIC, 0);
             let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
             assert_eq!((log.start_offset, log.stable_end, log.synced_end), (8, 10, 10));
@@ -89,7 +89,7 @@ fn client_cannot_vouch_for_the_staging_replicas() {
         stage(&pair.standby, 5, 0).await;
         sleep(SETTLING).await;
         let admin = MirrorAdmin::new(pair.standby.client.clone());
-        Staging::new(&admin, MIRROR, RUN_ID).seal().await.unwrap();
+        RunStaging::new(&admin, MIRROR, RUN_ID).seal().await.unwrap();
         let image = pair.standby.brokers()[0].host.image();
         let (topic, staging) = image.staging_topics_of(MIRROR).next().unwrap();
         let staged = &topic.partitions[&PartitionIndex(0)];
@@ -128,7 +128,7 @@ fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
             image.staging_topics_of(MIRROR).next().map(|(_, staging)| staging.is_sealed)
         };
         let admin = MirrorAdmin::new(standby.client.clone());
-        let staging = Staging::new(&admin, MIRROR, RUN_ID);
+        let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
         staging.seal().await.unwrap();
         for _ in 0..3 {
             sleep(SEAL_LEASE / 2).await;
@@ -136,7 +136,7 @@ fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
         }
         assert_eq!(is_sealed(), Some(true));
         sleep(SEAL_LEASE / 2).await;
-        Staging::new(&admin, MIRROR, RUN_ID + 1).renew().await.unwrap_err();
+        RunStaging::new(&admin, MIRROR, RUN_ID + 1).renew().await.unwrap_err();
         sleep(SEAL_LEASE / 2 + SETTLING).await;
         assert_eq!(is_sealed(), Some(false));
         sleep(STAGING_LEASE.saturating_sub(SEAL_LEASE)).await;
@@ -172,7 +172,7 @@ fn staging_topic_is_dropped_once_its_disk_refuses_the_records_of_clients() {
         let describe_with_free = async |megabytes: u64| {
             pair.standby.cluster.disk(node).set_free_bytes(megabytes << 20);
             sleep(SETTLING * 3).await;
-            Staging::new(&admin, MIRROR, RUN_ID).describe(&[TOPIC.to_owned()], false).await
+            RunStaging::new(&admin, MIRROR, RUN_ID).describe(&[TOPIC.to_owned()], false).await
         };
         let logs = describe_with_free(80).await.unwrap();
         assert_eq!(logs[&TopicPartition::new(TOPIC, 0)].full_brokers, [node.0]);

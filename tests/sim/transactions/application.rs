@@ -23,7 +23,7 @@ use crate::harness::clients::transactional_producer::{
 type Producer = TransactionalProducer<DirectTransport>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AttemptOutcome {
     Committed,
     Aborted,
 }
@@ -32,7 +32,7 @@ pub enum Outcome {
 pub struct Transaction {
     /// The values that it sent, whether or not they were acknowledged.
     pub values: Vec<String>,
-    pub outcome: Outcome,
+    pub outcome: AttemptOutcome,
 }
 
 /// Its name is both its transactional id and its group.
@@ -103,17 +103,19 @@ impl Application {
         let response = call.await.unwrap();
         let offset = usize::try_from(response.topics[0].partitions[0].committed_offset).ok();
         if may_commit && offset == Some(self.history.len() - 1) {
-            self.history.last_mut().unwrap().outcome = Outcome::Committed;
+            self.history.last_mut().unwrap().outcome = AttemptOutcome::Committed;
         }
-        let last =
-            self.history.iter().rposition(|transaction| transaction.outcome == Outcome::Committed);
+        let last = self
+            .history
+            .iter()
+            .rposition(|transaction| transaction.outcome == AttemptOutcome::Committed);
         assert_eq!(offset, last, "the offset of {}", self.name);
     }
 
     /// Begins a transaction, and writes its records and its offset.
     async fn write(&mut self, producer: &mut Producer) -> Result<(), ErrorCode> {
         let number = self.history.len();
-        self.history.push(Transaction { values: Vec::new(), outcome: Outcome::Aborted });
+        self.history.push(Transaction { values: Vec::new(), outcome: AttemptOutcome::Aborted });
         for index in 0..2 + self.client.random.next_u64() % 3 {
             let random = self.client.random.next_u64() % u64::from(PARTITIONS.unsigned_abs());
             let value = format!("{} {number}.{index}", self.name);
@@ -129,7 +131,7 @@ impl Application {
     async fn end(&mut self, producer: &mut Producer, commits: bool) -> Result<(), ErrorCode> {
         producer.end(if commits { TransactionEnd::Commit } else { TransactionEnd::Abort }).await?;
         if commits {
-            self.history.last_mut().unwrap().outcome = Outcome::Committed;
+            self.history.last_mut().unwrap().outcome = AttemptOutcome::Committed;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use protocol::messages::describe_mirror_details_response::DescribedMirrorPartiti
 use raft::{MirrorDesired, MirrorRole, MirrorStop};
 
 /// Rows by mirror, topic name and partition.
-pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
+pub type DescribedRows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
 
 /// Builds a partition's row from its stored state and the offsets that its leader has reported.
 pub(super) fn stored_row(

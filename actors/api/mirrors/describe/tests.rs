@@ -72,7 +72,7 @@ fn unreadable_state_is_reported_along_with_the_offsets() {
 fn rows_are_sorted_and_include_mirrors_without_topics() {
     let key =
         |topic: &str, partition| ("a".to_owned(), topic.to_owned(), PartitionIndex(partition));
-    let rows: Rows = [("t2", 0), ("t1", 10), ("t1", 2)]
+    let rows: DescribedRows = [("t2", 0), ("t1", 10), ("t1", 2)]
         .into_iter()
         .map(|(topic, partition)| {
             let row =

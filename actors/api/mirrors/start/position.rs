@@ -16,7 +16,7 @@ use raft::MetadataImage;
 use super::{SOURCE_TIMEOUT, StartError, handle, refusal_of};
 use crate::mirrors::source::CallError;
 use crate::mirrors::source::copy_ranges::{
-    CopyRange, CopyRanges, RangeQuery, Sample, copy_starts,
+    CopyRange, CopyRanges, RangeQuery, RangeSample, copy_starts,
 };
 use crate::request::context::RequestContext;
 
@@ -149,7 +149,7 @@ fn start_position(
 /// Why a topic can never be copied, if a partition begins with a record of an old format.
 fn old_format(ranges: &[CopyRange]) -> Option<String> {
     ranges.iter().enumerate().find_map(|(partition, range)| {
-        let Some(Sample::OldFormat { offset }) = range.sample else { return None };
+        let Some(RangeSample::OldFormat { offset }) = range.sample else { return None };
         Some(format!(
             "partition {partition} has a record of format v0 or v1 at offset {offset}, which \
              cannot be copied. If the topic is compacted, write the keys of such records again at \

@@ -16,7 +16,7 @@ use storage::{ReadUpTo, ReadView};
 use super::read_replica::preferred_read_replica;
 use crate::api::records::follower_rules::{FetchStart, history_from, is_registered, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
-use crate::host::replication_throttle::Throttle;
+use crate::host::replication_throttle::ReplicaThrottle;
 use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{ComparedLog, PartitionHandle, PositionReport};
 use crate::request::context::RequestContext;
@@ -115,9 +115,9 @@ pub(super) async fn read_partition(
     has_more |= follower.is_some() && position_sent_to.is_none();
     let has_records = from < view.bound(options.up_to);
     let throttle = options.replica.filter(|_| has_records).and_then(|(follower, _)| {
-        Throttle::of_leader(&context.broker.host, handle.shared().id(), follower)
+        ReplicaThrottle::of_leader(&context.broker.host, handle.shared().id(), follower)
     });
-    let allowance = throttle.as_ref().map_or(Some(usize::MAX), Throttle::allowance);
+    let allowance = throttle.as_ref().map_or(Some(usize::MAX), ReplicaThrottle::allowance);
     // The batch that a follower compares is never held back.
     let is_throttled = allowance.is_none() && from == spec.offset;
     let requested = usize::try_from(spec.bytes_max).unwrap_or(0);

@@ -270,8 +270,8 @@ async fn follower_position_is_sent_again_only_if_it_is_new_or_the_leader_may_hav
     let shared = PartitionShared::new(name, TopicId::ZERO, index, incarnation, Arc::default());
     let leader = PartitionHandle::new(actor, Arc::new(shared));
     let position = partitions_of(full(TopicId::ZERO, 0), true).remove(0);
-    let mut session = Session::new(true, [position.clone()]);
-    let mut reports_after_two_reads = async |session: &mut Session, truncations| {
+    let mut session = CachedSession::new(true, [position.clone()]);
+    let mut reports_after_two_reads = async |session: &mut CachedSession, truncations| {
         for _ in 0..2 {
             let due = session.find(&position.partition).unwrap();
             let compared = ComparedLog { leader_epoch: LeaderEpoch(0), truncations };

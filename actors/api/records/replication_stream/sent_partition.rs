@@ -6,15 +6,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::batch::prefix_checksum;
 use protocol::ids::{Offset, TopicIdPartition};
-use protocol::replication_stream::{Append, Follow, FollowNumber, LogBounds};
+use protocol::replication_stream::{AppendHeader, Follow, FollowNumber, LogBounds};
 use storage::{ReadUpTo, ReadView, Serving, Tail};
 
 use super::StreamContext;
 use crate::api::records::follower_rules::{FetchStart, history_from, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
-use crate::host::replication_throttle::Throttle;
+use crate::host::replication_throttle::ReplicaThrottle;
 use crate::partition::reads::FetchRead;
-use crate::partition::waiters::Subscription;
+use crate::partition::waiters::PartitionSubscription;
 use crate::partition::{ComparedLog, FollowerSession, PartitionHandle, PositionReport};
 
 /// What a partition needs from its stream.
@@ -45,7 +45,7 @@ pub(super) struct SentPartition {
     handle: PartitionHandle,
     view: Arc<ReadView>,
     tail: Arc<Tail>,
-    subscription: Subscription,
+    subscription: PartitionSubscription,
     /// The state of the log when the follower's position was compared with it.
     serving: Serving,
     truncations: u64,
@@ -184,7 +184,7 @@ impl SentPartition {
         &mut self,
         follower: &StreamContext,
         room: usize,
-    ) -> Result<Option<(Append, Vec<Bytes>)>, MustEnd> {
+    ) -> Result<Option<(AppendHeader, Vec<Bytes>)>, MustEnd> {
         if matches!(self.stage, Stage::InFlight(_)) {
             return Ok(None);
         }
@@ -216,7 +216,9 @@ impl SentPartition {
             return Ok(None);
         }
         let host = &follower.context.broker.host;
-        if let Some(throttle) = Throttle::of_leader(host, self.id(), follower.hello.follower) {
+        if let Some(throttle) =
+            ReplicaThrottle::of_leader(host, self.id(), follower.hello.follower)
+        {
             throttle.spend(batches.iter().map(Bytes::len).sum());
         }
         (self.sent_high_watermark, self.sent_log_start) = (high_watermark, log_start);
@@ -225,7 +227,7 @@ impl SentPartition {
         if awaits_ack {
             self.stage = Stage::InFlight(next);
         }
-        let append = Append {
+        let append = AppendHeader {
             number: self.number,
             awaits_ack,
             from,

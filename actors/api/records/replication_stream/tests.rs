@@ -2,7 +2,7 @@
 
 use protocol::batch;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
-use protocol::replication_stream::Append;
+use protocol::replication_stream::AppendHeader;
 use raft::{MetadataRecord, PartitionChange};
 use storage::ReadView;
 use tokio::io::{AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
@@ -125,7 +125,7 @@ impl Peer {
     }
 
     /// The next append, with the offsets of its batches.
-    async fn append(&mut self) -> (Append, Vec<i64>) {
+    async fn append(&mut self) -> (AppendHeader, Vec<i64>) {
         let message = self.next().await;
         let Some(ToFollower::Append(append, batches)) = message else { panic!("{message:?}") };
         (append, batch::split(batches).map(|batch| batch.unwrap().header.base_offset.0).collect())

@@ -14,7 +14,7 @@ const PART_BYTES_MIN: usize = 64 << 10;
 
 /// What one connection fetches.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Part {
+pub struct FetchPart {
     pub partitions: Vec<TopicIdPartition>,
     /// The number of offsets that earlier parts of the same partition cover.
     pub skipped: i64,
@@ -26,8 +26,8 @@ pub struct Part {
 
 /// The parts of one fetch.
 #[derive(Debug, Default)]
-pub struct Plan {
-    pub parts: Vec<Part>,
+pub struct FetchPlan {
+    pub parts: Vec<FetchPart>,
     /// The size of a full part, which also limits the session's own response.
     pub share_bytes: usize,
 }
@@ -120,7 +120,7 @@ impl Backlogs {
         limits: PlanLimits,
         number: u64,
         may_split: impl Fn(TopicIdPartition) -> bool,
-    ) -> Plan {
+    ) -> FetchPlan {
         let mut queue = Vec::new();
         let mut backlog_bytes = 0;
         let mut smallest_part = PART_BYTES_MIN;
@@ -141,19 +141,19 @@ impl Backlogs {
         }
         let count = (limits.total_bytes / smallest_part).saturating_sub(1).min(limits.connections);
         if count == 0 || backlog_bytes <= limits.unsplit_bytes {
-            return Plan::default();
+            return FetchPlan::default();
         }
         let share_bytes = (limits.total_bytes / (count + 1)).min(limits.part_bytes);
         let even_bytes = (backlog_bytes / count).max(PART_BYTES_MIN).min(share_bytes);
         queue.sort_by_key(|(_, _, priority)| *priority);
-        let mut plan = Plan { parts: Vec::new(), share_bytes };
+        let mut plan = FetchPlan { parts: Vec::new(), share_bytes };
         plan.pack(queue.into_iter().map(|(id, bytes, _)| (id, bytes)), count, even_bytes);
         self.add_ranges(&mut plan, count, even_bytes);
         plan
     }
 
     /// Gives the remaining connections to the partitions that fill a part, in turn.
-    fn add_ranges(&self, plan: &mut Plan, count: usize, even_bytes: usize) {
+    fn add_ranges(&self, plan: &mut FetchPlan, count: usize, even_bytes: usize) {
         for index in 0..count {
             let has_room = plan.parts.len() < count;
             let Some(part) = plan.parts.get_mut(index) else { return };
@@ -163,7 +163,7 @@ impl Backlogs {
             let (length, bytes) = extent.whole_batches(even_bytes);
             let skipped = part.skipped.saturating_add(length);
             if has_room && skipped < backlog.offsets {
-                let next = Part { skipped, ..part.clone() };
+                let next = FetchPart { skipped, ..part.clone() };
                 (part.length, part.bytes) = (Some(length), bytes.min(part.bytes));
                 plan.parts.push(next);
             } else {
@@ -173,7 +173,7 @@ impl Backlogs {
     }
 }
 
-impl Plan {
+impl FetchPlan {
     /// Puts partitions with these sizes into at most `count` parts of about `even_bytes`.
     fn pack(
         &mut self,
@@ -191,7 +191,12 @@ impl Plan {
             } else if loads.len() < count {
                 loads.push(bytes);
                 let bytes = self.share_bytes;
-                self.parts.push(Part { partitions: vec![id], skipped: 0, length: None, bytes });
+                self.parts.push(FetchPart {
+                    partitions: vec![id],
+                    skipped: 0,
+                    length: None,
+                    bytes,
+                });
             }
         }
     }
@@ -230,10 +235,10 @@ mod tests {
 
     /// The partitions of each part, and the offsets that it skips.
     fn parts(backlogs: &Backlogs, limits: PlanLimits) -> Vec<String> {
-        let Plan { parts, share_bytes } = backlogs.plan(limits, 2, |_| true);
+        let FetchPlan { parts, share_bytes } = backlogs.plan(limits, 2, |_| true);
         let bytes: usize = parts.iter().map(|part| part.bytes).sum();
         assert!(bytes + share_bytes <= limits.total_bytes);
-        let describe = |part: &Part| {
+        let describe = |part: &FetchPart| {
             let indexes: Vec<_> = part.partitions.iter().map(|id| id.partition.0).collect();
             format!("{indexes:?}+{}", part.skipped)
         };

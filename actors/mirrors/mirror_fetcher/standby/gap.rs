@@ -13,7 +13,7 @@ use raft::ResourceKind;
 use storage::ReadView;
 use storage::epochs::EpochStart;
 
-use super::PartitionStandby;
+use super::FetchedPartitionStandby;
 use super::staging::is_staging;
 use crate::mirrors::mirror_fetcher::MirrorFetcherState;
 
@@ -51,7 +51,7 @@ impl PendingGap {
 }
 
 /// Where the next fetch of a log begins: at its end, or above the gap that follows its end.
-pub fn fetch_offset(partition: &mut PartitionStandby, log_end: Offset) -> Offset {
+pub fn fetch_offset(partition: &mut FetchedPartitionStandby, log_end: Offset) -> Offset {
     partition.gap.take_if(|gap| gap.from != log_end);
     partition.gap.map_or(log_end, |gap| gap.to)
 }

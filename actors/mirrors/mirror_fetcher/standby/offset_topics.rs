@@ -11,7 +11,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use tokio::time::Instant;
 
-use super::StandbyMsg;
+use super::FetcherStandbyMsg;
 use crate::host::Host;
 use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
 
@@ -108,7 +108,9 @@ pub fn on_appended(
 }
 
 fn check_limit_soon(fetcher: &MirrorFetcherState, awaited: AwaitedLimit) {
-    fetcher.myself.send_after(CHECK_PAUSE, move || StandbyMsg::CopyLimitTimeout(awaited).into());
+    fetcher
+        .myself
+        .send_after(CHECK_PAUSE, move || FetcherStandbyMsg::CopyLimitTimeout(awaited).into());
 }
 
 pub(super) fn on_copy_limit_timeout(fetcher: &mut MirrorFetcherState, awaited: AwaitedLimit) {

@@ -3,8 +3,8 @@
 //! An ordinary fetch begins where the previous response ended, so there is one per round trip. A
 //! producer's five requests are then acknowledged together, and each waits for the other four at
 //! every step of the way. But if a partition has only one producer, the offset of each batch is
-//! known as soon as its predecessor is forwarded. Such a partition leaves the fetch session, and a
-//! [`Reader`] fetches from those offsets in advance.
+//! known as soon as its predecessor is forwarded. Such a partition leaves the fetch session, and
+//! an [`AheadReader`] fetches from those offsets in advance.
 //!
 //! Anything unexpected ends the reader. The partition then resumes as after an interruption, with
 //! a comparison of the logs, so errors and other producers need no handling here.
@@ -22,8 +22,8 @@ use protocol::messages::fetch_response::PartitionData;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use self::reader::{Reader, is_same_write};
-use super::StandbyMsg;
+use self::reader::{AheadReader, is_same_write};
+use super::FetcherStandbyMsg;
 use super::offset_topics::copy_limit;
 use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
 use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
@@ -140,7 +140,7 @@ pub fn consider_read_ahead(
         forwarded.try_send(*batch).expect("the channel has room for a streak's batches");
     }
     let (responses, fetched) = mpsc::channel(BATCHES_MAX);
-    let reader = Reader {
+    let reader = AheadReader {
         client: fetcher.client.clone(),
         link: fetcher.client.reconnecting(fetcher.id.broker, lane),
         client_id: fetcher.client_id.clone(),
@@ -151,7 +151,7 @@ pub fn consider_read_ahead(
     let myself = fetcher.myself.clone();
     let last_copied = last_copied.header;
     let task = fetcher.host.runtimes.spawn_data(async move {
-        let wake = || myself.cast(StandbyMsg::ReaderProgressed.into()).ok();
+        let wake = || myself.cast(FetcherStandbyMsg::ReaderProgressed.into()).ok();
         let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
         Box::pin(reader.run(last_copied, announced, deliver)).await;
         drop(responses);

@@ -14,7 +14,7 @@ use crate::mirrors::offsets::stored::LocalOffsets;
 use crate::mirrors::standby::loss;
 
 /// What the exceptions depend on during one copy of offsets.
-pub struct Rules<'a> {
+pub struct RewindRules<'a> {
     image: &'a MetadataImage,
     origins: &'a Origins,
     /// The share groups, whose progress is never forwarded.
@@ -23,14 +23,14 @@ pub struct Rules<'a> {
     has_lost_results: bool,
 }
 
-impl<'a> Rules<'a> {
+impl<'a> RewindRules<'a> {
     pub fn new(
         image: &'a MetadataImage,
         mirror: &str,
         origins: &'a Origins,
         shares: &'a BTreeSet<String>,
-    ) -> Rules<'a> {
-        Rules { image, origins, shares, has_lost_results: image.has_truncated_swap(mirror) }
+    ) -> RewindRules<'a> {
+        RewindRules { image, origins, shares, has_lost_results: image.has_truncated_swap(mirror) }
     }
 
     /// Whether the source's commit `found` replaces the higher offset `at_destination`. Returns

@@ -11,7 +11,7 @@ use crate::mirrors::offsets::groups::GroupOffsets;
 
 /// The offsets of the source's groups, and the watermarks that the mirror's logs must reach first.
 #[derive(Debug, Clone)]
-pub(in crate::mirrors) struct Round {
+pub(in crate::mirrors) struct OffsetRound {
     /// The wall time before the offsets were read.
     pub began_at: TimestampMs,
     pub offsets: GroupOffsets,
@@ -29,7 +29,7 @@ pub(in crate::mirrors) struct Round {
     pub query_time: Duration,
 }
 
-impl Round {
+impl OffsetRound {
     /// How long a copy of offsets that `took` this long would have taken with new watermarks. A
     /// repeat is meant to relieve the source, and not to change how often offsets are copied.
     pub(in crate::mirrors) fn full_duration(&self, took: Duration) -> Duration {
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn repeat_counts_as_no_longer_than_a_full_round() {
         let duration_ms = |is_repeat, query_ms| {
-            let round = Round {
+            let round = OffsetRound {
                 began_at: TimestampMs::NONE,
                 offsets: GroupOffsets::default(),
                 is_complete: true,

@@ -24,7 +24,7 @@ use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartiti
 use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
-use super::round_state::Round;
+use super::round_state::OffsetRound;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
 use crate::mirrors::locate::standby::query_ends;
@@ -49,7 +49,7 @@ const REPEAT_MAX: Duration = Duration::from_secs(300);
 /// What one copy of offsets may commit.
 pub struct Release {
     /// The newest round whose records have all been copied.
-    round: Option<Round>,
+    round: Option<OffsetRound>,
     /// What keeps the newest round from being released.
     pub holdup: Option<Problem>,
     /// When the pending round began, if there is one.
@@ -159,7 +159,8 @@ async fn advance(
     }
     let last_released = &context.shared.syncs.standby.released_round;
     let last = last_released.lock().take().filter(|_| matches!(purpose, CopyPurpose::Periodic));
-    let newest = Round::read(context, image_before_read, config, groups, began_at, last).await?;
+    let newest =
+        OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
     let CopyStatus { copies, mut holdup } =
         await_copies(context, &newest.watermarks, purpose).await;
     let image = context.host.image();
@@ -226,7 +227,7 @@ async fn await_copies(
     }
 }
 
-impl Round {
+impl OffsetRound {
     /// Reads a round. The order matters: first the offsets of groups and the ends of the offset
     /// topics, then the list of the other topics' partitions, and last their high watermarks.
     async fn read(
@@ -235,8 +236,8 @@ impl Round {
         config: &MirrorConfig,
         groups: &SourceGroups,
         began_at: TimestampMs,
-        last_released: Option<Round>,
-    ) -> Result<Round, Error> {
+        last_released: Option<OffsetRound>,
+    ) -> Result<OffsetRound, Error> {
         let image = context.host.image();
         let offset_topics = PatternSet::new(&config.offset_topics)?;
         let running =
@@ -260,7 +261,7 @@ impl Round {
             && !last.was_truncated(&image)
         {
             let offsets = groups.offsets.clone();
-            return Ok(Round { began_at, offsets, is_complete, is_repeat: true, ..last });
+            return Ok(OffsetRound { began_at, offsets, is_complete, is_repeat: true, ..last });
         }
 
         let queried_at = Instant::now();
@@ -283,7 +284,7 @@ impl Round {
             })
         });
         let count = u32::try_from(watermarks.0.len()).unwrap_or(u32::MAX);
-        Ok(Round {
+        Ok(OffsetRound {
             began_at,
             offsets: groups.offsets.clone(),
             is_complete,
@@ -307,7 +308,7 @@ impl Round {
     }
 
     /// Leaves out the offsets in topics that a drain does not stop.
-    fn restricted(mut self, image: &MetadataImage, purpose: &CopyPurpose) -> Round {
+    fn restricted(mut self, image: &MetadataImage, purpose: &CopyPurpose) -> OffsetRound {
         for offsets in self.offsets.values_mut() {
             offsets.retain(|id, _| {
                 image.topics.by_id(id.topic_id).is_some_and(|topic| purpose.covers(&topic.name))

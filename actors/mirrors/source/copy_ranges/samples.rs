@@ -24,7 +24,7 @@ const REQUESTS_MAX: usize = 16;
 
 /// What the first batches of a range show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sample {
+pub enum RangeSample {
     /// The total size of the batches, and the number of offsets that they span.
     Batches { bytes: i64, offsets: i64 },
     /// The record at this offset has format v0 or v1, which cannot be copied.
@@ -62,7 +62,7 @@ pub(super) async fn add(
 }
 
 /// Measures the complete batches at the start of `records`.
-fn measure(records: Bytes) -> Option<Sample> {
+fn measure(records: Bytes) -> Option<RangeSample> {
     let mut first_offset = None;
     let mut sample = None;
     let mut bytes = 0;
@@ -70,14 +70,14 @@ fn measure(records: Bytes) -> Option<Sample> {
         let header = match parsed {
             Ok(parsed) => parsed.header,
             Err(batch::Error::OldMagic { base_offset, .. }) => {
-                return Some(Sample::OldFormat { offset: base_offset.0 });
+                return Some(RangeSample::OldFormat { offset: base_offset.0 });
             }
             Err(_) => break,
         };
         bytes += i64::try_from(header.size_in_bytes()).ok()?;
         let first_offset = *first_offset.get_or_insert(header.base_offset.0);
         let offsets = header.next_offset().0.checked_sub(first_offset)?;
-        sample = Some(Sample::Batches { bytes, offsets });
+        sample = Some(RangeSample::Batches { bytes, offsets });
     }
     sample
 }

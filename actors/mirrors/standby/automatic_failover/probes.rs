@@ -1,6 +1,6 @@
 //! Makes sure that a source which works is never silent, even if the mirror is idle, this broker
 //! leads none of its partitions, or the brokers that it is connected to hang. The connections
-//! themselves note each response in `StandbyShared::has_response`.
+//! themselves note each response in `MirrorStandbyShared::has_response`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

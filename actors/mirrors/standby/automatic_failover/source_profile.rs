@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::standby::automatic_failover::Trigger;
-use mirror::standby::automatic_failover::observation::Observation;
+use mirror::standby::automatic_failover::observation::SourceObservation;
 use mirror::standby::automatic_failover::tolerance::{
-    Settings, Tolerance, Tolerances, expected_replicas,
+    Tolerance, ToleranceSettings, Tolerances, expected_replicas,
 };
 use protocol::api::Request;
 use protocol::error_code::ErrorCode;
@@ -55,7 +55,7 @@ pub(super) struct SourceProfile {
 impl SourceProfile {
     /// The trigger that an observation shows. A failover needs at least two observations, and the
     /// source is read between them, in case a changed setting has blocked the writes.
-    pub(super) fn judge(&mut self, observation: &Observation<'_>) -> Option<Trigger> {
+    pub(super) fn judge(&mut self, observation: &SourceObservation<'_>) -> Option<Trigger> {
         self.has_blocked_writes = observation.has_blocked_writes();
         self.faulty_topics = observation.faulty_topics().map(str::to_owned).collect();
         observation.trigger(&self.tolerances).filter(|_| !self.lacks_login)
@@ -136,10 +136,10 @@ impl SourceProfile {
         }
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let entry = |key: &str| result.configs.iter().find(|entry| entry.name == key);
-        let own = Settings::new(number(replicas), |key| entry(key)?.value.as_deref());
+        let own = ToleranceSettings::new(number(replicas), |key| entry(key)?.value.as_deref());
         let expected = expected_replicas(self.default_replicas, number(self.broker_count));
-        let on_topic = config::Source::DynamicTopic.id();
-        let defaults = Settings::new(expected, |key| {
+        let on_topic = config::SettingSource::DynamicTopic.id();
+        let defaults = ToleranceSettings::new(expected, |key| {
             let entry = entry(key)?;
             if entry.config_source != on_topic {
                 return entry.value.as_deref();
@@ -200,6 +200,6 @@ async fn default_replicas(source: &SourceChecker<'_>, metadata: &MetadataRespons
 /// The synonyms reveal the source's defaults without any permission on its cluster.
 fn settings_request(topics: &[&str]) -> Request {
     let resources = topics.iter().map(|name| (raft::ResourceKind::Topic.code(), *name));
-    let request = DescribeConfigsRequest::for_resources(resources, Some(&Settings::KEYS));
+    let request = DescribeConfigsRequest::for_resources(resources, Some(&ToleranceSettings::KEYS));
     DescribeConfigsRequest { include_synonyms: true, ..request }.into()
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::SourceError;
 use mirror::names::METADATA_TOPIC;
-use mirror::standby::availability::Fault;
+use mirror::standby::availability::AvailabilityFault;
 use net::Client;
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;
@@ -43,7 +43,7 @@ const CONTROLLERS_PAUSE: Duration = Duration::from_secs(5);
 /// The same if they deny the query, because Kafka logs each denial.
 const DENIED_PAUSE: Duration = Duration::from_secs(30);
 
-type Faults = BTreeMap<TopicIdPartition, Fault>;
+type Faults = BTreeMap<TopicIdPartition, AvailabilityFault>;
 
 /// It has its own connections, so that its requests wait behind no others.
 struct Prober<'a> {
@@ -92,7 +92,9 @@ impl Prober<'_> {
     async fn probe(&self, partitions: &[SourcePartition]) -> Faults {
         let metadata = match self.metadata(partitions).await {
             Ok(metadata) => metadata,
-            Err(CallError::Link(_)) => return self.unless_fetched(partitions, Fault::NoBroker),
+            Err(CallError::Link(_)) => {
+                return self.unless_fetched(partitions, AvailabilityFault::NoBroker);
+            }
             Err(CallError::Source(SourceError::NotAuthenticated { .. })) => {
                 return self.probe_without_login(partitions).await;
             }
@@ -111,11 +113,11 @@ impl Prober<'_> {
             let shortfall = shortfalls.get(&key);
             suspects.extend(out_of_sync.remove(&key).map(|brokers| (partition.id(), brokers)));
             let Some(broker) = leader.broker else {
-                faults.insert(partition.id(), Fault::NoLeader);
+                faults.insert(partition.id(), AvailabilityFault::NoLeader);
                 continue;
             };
             if shortfall == Some(&Shortfall::Certain) {
-                faults.insert(partition.id(), Fault::BelowMinIsr);
+                faults.insert(partition.id(), AvailabilityFault::BelowMinIsr);
             } else if !self.is_fetched(partition) {
                 unfetched.entry(broker).or_default().push(partition);
                 suspects.insert(partition.id(), vec![broker]);
@@ -138,7 +140,7 @@ impl Prober<'_> {
         let outcome = anonymous.dialect(TIMEOUT).await;
         anonymous.disconnect();
         if outcome.is_err_and(|error| is_unverified(&error)) {
-            self.unless_fetched(partitions, Fault::Unverified)
+            self.unless_fetched(partitions, AvailabilityFault::Unverified)
         } else {
             Faults::new()
         }
@@ -173,21 +175,21 @@ impl Prober<'_> {
             Err(CallError::Source(_)) => {
                 let outcome = self.client.reconnecting(leader, 0).connection(TIMEOUT).await;
                 return if outcome.is_err_and(|error| is_unverified(&error)) {
-                    self.unless_fetched(led.iter().copied(), Fault::Unverified)
+                    self.unless_fetched(led.iter().copied(), AvailabilityFault::Unverified)
                 } else {
                     Faults::new()
                 };
             }
         };
         let unserved = led.iter().copied().filter(|partition| !ends.contains_key(&partition.id()));
-        self.unless_fetched(unserved, Fault::LeaderSilent)
+        self.unless_fetched(unserved, AvailabilityFault::LeaderSilent)
     }
 
     /// A query can time out merely because fetches fill the link.
     fn unless_fetched<'p>(
         &self,
         partitions: impl IntoIterator<Item = &'p SourcePartition>,
-        fault: Fault,
+        fault: AvailabilityFault,
     ) -> Faults {
         let silent = partitions.into_iter().filter(|partition| !self.is_fetched(partition));
         silent.map(|partition| (partition.id(), fault)).collect()

@@ -24,14 +24,14 @@ const COORDINATORS_MAX: usize = 4_096;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The type and the name of a coordinator's key.
-pub(super) type Key = (i8, String);
+pub(super) type CoordinatorKey = (i8, String);
 
 /// The id of the broker that coordinates a key, if the source is still the same cluster.
 pub(super) async fn find(
     host: &Host,
     client: &Client,
     mirror: &str,
-    key: &Key,
+    key: &CoordinatorKey,
 ) -> Result<i32, ErrorCode> {
     let unavailable = ErrorCode::CoordinatorNotAvailable;
     let view = client.refresh(TIMEOUT).await.map_err(|_| unavailable)?;
@@ -54,7 +54,7 @@ pub(super) async fn find(
     if code == 0 { Ok(broker) } else { Err(ErrorCode::from_code(code)) }
 }
 
-pub(super) fn remember(mirror: &MirrorShared, key: Key, broker: i32) {
+pub(super) fn remember(mirror: &MirrorShared, key: CoordinatorKey, broker: i32) {
     let mut coordinators = mirror.standby.coordinators.lock();
     if coordinators.len() >= COORDINATORS_MAX {
         coordinators.pop_first();

@@ -216,7 +216,7 @@ impl SourceGroup<'_> {
 
     async fn attempt(
         &self,
-        key: &coordinators::Key,
+        key: &coordinators::CoordinatorKey,
         request: &impl Fn(&Connection) -> Request,
     ) -> Result<(i32, Response), OffsetFailure> {
         let MirrorContext { host, shared, client } = &self.context;

@@ -44,7 +44,7 @@ pub(crate) struct SourceTransactions {
 /// A request, and where it goes.
 struct Call<'a> {
     mirror: &'a str,
-    key: coordinators::Key,
+    key: coordinators::CoordinatorKey,
     transactional_id: String,
     request: Request,
 }

@@ -28,7 +28,7 @@ pub(super) struct Relay {
 }
 
 /// How the relaying of one connection has ended.
-enum Outcome {
+enum RelayOutcome {
     /// The relay ended before the source was reached.
     Untouched,
     /// Both sides have closed the connection, or it was idle.
@@ -63,33 +63,33 @@ impl Relay {
         let outcome = tokio::select! {
             biased;
             outcome = self.relay(&mut client) => outcome,
-            () = evicted => Outcome::Broken,
+            () = evicted => RelayOutcome::Broken,
         };
         match outcome {
-            Outcome::Untouched => return Some(client),
-            Outcome::Broken => client.reset(),
-            Outcome::Finished => {}
+            RelayOutcome::Untouched => return Some(client),
+            RelayOutcome::Broken => client.reset(),
+            RelayOutcome::Finished => {}
         }
         None
     }
 
-    async fn relay(&self, client: &mut Accepted) -> Outcome {
+    async fn relay(&self, client: &mut Accepted) -> RelayOutcome {
         let network = &self.broker.host.config.network;
         let dialing = timeout(network.connection_setup_timeout, self.dial());
         let inner = match self.ended.run_until_cancelled(dialing).await {
             Some(Ok(inner)) => inner,
-            Some(Err(_elapsed)) => return Outcome::Broken,
-            None => return Outcome::Untouched,
+            Some(Err(_elapsed)) => return RelayOutcome::Broken,
+            None => return RelayOutcome::Untouched,
         };
         let idle_max = network.connections_max_idle.unwrap_or(IDLE_MAX).min(IDLE_MAX);
         let traffic = Arc::<Traffic>::default();
         let mut source = Counted { inner, traffic: Arc::clone(&traffic) };
         tokio::select! {
             biased;
-            () = self.ended.cancelled() => Outcome::Broken,
-            () = traffic.until_idle(idle_max) => Outcome::Finished,
+            () = self.ended.cancelled() => RelayOutcome::Broken,
+            () = traffic.until_idle(idle_max) => RelayOutcome::Finished,
             copied = copy_bidirectional(&mut client.stream, &mut source) => {
-                if copied.is_ok() { Outcome::Finished } else { Outcome::Broken }
+                if copied.is_ok() { RelayOutcome::Finished } else { RelayOutcome::Broken }
             }
         }
     }

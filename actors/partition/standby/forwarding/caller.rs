@@ -28,7 +28,7 @@ impl Default for ConnectionWrites {
 
 /// Shared by the batches of one Produce request.
 #[derive(Debug)]
-pub struct Caller {
+pub struct ProduceCaller {
     pub connection: ConnectionWrites,
     /// Cancelled when the client has left. `None` with acks=0, whose clients need not stay.
     pub disconnected: Option<Arc<CancellationToken>>,
@@ -47,5 +47,5 @@ pub struct OriginalBatch {
     pub is_only_for_source: bool,
     /// The id of its transaction, if that is forwarded.
     pub transactional_id: Option<Arc<str>>,
-    pub caller: Arc<Caller>,
+    pub caller: Arc<ProduceCaller>,
 }

@@ -58,5 +58,5 @@ async fn has_batch_at(
     }
     // The source may have recompressed the batch, or set its timestamps.
     let compare = move || storage::has_records_of(&stored, &sent);
-    host.standby.comparisons.run(net::Owner::Process, compare).await
+    host.standby.comparisons.run(net::BudgetOwner::Process, compare).await
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use chaos_api::{Error, ErrorKind, Report};
 use client::admin::fetch::Isolation;
 use client::admin::group::GroupListing;
-use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use futures_util::future::{BoxFuture, try_join_all};
 use protocol::batch::RecordBatch;
 use protocol::ids::{Offset, TopicIdPartition, TopicPartition};
@@ -66,7 +66,7 @@ impl Controls {
     async fn raise_starts(
         &self,
         client: &TestClient,
-        starts: &Offsets,
+        starts: &OffsetMap,
         stopped: &[GroupListing],
     ) -> Result<Report, Error> {
         // Before the deletion, so that no group ever has an offset that is out of range.
@@ -117,7 +117,7 @@ fn select(image: &MetadataImage, named: &[String]) -> Result<BTreeSet<String>, E
 async fn new_starts(
     client: &TestClient,
     named: &[String],
-) -> Result<(Offsets, Vec<GroupListing>, Vec<String>), Error> {
+) -> Result<(OffsetMap, Vec<GroupListing>, Vec<String>), Error> {
     let mut groups = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
     groups.retain(GroupListing::has_offsets);
     let (running, stopped): (Vec<_>, _) = groups.into_iter().partition(GroupListing::has_members);
@@ -144,14 +144,14 @@ async fn new_starts(
 }
 
 /// Moves a group without members to the new starts of the topics that it has read.
-async fn move_group(client: &TestClient, id: &str, starts: &Offsets) -> Result<(), Error> {
+async fn move_group(client: &TestClient, id: &str, starts: &OffsetMap) -> Result<(), Error> {
     let group = client.admin.group(id);
     let known = Box::pin(group.committed(false)).await.map_err(not_yet)?;
     let topics: BTreeSet<_> = known.keys().map(|at| &at.topic).collect();
     let moved = starts.iter().filter(|(at, start)| {
         topics.contains(&at.topic) && known.get(at).is_none_or(|old| old.offset < **start)
     });
-    let commit = |offset| Commit { offset, leader_epoch: -1 };
+    let commit = |offset| GroupCommit { offset, leader_epoch: -1 };
     let commits: Commits = moved.map(|(at, start)| (at.clone(), commit(*start))).collect();
     if commits.is_empty() {
         return Ok(());

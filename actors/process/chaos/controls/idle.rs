@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use chaos_api::{Error, ErrorKind, Report};
 use client::admin::fetch::Isolation;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use protocol::ids::TopicPartition;
 use protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use protocol::record::Record;
@@ -20,7 +20,7 @@ use crate::process::chaos::test_client::{Deadline, TestClient, not_yet};
 pub struct Progress {
     /// All partitions of the topics that it reads.
     pub partitions: Vec<TopicPartition>,
-    pub commits: Offsets,
+    pub commits: OffsetMap,
     /// Why it may have more to read all the same.
     pub doubts: Vec<String>,
 }
@@ -62,7 +62,7 @@ pub async fn wait(
 pub async fn check(
     client: &TestClient,
     groups: &[String],
-) -> Result<(Vec<Progress>, Offsets), Error> {
+) -> Result<(Vec<Progress>, OffsetMap), Error> {
     let mut described = Vec::new();
     for id in groups {
         let group = TestedGroup::new(client, id);

@@ -23,7 +23,7 @@ use raft::{MetadataImage, ResourceKind};
 use super::expiry::paths;
 use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::wait_until_served;
-use crate::host::controller_client::Forwarding;
+use crate::host::controller_client::ForwardingInfo;
 use crate::process::chaos::Chaos;
 
 /// The operation of IncrementalAlterConfigs that deletes a setting.
@@ -78,7 +78,7 @@ impl Controls {
         // With a client's authority, the topics of a forwarding mirror would be kept.
         let image = self.image()?;
         let for_mirror = ids.iter().any(|id| image.forwards_writes(*id));
-        let forwarding = Forwarding { for_mirror, ..Forwarding::default() };
+        let forwarding = ForwardingInfo { for_mirror, ..ForwardingInfo::default() };
         for topic in self.submit_as::<DeleteTopicsResponse>(forwarding, request).await?.responses {
             check_code(topic.error_code, topic.error_message.as_deref()).map_err(not_yet)?;
         }

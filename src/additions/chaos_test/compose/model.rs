@@ -57,7 +57,7 @@ const PUBLISHED_PORTS: Range<u16> = 20_000..32_000;
 
 /// How the other containers call a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Endpoint {
+pub struct ServiceEndpoint {
     pub names: Vec<String>,
     pub ports: Vec<u16>,
 }
@@ -70,9 +70,9 @@ pub struct Model {
     /// The services as the team has them.
     originals: Map<String, Value>,
     /// The services whose places the cluster, its registry and the stubs take.
-    pub brokers: Option<Endpoint>,
-    pub registries: Option<Endpoint>,
-    pub stubbed: BTreeMap<String, Endpoint>,
+    pub brokers: Option<ServiceEndpoint>,
+    pub registries: Option<ServiceEndpoint>,
+    pub stubbed: BTreeMap<String, ServiceEndpoint>,
     /// The services that are not the application.
     pub others: Vec<String>,
     /// Those of them that the application waits for, each with its condition.
@@ -153,7 +153,7 @@ impl Model {
             ports.sort_unstable();
             ports.dedup();
             ports.extend(ports.is_empty().then_some(80));
-            self.stubbed.insert(name.to_owned(), Endpoint { names, ports });
+            self.stubbed.insert(name.to_owned(), ServiceEndpoint { names, ports });
         } else if image == REGISTRY {
             self.registries = Some(self.joined(self.registries.as_ref(), names, 8081));
         } else if !BROKERS.contains(&image) && !has_broker_setting {
@@ -169,11 +169,16 @@ impl Model {
     }
 
     /// The nodes of a cluster become one endpoint, because they often have the same port.
-    fn joined(&self, known: Option<&Endpoint>, mut names: Vec<String>, usual: u16) -> Endpoint {
+    fn joined(
+        &self,
+        known: Option<&ServiceEndpoint>,
+        mut names: Vec<String>,
+        usual: u16,
+    ) -> ServiceEndpoint {
         names.splice(..0, known.iter().flat_map(|known| known.names.clone()));
         let mut ports = self.ports_named(&names);
         ports.extend(ports.is_empty().then_some(usual));
-        Endpoint { names, ports }
+        ServiceEndpoint { names, ports }
     }
 
     /// The ports that follow these names anywhere in the file, except those of controllers.
@@ -292,7 +297,7 @@ impl Model {
 
     /// If an address means one of the services, publishes that port on the loopback interface.
     /// Returns how the containers call it, and its new address.
-    pub fn publish(&mut self, address: &str) -> Result<Option<(Endpoint, String)>> {
+    pub fn publish(&mut self, address: &str) -> Result<Option<(ServiceEndpoint, String)>> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "80"));
         let port = port.parse().ok();
         let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host);
@@ -302,7 +307,7 @@ impl Model {
                 items(&service["ports"]).find(|own| is_local && number(&own["published"]) == port);
             let target = published.and_then(|own| number(&own["target"]));
             let target = target.or(port.filter(|_| names.iter().any(|own| own == host)))?;
-            Some((name, Endpoint { names, ports: vec![target] }))
+            Some((name, ServiceEndpoint { names, ports: vec![target] }))
         });
         let Some((name, endpoint)) = found else { return Ok(None) };
         let service = self
@@ -320,7 +325,11 @@ impl Model {
     }
 
     /// The services that call a replaced service, or the application if that is still there.
-    fn callers(&mut self, endpoint: &Endpoint, plan: &Plan) -> impl Iterator<Item = &mut Value> {
+    fn callers(
+        &mut self,
+        endpoint: &ServiceEndpoint,
+        plan: &Plan,
+    ) -> impl Iterator<Item = &mut Value> {
         let is_replaced = !self.services.contains_key(&endpoint.names[0]);
         let is_caller = move |name: &String| is_replaced || plan.services.contains(name);
         let callers: Vec<_> = self
@@ -333,7 +342,7 @@ impl Model {
     }
 
     /// Lets an endpoint's names lead to `host`.
-    pub fn give_name(&mut self, endpoint: &Endpoint, host: &str, plan: &Plan) {
+    pub fn give_name(&mut self, endpoint: &ServiceEndpoint, host: &str, plan: &Plan) {
         for service in self.callers(endpoint, plan) {
             endpoint.names.iter().for_each(|name| add_host(service, name, host));
         }
@@ -343,7 +352,7 @@ impl Model {
     /// container. Its names must then not lead to this machine.
     pub fn give_address(
         &mut self,
-        endpoint: &Endpoint,
+        endpoint: &ServiceEndpoint,
         address: &str,
         placeholder: &str,
         plan: &Plan,
@@ -417,7 +426,7 @@ impl Model {
 /// there was one.
 fn replace_host_and_port(
     variables: &mut Map<String, Value>,
-    endpoint: &Endpoint,
+    endpoint: &ServiceEndpoint,
     address: &str,
 ) -> bool {
     let port_variable = |(name, host): (&String, &Value)| {

@@ -68,12 +68,12 @@ pub struct CallKind {
 /// Which call to hold.
 #[derive(Debug, Clone)]
 pub struct Trap {
-    pub side: Side,
+    pub side: GateSide,
     pub kind: CallKind,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub enum GateSide {
     /// The call has not been executed.
     Request,
     Response,
@@ -105,7 +105,7 @@ pub enum Notice {
 
 /// The current call of one connection.
 #[derive(Debug, Default)]
-pub struct Exchange {
+pub struct CallExchange {
     /// For HTTP: the method and the path.
     route: Option<String>,
     pub records: BTreeSet<Number>,
@@ -117,10 +117,10 @@ pub struct Exchange {
     since_trap: (u64, usize),
 }
 
-impl Exchange {
+impl CallExchange {
     /// Each HTTP request is an exchange of its own.
-    pub fn of_route(route: String) -> Exchange {
-        Exchange { route: Some(route), ..Exchange::default() }
+    pub fn of_route(route: String) -> CallExchange {
+        CallExchange { route: Some(route), ..CallExchange::default() }
     }
 
     fn kind(&self) -> CallKind {
@@ -226,7 +226,7 @@ impl Gate {
     }
 
     /// Notes a connection's next call, or with `is_new` unset further bytes of its current one.
-    pub fn note(&self, exchange: &mut Exchange, is_new: bool, records: BTreeSet<Number>) {
+    pub fn note(&self, exchange: &mut CallExchange, is_new: bool, records: BTreeSet<Number>) {
         let mut state = self.state.lock();
         let has_id = !records.is_empty();
         if has_id {
@@ -250,7 +250,11 @@ impl Gate {
 
     /// Waits while a request or a response is held, and returns its fate. The future does not
     /// borrow the exchange, which the connection's other direction may need meanwhile.
-    pub fn pass(&self, exchange: &Exchange, side: Side) -> impl Future<Output = Fate> + use<'_> {
+    pub fn pass(
+        &self,
+        exchange: &CallExchange,
+        side: GateSide,
+    ) -> impl Future<Output = Fate> + use<'_> {
         let mut state = self.state.lock();
         if !state.has_all_kinds && state.kinds.is_empty() {
             // A subscriber only receives.
@@ -280,8 +284,8 @@ impl Gate {
             let failure = match (fate, side) {
                 (Fate::Pass, _) => return fate,
                 (Fate::Status(status), _) => CallFailure::Status(status),
-                (Fate::Reset, Side::Request) => CallFailure::NotExecuted,
-                (Fate::Reset, Side::Response) => CallFailure::ResponseLost,
+                (Fate::Reset, GateSide::Request) => CallFailure::NotExecuted,
+                (Fate::Reset, GateSide::Response) => CallFailure::ResponseLost,
             };
             self.notify(Notice::Failed(Call { request, records, failure })).await;
             fate

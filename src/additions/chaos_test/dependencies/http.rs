@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 
-use super::gate::{Exchange, Fate, Gate, Notice, Side};
+use super::gate::{CallExchange, Fate, Gate, GateSide, Notice};
 
 /// The headers that are about one connection. Some clients offer HTTP/2 in them.
 const NOT_RELAYED: [&str; 5] =
@@ -61,9 +61,9 @@ async fn respond(
     let route = route_of(&head.method, head.uri.path());
     let values = head.headers.values().map(HeaderValue::as_bytes);
     let records = gate.ids.find(values.chain([target.as_bytes(), &body]));
-    let mut exchange = Exchange::of_route(route);
+    let mut exchange = CallExchange::of_route(route);
     gate.note(&mut exchange, true, records);
-    if let Some(reply) = apply(gate.pass(&exchange, Side::Request).await)? {
+    if let Some(reply) = apply(gate.pass(&exchange, GateSide::Request).await)? {
         return Ok(reply);
     }
     let reply = if let Some(address) = address {
@@ -86,7 +86,7 @@ async fn respond(
         gate.accept(&exchange.records, key).await;
         own_reply(StatusCode::OK)
     };
-    Ok(apply(gate.pass(&exchange, Side::Response).await)?.unwrap_or(reply))
+    Ok(apply(gate.pass(&exchange, GateSide::Response).await)?.unwrap_or(reply))
 }
 
 /// Such as `PUT /v1/orders/*`. The segments that look like ids or tokens are left out.

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-use super::gate::{Exchange, Fate, Gate, Side};
+use super::gate::{CallExchange, Fate, Gate, GateSide};
 
 /// What each direction of a connection keeps in memory.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -18,8 +18,8 @@ pub async fn relay(client: &mut TcpStream, address: &str, gate: &Gate) -> io::Re
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     // The current call, and the side that has last sent bytes.
-    let state = Mutex::new((Exchange::default(), Side::Response));
-    let copy = async |mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, side: Side| {
+    let state = Mutex::new((CallExchange::default(), GateSide::Response));
+    let copy = async |mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, side: GateSide| {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {
             let length = from.read(&mut buffer).await?;
@@ -30,9 +30,9 @@ pub async fn relay(client: &mut TcpStream, address: &str, gate: &Gate) -> io::Re
             }
             let fate = {
                 let (exchange, last_side) = &mut *state.lock();
-                if side == Side::Request {
+                if side == GateSide::Request {
                     let records = gate.ids.find([&buffer[..length]]);
-                    gate.note(exchange, *last_side == Side::Response, records);
+                    gate.note(exchange, *last_side == GateSide::Response, records);
                 }
                 *last_side = side;
                 gate.pass(exchange, side)
@@ -43,6 +43,6 @@ pub async fn relay(client: &mut TcpStream, address: &str, gate: &Gate) -> io::Re
             to.write_all(&buffer[..length]).await?;
         }
     };
-    let requests = copy(from_client, to_server, Side::Request);
-    tokio::try_join!(requests, copy(from_server, to_client, Side::Response)).map(drop)
+    let requests = copy(from_client, to_server, GateSide::Request);
+    tokio::try_join!(requests, copy(from_server, to_client, GateSide::Response)).map(drop)
 }

@@ -5,7 +5,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::gate::{CallKind, Side, Trap};
+use super::gate::{CallKind, GateSide, Trap};
 use super::*;
 use crate::history::event::CallFailure;
 
@@ -58,7 +58,7 @@ async fn post(address: &str, record: usize, key: &str) -> std::io::Result<u16> {
 async fn trap_lets_health_checks_pass_and_loses_the_response_to_a_commit() {
     let (relay, mut client, mut server) = relayed().await;
     let commit = CallKind { turn: 2, repeats: 0, route: None, is_work: true };
-    relay.gate.set_trap(Trap { side: Side::Response, kind: commit.clone() });
+    relay.gate.set_trap(Trap { side: GateSide::Response, kind: commit.clone() });
     let insert = &format!("insert {}", Ids::default().of(7));
     for call in ["ping", "ping", "ping", insert, insert, insert, "update"] {
         deliver(&mut client, &mut server, call).await;
@@ -105,15 +105,16 @@ async fn stub_counts_a_key_once_and_only_if_it_has_executed_the_request() {
     // The relay in front of it has to pass everything on.
     let (stub, behind) = start(DependencyKind::Stub).await;
     let (relay, address) = start(DependencyKind::Http(behind)).await;
-    for (side, fate, status) in
-        [(Side::Request, Fate::Status(429), Some(429)), (Side::Response, Fate::Reset, None)]
-    {
+    for (side, fate, status) in [
+        (GateSide::Request, Fate::Status(429), Some(429)),
+        (GateSide::Response, Fate::Reset, None),
+    ] {
         let kind =
             CallKind { turn: 0, repeats: 0, route: Some("POST /send".to_owned()), is_work: true };
         relay.gate.set_trap(Trap { side, kind });
         let (response, ()) = tokio::join!(post(&address, 1, "a"), end_hold(&relay, fate));
         assert_eq!(response.ok(), status);
-        assert_eq!(notices(&stub).len(), usize::from(side == Side::Response));
+        assert_eq!(notices(&stub).len(), usize::from(side == GateSide::Response));
     }
     for (record, key) in [(1, "a"), (2, "b")] {
         assert_eq!(post(&address, record, key).await.unwrap(), 200);

@@ -142,7 +142,7 @@ pub enum Event {
         sink: usize,
         record: Number,
         count: u32,
-        first: Place,
+        first: ResultPlace,
     },
     /// This sink has shown the ids of several records on one line.
     SharedLine(usize),
@@ -156,7 +156,7 @@ pub enum Event {
         topic: String,
         records: Vec<Number>,
         #[serde(default)]
-        places: Vec<Place>,
+        places: Vec<ResultPlace>,
     },
     /// `--verify` has run. If it has failed, these lines say how.
     Verified {
@@ -178,7 +178,7 @@ pub enum Event {
 }
 
 /// The partition and offset of a result. Outside Kafka, 0 and the number of the line or request.
-pub type Place = (i32, i64);
+pub type ResultPlace = (i32, i64);
 
 /// A call to a dependency that the test has made fail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::event::Place;
+use super::event::ResultPlace;
 use super::{History, Round};
 use crate::ids::Number;
 use crate::plan::Sink;
@@ -24,7 +24,7 @@ pub struct Results {
 #[derive(Debug, Clone, Copy)]
 pub struct Appearances {
     pub count: u32,
-    pub first: Place,
+    pub first: ResultPlace,
     /// When the test saw the first.
     pub seen_ms: f64,
 }

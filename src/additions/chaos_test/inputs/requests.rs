@@ -21,7 +21,7 @@ use crate::history::event::{Event, InputKind};
 use crate::history::{History, Input};
 use crate::ids::{Number, RECORDS_MAX};
 use crate::plan::Requests;
-use crate::process::{Finished, Process};
+use crate::process::{ChildProcess, Finished};
 use crate::stage::Stage;
 
 /// How many requests are on their way at once. Each lane sends one after the other.
@@ -41,15 +41,15 @@ const RESENT_MAX: usize = 8;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Plays the callers of the application.
-pub struct Caller<'a> {
+pub struct InputCaller<'a> {
     stage: &'a Stage<'a>,
     requests: &'a Requests,
 }
 
-impl<'a> Caller<'a> {
+impl<'a> InputCaller<'a> {
     /// `None` if the input comes through topics.
-    pub fn of(stage: &'a Stage<'a>) -> Option<Caller<'a>> {
-        Some(Caller { stage, requests: stage.plan.requests.as_ref()? })
+    pub fn of(stage: &'a Stage<'a>) -> Option<InputCaller<'a>> {
+        Some(InputCaller { stage, requests: stage.plan.requests.as_ref()? })
     }
 
     pub(super) async fn stream(&self, is_over: &Cell<bool>) -> Result<()> {
@@ -146,7 +146,8 @@ impl<'a> Caller<'a> {
                     let command = fill(command).replace("{sample}", &shell_word(&value));
                     let mut command = stage.shell(&command);
                     let line = value + "\n";
-                    let finished = Process::run_with_input(&mut command, line.as_bytes()).await;
+                    let finished =
+                        ChildProcess::run_with_input(&mut command, line.as_bytes()).await;
                     finished.and_then(Finished::check).map(drop)
                 }
             }

@@ -6,7 +6,7 @@ use client::producer::partitioner::partition_of_key;
 use embedded::cluster::Cluster;
 use embedded::file::DeclaredTopic;
 
-use crate::encoding::Encoder;
+use crate::encoding::SchemaEncoder;
 use crate::ids::Number;
 use crate::plan::{InputTopic, Plan};
 
@@ -15,7 +15,7 @@ const DEFAULT_VALUE: &str = r#"{"id":"{id}"}"#;
 
 /// The pattern for some of the input records.
 #[derive(Debug, Default)]
-pub struct Sample {
+pub struct InputSample {
     pub topic: String,
     key: Option<String>,
     value: String,
@@ -23,16 +23,16 @@ pub struct Sample {
     origin: String,
     /// How many partitions its topic has at first.
     pub partitions: i32,
-    key_schema: Option<Encoder>,
-    value_schema: Option<Encoder>,
+    key_schema: Option<SchemaEncoder>,
+    value_schema: Option<SchemaEncoder>,
 }
 
-impl Sample {
+impl InputSample {
     /// Reads the samples of all input topics, or those of the requests, which have no topic.
-    pub fn read_all(plan: &Plan) -> Result<Vec<Sample>> {
+    pub fn read_all(plan: &Plan) -> Result<Vec<InputSample>> {
         if plan.requests.is_some() {
             let lines = read_lines(plan, plan.samples.as_deref(), "--samples ")?;
-            let sample = |(value, origin)| Sample { value, origin, ..Sample::default() };
+            let sample = |(value, origin)| InputSample { value, origin, ..InputSample::default() };
             return Ok(lines.into_iter().map(sample).collect());
         }
         let mut samples = Vec::new();
@@ -46,7 +46,7 @@ impl Sample {
                 let topic = topic.clone();
                 let key = key.map(str::to_owned);
                 let value = value.to_owned();
-                samples.push(Sample { topic, key, value, origin, ..Sample::default() });
+                samples.push(InputSample { topic, key, value, origin, ..InputSample::default() });
             }
         }
         Ok(samples)
@@ -63,7 +63,7 @@ impl Sample {
         let count = topic.and_then(|topic| topic.partitions.len().try_into().ok());
         self.partitions = count.with_context(|| format!("{} was not created", self.topic))?;
         if let Some(topic) = declared.iter().find(|input| input.topic.name == self.topic) {
-            let encoder = |schema| Encoder::new(cluster, schema);
+            let encoder = |schema| SchemaEncoder::new(cluster, schema);
             self.key_schema = topic.key_schema.as_ref().map(encoder).transpose()?;
             self.value_schema = topic.value_schema.as_ref().map(encoder).transpose()?;
         }
@@ -79,7 +79,7 @@ impl Sample {
 
     pub fn encode_key(&self, key: &str) -> Result<Vec<u8>> {
         let Some(schema) = &self.key_schema else { return Ok(key.into()) };
-        let Sample { origin, topic, .. } = self;
+        let InputSample { origin, topic, .. } = self;
         schema.encode(key).map_err(|error| match self.key {
             Some(_) => anyhow!("{origin} does not fit the key_schema of {topic}: {error}"),
             None => anyhow!(
@@ -91,7 +91,7 @@ impl Sample {
 
     pub fn encoded_value(&self, id: &str) -> Result<Vec<u8>> {
         let Some(schema) = &self.value_schema else { return Ok(self.value(id).into_bytes()) };
-        let Sample { origin, topic, .. } = self;
+        let InputSample { origin, topic, .. } = self;
         let encoded = schema.encode(&self.value(id));
         encoded.with_context(|| format!("{origin} does not fit the value_schema of {topic}"))
     }

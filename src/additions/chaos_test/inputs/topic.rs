@@ -18,10 +18,10 @@ use protocol::messages::{
 };
 
 use super::Pace;
-use super::samples::{Sample, generated_key};
+use super::samples::{InputSample, generated_key};
 use crate::history::event::{Event, InputKind};
 use crate::ids::{Number, RECORDS_MAX};
-use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage, Subject};
+use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage, TestSubject};
 
 /// Between the writes of a stream, and between attempts.
 const INTERVAL: Duration = Duration::from_millis(50);
@@ -50,7 +50,7 @@ pub struct Order {
 }
 
 /// An idempotent producer.
-pub struct Writer<'a> {
+pub struct InputWriter<'a> {
     stage: &'a Stage<'a>,
     id: ProducerId,
     epoch: ProducerEpoch,
@@ -67,11 +67,11 @@ pub struct Draft {
     is_part: bool,
 }
 
-impl<'a> Writer<'a> {
-    pub async fn new(stage: &'a Stage<'a>) -> Result<Writer<'a>> {
+impl<'a> InputWriter<'a> {
+    pub async fn new(stage: &'a Stage<'a>) -> Result<InputWriter<'a>> {
         let admin = stage.admin.with_timeout(RECOVERY_TIMEOUT);
         let (id, epoch) = Box::pin(admin.producer_id()).await?;
-        Ok(Writer { stage, id, epoch, sequences: BTreeMap::new() })
+        Ok(InputWriter { stage, id, epoch, sequences: BTreeMap::new() })
     }
 
     /// Orders for valid records, which take the samples in turn.
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
     /// An order for a valid record in one partition, if possible one that has results. `None` if
     /// the keys of all samples belong to other partitions.
     pub fn valid_in(&self, at: TopicPartition) -> Option<Order> {
-        let fits = |sample: &Sample| {
+        let fits = |sample: &InputSample| {
             sample.topic == at.topic.as_str()
                 && sample.fixed_key().is_none_or(|key| sample.partition_of(key) == at.partition.0)
         };
@@ -250,7 +250,7 @@ impl<'a> Writer<'a> {
 
     /// The samples of the topics belong together line by line.
     fn parts_of(&self, record: &Draft, sample: usize) -> Result<Vec<Draft>> {
-        let Subject { samples, plan, ids, .. } = self.stage.subject;
+        let TestSubject { samples, plan, ids, .. } = self.stage.subject;
         let own = &samples[sample];
         let id = ids.of(record.number);
         let line = samples[..sample].iter().filter(|earlier| earlier.topic == own.topic).count();
@@ -291,7 +291,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The sample whose schemas a record follows, and the record's place and key.
-    fn place(&self, order: &Order, number: Number) -> (&'a Sample, TopicPartition, String) {
+    fn place(&self, order: &Order, number: Number) -> (&'a InputSample, TopicPartition, String) {
         let subject = self.stage.subject;
         let id = self.stage.subject.ids.of(number);
         let Some(index) = order.kind.pattern() else {
@@ -322,7 +322,7 @@ impl<'a> Writer<'a> {
         (sample, TopicPartition::new(&*sample.topic, index), key)
     }
 
-    fn first_sample(&self, topic: &str) -> &'a Sample {
+    fn first_sample(&self, topic: &str) -> &'a InputSample {
         let mut samples = self.stage.subject.samples.iter();
         samples.find(|sample| sample.topic == topic).expect("each input has a sample")
     }

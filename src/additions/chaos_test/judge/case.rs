@@ -2,7 +2,7 @@
 
 use chaos_api::RequestEntry;
 
-use super::findings::Finding;
+use super::findings::TestFinding;
 use crate::history::event::{Change, Event};
 use crate::history::requests::{ended_ms, is_acknowledged, is_refused, is_write_to};
 use crate::history::results::Results;
@@ -27,7 +27,7 @@ pub struct Case<'a> {
 }
 
 impl<'a> Case<'a> {
-    pub fn of(history: &'a History, finding: &Finding) -> Option<Case<'a>> {
+    pub fn of(history: &'a History, finding: &TestFinding) -> Option<Case<'a>> {
         let kind = finding.kind;
         let number = *finding.records.first()?;
         let origin = &history.inputs[number];

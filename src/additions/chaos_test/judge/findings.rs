@@ -11,13 +11,13 @@ use crate::ids::Number;
 use crate::plan::{FindingKind, Plan};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
+pub struct TestFinding {
     pub kind: FindingKind,
     /// In ascending order. Only a failure of `--verify` has none.
     pub records: Vec<Number>,
 }
 
-impl Finding {
+impl TestFinding {
     pub fn is_bug(&self, plan: &Plan) -> bool {
         plan.is_exactly_once
             || !matches!(self.kind, FindingKind::Duplicated | FindingKind::Aborted)
@@ -45,13 +45,16 @@ impl Finding {
 }
 
 /// The findings that are not `reported` yet. Those of earlier rounds' records can show only now.
-pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>) -> Vec<Finding> {
+pub(super) fn find(
+    history: &History,
+    reported: &BTreeSet<(FindingKind, Number)>,
+) -> Vec<TestFinding> {
     let round = &history.round;
     let mut findings = Vec::new();
     let mut add = |kind, records: &mut dyn Iterator<Item = Number>| {
         let records: Vec<_> =
             records.filter(|record| !reported.contains(&(kind, *record))).collect();
-        findings.extend((!records.is_empty()).then_some(Finding { kind, records }));
+        findings.extend((!records.is_empty()).then_some(TestFinding { kind, records }));
     };
     if round.open_transaction.is_none() {
         let is_lost = |record: &Number| {
@@ -91,7 +94,7 @@ pub(super) fn find(history: &History, reported: &BTreeSet<(FindingKind, Number)>
     // Any other bug explains a broken invariant better.
     let has_bug = findings.iter().any(|finding| finding.is_bug(&history.plan));
     if round.verify_failure.is_some() && !has_bug {
-        findings.push(Finding { kind: FindingKind::Verify, records: Vec::new() });
+        findings.push(TestFinding { kind: FindingKind::Verify, records: Vec::new() });
     }
     findings
 }

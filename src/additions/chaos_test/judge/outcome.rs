@@ -8,9 +8,9 @@ use serde::Serialize;
 
 use super::baseline::{Baseline, shared_line};
 use super::causes::Cause;
-use super::findings::Finding;
+use super::findings::TestFinding;
 use super::order;
-use super::story::Story;
+use super::story::InputStory;
 use crate::history::History;
 use crate::history::event::FaultKind;
 use crate::plan::{Plan, PlannedScenario, Sink};
@@ -18,7 +18,7 @@ use crate::plan::{Plan, PlannedScenario, Sink};
 const UNDECLARED: &str = "any database or other service that the application calls";
 
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct ScenarioOutcome {
     pub baseline: Baseline,
     pub scenarios: Vec<ScenarioResult>,
     /// Those outside any round.
@@ -45,7 +45,7 @@ pub struct ScenarioResult {
     pub miss: Option<String>,
     /// Why it could not be judged.
     pub unchecked: Option<String>,
-    pub failures: Vec<Failure>,
+    pub failures: Vec<Violation>,
     /// Findings that the guarantee allows, such as duplicates, or that need no fault.
     pub tolerated: Vec<String>,
     pub warnings: Vec<String>,
@@ -55,12 +55,12 @@ pub struct ScenarioResult {
 
 /// A finding that breaks the guarantee.
 #[derive(Debug)]
-pub struct Failure {
-    pub finding: Finding,
+pub struct Violation {
+    pub finding: TestFinding,
     pub is_accepted: bool,
     /// The application has been restarted since, so no late result withdraws it.
     pub is_final: bool,
-    pub story: Story,
+    pub story: InputStory,
     pub cause: Option<Cause>,
 }
 
@@ -109,7 +109,7 @@ impl ScenarioResult {
     }
 }
 
-impl Outcome {
+impl ScenarioOutcome {
     pub fn count(&self, status: Status) -> usize {
         self.scenarios.iter().filter(|result| result.summary().0 == status).count()
     }

@@ -12,7 +12,7 @@ use crate::plan::FindingKind;
 const EXITS_SHOWN: usize = 2;
 
 #[derive(Debug)]
-pub struct Story {
+pub struct InputStory {
     /// Oldest first.
     pub moments: Vec<Moment>,
     pub ending: String,
@@ -28,9 +28,9 @@ pub struct Moment {
     pub text: String,
 }
 
-impl Story {
+impl InputStory {
     /// Without a case, it tells of the failure of `--verify`.
-    pub(super) fn tell(history: &History, case: Option<&Case<'_>>) -> Story {
+    pub(super) fn tell(history: &History, case: Option<&Case<'_>>) -> InputStory {
         let round = &history.round;
         let faults = history.entries_since(round.began_ms).iter().filter_map(|entry| {
             let Event::Fault { sentence: text, .. } = &entry.event else { return None };
@@ -50,7 +50,7 @@ impl Story {
                 ("--verify kept failing for --wait.".to_owned(), round.verify_failure.as_ref())
             }
         };
-        Story { moments, ending, quotation: quotation.cloned().unwrap_or_default() }
+        InputStory { moments, ending, quotation: quotation.cloned().unwrap_or_default() }
     }
 
     pub fn lines(&self) -> Vec<String> {

@@ -193,7 +193,7 @@ fn verdict(saved: &str) -> String {
     let mut lines: Vec<_> = outcome.all_warnings().into_iter().cloned().collect();
     for result in &outcome.scenarios {
         lines.extend(result.lag_cost.clone());
-        for Failure { finding, story, cause, .. } in &result.failures {
+        for Violation { finding, story, cause, .. } in &result.failures {
             lines.push(format!("{}: {}", result.scenario.name, finding.summary()));
             lines.extend(story.lines().iter().map(|line| format!("  {line}")));
             let cure = cause.as_ref().map(|cause| format!("  {}: {}", cause.name, cause.cure));

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, anyhow};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
-use embedded::file::{Entry, Node, Place};
+use embedded::file::{FilePlace, YamlEntry, YamlNode};
 use wording::shell::shell_word;
 
 use super::TestOptions;
@@ -20,17 +20,17 @@ const CHOICES: [&str; 5] = ["only", "skip", "duration", "seed", "failover"];
 
 /// The values of each option that is given, by its long name. A switch has one empty value.
 #[derive(Debug, Clone, Default)]
-pub struct Settings(Vec<(String, Vec<String>)>);
+pub struct GivenOptions(Vec<(String, Vec<String>)>);
 
 /// A test of the file.
 #[derive(Debug)]
 pub struct Declared {
     pub name: String,
-    pub settings: Settings,
+    pub settings: GivenOptions,
     /// Why findings are accepted, by `SCENARIO:FINDING`.
     pub reasons: BTreeMap<String, String>,
-    place: Place,
-    places: Vec<(String, Place)>,
+    place: FilePlace,
+    places: Vec<(String, FilePlace)>,
 }
 
 fn parser() -> Command {
@@ -41,8 +41,8 @@ fn key_of(option: &Arg) -> &str {
     option.get_long().unwrap_or(COMMAND)
 }
 
-impl Settings {
-    pub fn from_matches(matches: &ArgMatches) -> Settings {
+impl GivenOptions {
+    pub fn from_matches(matches: &ArgMatches) -> GivenOptions {
         let given = |option: &Arg| {
             let id = option.get_id().as_str();
             let values = matches
@@ -57,7 +57,7 @@ impl Settings {
             };
             Some((key_of(option).to_owned(), values.map(text).collect()))
         };
-        Settings(parser().get_arguments().filter_map(given).collect())
+        GivenOptions(parser().get_arguments().filter_map(given).collect())
     }
 
     pub fn get(&self, key: &str) -> Option<&[String]> {
@@ -70,12 +70,12 @@ impl Settings {
     }
 
     /// Each of these replaces the option of that name among `others`.
-    pub fn over(&self, others: &Settings) -> Settings {
+    pub fn over(&self, others: &GivenOptions) -> GivenOptions {
         let kept = others.0.iter().filter(|(key, _)| self.get(key).is_none());
-        Settings(kept.chain(&self.0).cloned().collect())
+        GivenOptions(kept.chain(&self.0).cloned().collect())
     }
 
-    pub fn with(mut self, key: &str, value: &str) -> Settings {
+    pub fn with(mut self, key: &str, value: &str) -> GivenOptions {
         self.0.retain(|(own, _)| own != key);
         self.0.push((key.to_owned(), vec![value.to_owned()]));
         self
@@ -139,7 +139,7 @@ fn is_switch(key: &str) -> bool {
 }
 
 impl Declared {
-    pub fn read(Entry { key: name, place, value: test }: &Entry) -> Result<Declared> {
+    pub fn read(YamlEntry { key: name, place, value: test }: &YamlEntry) -> Result<Declared> {
         if name.is_empty() || !name.chars().all(super::is_plain) {
             return Err(place
                 .error("the name of a test has only letters, digits, - and _")
@@ -151,7 +151,7 @@ impl Declared {
         let mut settings = Vec::new();
         let mut reasons = BTreeMap::new();
         let mut places = Vec::new();
-        for Entry { key, place, value } in
+        for YamlEntry { key, place, value } in
             test.entries("")?.iter().filter(|entry| !entry.key.starts_with("x-"))
         {
             let values = match &**key {
@@ -178,7 +178,7 @@ impl Declared {
         }
         Ok(Declared {
             name: name.clone(),
-            settings: Settings(settings),
+            settings: GivenOptions(settings),
             reasons,
             place: place.clone(),
             places,
@@ -195,7 +195,7 @@ impl Declared {
 }
 
 /// One value, a list of them, or a map for the options whose values have two parts.
-fn values_of(key: &str, node: &Node) -> Result<Vec<String>> {
+fn values_of(key: &str, node: &YamlNode) -> Result<Vec<String>> {
     let expected = format!("a value for '{key}'. A value that begins with {{ needs quotes");
     let separator = match key {
         "dependency" | "env" | "input" | "results-per-record" => Some("="),
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn repeated_command_has_one_scenario_and_quotes_its_words() {
         let given = "test|--skip=stop|--post|http://a|--header=Key: 1|--results|cat 'a b'|--ordered|--|app|--only|x";
-        let settings = Settings::from_matches(&parser().get_matches_from(given.split('|')));
+        let settings = GivenOptions::from_matches(&parser().get_matches_from(given.split('|')));
         assert_eq!(
             settings.repeat(None, "--only freeze"),
             "heliograph chaos test --post http://a --header 'Key: '\"${KEY:?}\" --results \

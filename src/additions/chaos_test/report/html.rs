@@ -2,7 +2,7 @@
 
 use super::{details, escaped, limits, notes};
 use crate::history::time_of_day;
-use crate::judge::outcome::{Outcome, ScenarioResult};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult};
 use crate::judge::story::Moment;
 use crate::plan::Plan;
 
@@ -18,7 +18,7 @@ const ROW: f64 = 22.0;
 const INTERVALS: u8 = 4;
 
 /// `logs` has the names of the files with the application's output.
-pub(super) fn page(plan: &Plan, outcome: &Outcome, logs: &[String]) -> String {
+pub(super) fn page(plan: &Plan, outcome: &ScenarioOutcome, logs: &[String]) -> String {
     let paragraphs = |lines: Vec<String>| {
         lines.iter().map(|line| format!("<p>{}</p>\n", escaped(line))).collect::<String>()
     };

@@ -1,10 +1,10 @@
 //! The results as JUnit XML, which CI systems show as tests.
 
 use super::{details, escaped, limits, notes};
-use crate::judge::outcome::{Outcome, ScenarioResult, Status};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status};
 
 /// One test case for each scenario, and one with an error if the run could not check everything.
-pub(super) fn suite(outcome: &Outcome) -> String {
+pub(super) fn suite(outcome: &ScenarioOutcome) -> String {
     let failures = outcome.count(Status::Failed);
     let skipped = outcome.count(Status::NotExercised) + outcome.count(Status::NotChecked);
     let error = |gap| case("verdict", 0.0, &format!("<error message=\"{}\"/>", escaped(gap)));

@@ -23,10 +23,10 @@ use crate::history::event::{Event, FaultKind};
 use crate::history::{History, Input};
 use crate::ids::Number;
 use crate::inputs::Pace;
-use crate::process::Process;
+use crate::process::ChildProcess;
 use crate::scenarios::{Choice, Miss, group, kills};
 use crate::sinks;
-use crate::stage::{CLIENT_ID, Stage, Subject};
+use crate::stage::{CLIENT_ID, Stage, TestSubject};
 
 /// The name that `standby create` gives to a cluster's first mirror.
 const MIRROR: &str = "main";
@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A standby, and the directory for the files of its commands.
 struct Rehearsal<'a> {
-    subject: &'a Subject,
+    subject: &'a TestSubject,
     standby: &'a Cluster,
     directory: &'a Path,
 }
@@ -106,7 +106,7 @@ impl Rehearsal<'_> {
         // The user's own standbys are not touched.
         command.env("XDG_CONFIG_HOME", std::path::absolute(self.directory)?);
         let failed = format!("`heliograph standby {}` failed", arguments[0]);
-        let finished = Process::run(&mut command).await.context(failed.clone())?;
+        let finished = ChildProcess::run(&mut command).await.context(failed.clone())?;
         ensure!(finished.status.success(), "{failed}\n{}", finished.last_lines().join("\n"));
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::judge::outcome::Status;
-use crate::scenarios::{self, Choice, Kind};
+use crate::scenarios::{self, Choice, ScenarioKind};
 use crate::stage::Stage;
 
 /// What a scenario is taken to need, besides any restart, until one has run.
@@ -13,7 +13,7 @@ const FIRST_GUESS: Duration = Duration::from_secs(5);
 /// `start` is how long the application has needed for its first one.
 pub fn time_for(stage: &Stage<'_>, choices: &[Choice<'_>], start: Duration) -> Duration {
     let judge = stage.subject.recorder.judge();
-    let restarts = |choice: &Choice<'_>| choice.row.kind != Kind::Transient;
+    let restarts = |choice: &Choice<'_>| choice.row.kind != ScenarioKind::Transient;
     let usual = |has_restart: bool| {
         let alike = judge.outcome().scenarios.iter().filter(|result| {
             let mut all = scenarios::planned(stage.plan);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use chaos_api::{EventFilter, EventKind, RequestEntry, RequestFilter};
-use client::admin::offsets::Offsets;
+use client::admin::offsets::OffsetMap;
 use tokio::time::sleep;
 
 use crate::application::Application;
@@ -164,8 +164,8 @@ async fn follow_groups(stage: &Stage<'_>) -> Infallible {
 
 /// If several groups read a partition, the application is as far as the slowest that runs.
 async fn read_groups(stage: &Stage<'_>) -> Result<()> {
-    let mut running = Offsets::new();
-    let mut stopped = Offsets::new();
+    let mut running = OffsetMap::new();
+    let mut stopped = OffsetMap::new();
     let mut members = 0;
     let mut is_stable = true;
     for id in stage.history(|history| history.habits.groups.clone()) {

@@ -1,22 +1,22 @@
 //! Restarts the application after a finding, so that one bug is not charged to later scenarios.
 
 use anyhow::Result;
-use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::Offsets;
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::offsets::OffsetMap;
 use protocol::ids::TopicPartition;
 
 use super::{settling, verification};
 use crate::history::History;
 use crate::history::event::Event;
-use crate::progress::Progress;
+use crate::progress::RoundProgress;
 use crate::stage::Stage;
 
 /// If the application is stuck, this also skips input, as an operator would: first the records
 /// that it cannot read, and then those of the whole round.
 pub async fn restart(stage: &Stage<'_>) -> Result<()> {
-    let is_behind = || stage.history(History::progress) == Progress::Behind;
+    let is_behind = || stage.history(History::progress) == RoundProgress::Behind;
     let unreadable = stage.history(|history| History::ends(history.unreadable()));
-    restart_at(stage, if is_behind() { unreadable } else { Offsets::new() }).await?;
+    restart_at(stage, if is_behind() { unreadable } else { OffsetMap::new() }).await?;
     await_work(stage).await;
     if is_behind() {
         let all =
@@ -47,13 +47,13 @@ async fn await_work(stage: &Stage<'_>) {
     let timeout = stage.plan.stuck_after;
     stage
         .watch_progress(|history, quiet| {
-            history.progress() != Progress::Behind || quiet >= timeout
+            history.progress() != RoundProgress::Behind || quiet >= timeout
         })
         .await;
 }
 
 /// Raises the offsets of the application's groups while it is down.
-async fn restart_at(stage: &Stage<'_>, offsets: Offsets) -> Result<()> {
+async fn restart_at(stage: &Stage<'_>, offsets: OffsetMap) -> Result<()> {
     stage.kill(&[]).await?;
     if !offsets.is_empty() && stage.history(History::has_sent_commit) {
         stage.record(Event::Skipped(offsets.clone().into_iter().collect::<Vec<_>>()));
@@ -64,14 +64,14 @@ async fn restart_at(stage: &Stage<'_>, offsets: Offsets) -> Result<()> {
     stage.undo_all().await
 }
 
-async fn raise(stage: &Stage<'_>, group: &str, offsets: &Offsets) -> Result<()> {
+async fn raise(stage: &Stage<'_>, group: &str, offsets: &OffsetMap) -> Result<()> {
     let group = stage.admin.with_timeout(stage.plan.stuck_after).group(group);
     let known = Box::pin(group.committed(false)).await?;
     let is_behind = |(at, offset): &(&TopicPartition, &i64)| {
         known.keys().any(|other| other.topic == at.topic)
             && known.get(at).is_none_or(|commit| commit.offset < **offset)
     };
-    let commit = |offset: &i64| Commit { offset: *offset, leader_epoch: -1 };
+    let commit = |offset: &i64| GroupCommit { offset: *offset, leader_epoch: -1 };
     let raised = offsets.iter().filter(is_behind).map(|(at, offset)| (at.clone(), commit(offset)));
     Ok(Box::pin(group.commit(&Committer::OUTSIDER, &raised.collect::<Commits>())).await?)
 }

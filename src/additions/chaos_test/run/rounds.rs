@@ -8,7 +8,7 @@ use tools::progress::with_spinner;
 use super::{recovery, settling, verification};
 use crate::history::History;
 use crate::history::event::Event;
-use crate::progress::Progress;
+use crate::progress::RoundProgress;
 use crate::report::minutes;
 use crate::scenarios::Choice;
 use crate::sinks;
@@ -63,7 +63,7 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
         Box::pin(settling::after_fault(stage)).await?;
     }
     let is_hidden = stage.history(|history| history.round.open_transaction.is_some());
-    if !is_hidden && !is_cut_short && stage.history(History::progress) != Progress::Behind {
+    if !is_hidden && !is_cut_short && stage.history(History::progress) != RoundProgress::Behind {
         verification::run(stage).await?;
     }
     let bugs = || stage.subject.recorder.judge().bugs();

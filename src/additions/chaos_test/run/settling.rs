@@ -9,9 +9,9 @@ use client::wait::Wait;
 use crate::history::History;
 use crate::history::event::Event;
 use crate::inputs::Pace;
-use crate::inputs::requests::Caller;
+use crate::inputs::requests::InputCaller;
 use crate::plan::Plan;
-use crate::progress::Progress;
+use crate::progress::RoundProgress;
 use crate::stage::Stage;
 
 /// An application can count its attempts at a record before it gives up, but hardly this far.
@@ -23,7 +23,7 @@ const TRANSACTIONS_INTERVAL: Duration = Duration::from_millis(250);
 pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
     stage.record(Event::FaultEnded);
     stage.write_probes().await?;
-    if let Some(caller) = Caller::of(stage) {
+    if let Some(caller) = InputCaller::of(stage) {
         Box::pin(caller.resend_some()).await?;
     }
     settle(stage).await?;
@@ -60,7 +60,7 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= waited).await;
     if await_transactions(stage).await? {
         waited = Duration::ZERO;
-    } else if let Progress::Missing { is_overtaken } = stage.history(History::progress)
+    } else if let RoundProgress::Missing { is_overtaken } = stage.history(History::progress)
         // `--feed` also gets its promises while the application is still starting.
         && (is_overtaken || stage.plan.requests.is_none())
     {
@@ -69,7 +69,7 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     // Without commits, only a later result shows that it has left some records behind.
     let needs_probes = |history: &History| {
         !history.has_offsets()
-            && history.progress() == Progress::Behind
+            && history.progress() == RoundProgress::Behind
             && history.has_fetched_everything()
     };
     let steps = stage.history(History::steps);
@@ -97,11 +97,11 @@ fn is_over(history: &History, quiet: Duration) -> bool {
             && history.exits_since(history.round.began_ms) >= EXITS_AT_ONE_RECORD_MAX
     };
     match history.progress() {
-        Progress::CaughtUp => true,
+        RoundProgress::CaughtUp => true,
         _ if history.round.open_transaction.is_some() => true,
-        Progress::Missing { is_overtaken: true } => quiet >= wait,
-        Progress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_after),
-        Progress::Behind => quiet >= stuck_after || quiet >= wait && keeps_crashing(),
+        RoundProgress::Missing { is_overtaken: true } => quiet >= wait,
+        RoundProgress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_after),
+        RoundProgress::Behind => quiet >= stuck_after || quiet >= wait && keeps_crashing(),
     }
 }
 
@@ -151,7 +151,7 @@ async fn await_commit(stage: &Stage<'_>) -> Result<()> {
 
 /// After the restart that follows a finding, a late result could not be told from a recovered one.
 async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
-    if !matches!(stage.history(History::progress), Progress::Missing { .. }) {
+    if !matches!(stage.history(History::progress), RoundProgress::Missing { .. }) {
         return Ok(());
     }
     stage.record(Event::WaitEnded);

@@ -9,7 +9,7 @@ use humantime::format_duration;
 use protocol::ids::TopicPartition;
 
 use crate::history::{History, now_ms};
-use crate::inputs::requests::Caller;
+use crate::inputs::requests::InputCaller;
 use crate::plan::{Plan, Requests};
 use crate::progress::EXITS_MAX;
 use crate::stage::Stage;
@@ -28,7 +28,7 @@ pub async fn await_readiness(stage: &Stage<'_>) -> Result<()> {
     // Without a health check, a Compose file relies on restarts until its database is up.
     let grace = if stage.plan.has_containers() { stage.plan.wait * 2 } else { Duration::ZERO };
     let has_failed = || began.elapsed() >= grace && keeps_exiting(stage, began_ms);
-    let problem = match Caller::of(stage) {
+    let problem = match InputCaller::of(stage) {
         Some(caller) => await_acceptance(stage, &caller, &has_failed).await?,
         None => await_consumers(stage, &has_failed).await?,
     };
@@ -149,7 +149,7 @@ fn connection_advice(stage: &Stage<'_>) -> &'static str {
 /// open its port long before it is ready, and `--feed` does not need it at all.
 async fn await_acceptance(
     stage: &Stage<'_>,
-    caller: &Caller<'_>,
+    caller: &InputCaller<'_>,
     has_failed: &dyn Fn() -> bool,
 ) -> Result<Option<String>> {
     let is_fed = matches!(stage.plan.requests, Some(Requests::Feed(_)));

@@ -7,8 +7,8 @@ use client::wait::Wait;
 use wording::shell::shell_word;
 
 use crate::history::event::Event;
-use crate::process::Process;
-use crate::stage::{Stage, Subject};
+use crate::process::ChildProcess;
+use crate::stage::{Stage, TestSubject};
 
 const INTERVAL: Duration = Duration::from_millis(300);
 
@@ -17,7 +17,7 @@ const NOT_RUNNABLE: [i32; 2] = [126, 127];
 
 /// Repeats it until it succeeds or the wait is over, unless it can no longer hold.
 pub async fn run(stage: &Stage<'_>) -> Result<()> {
-    let Subject { samples, ids, directory, .. } = stage.subject;
+    let TestSubject { samples, ids, directory, .. } = stage.subject;
     let is_void = stage.history(|history| history.is_invariant_void);
     let Some(command) = stage.plan.verify.as_ref().filter(|_| !is_void) else { return Ok(()) };
     let values = stage.history(|history| {
@@ -37,7 +37,7 @@ pub async fn run(stage: &Stage<'_>) -> Result<()> {
     let command = command.replace("{input}", &shell_word(&path.to_string_lossy()));
     let wait = Wait::new(stage.plan.wait, INTERVAL);
     loop {
-        let finished = Process::run(&mut stage.shell(&command)).await.context("--verify")?;
+        let finished = ChildProcess::run(&mut stage.shell(&command)).await.context("--verify")?;
         let status = finished.status;
         let lines = finished.last_lines();
         let has_run = status.code().is_some_and(|code| !NOT_RUNNABLE.contains(&code));

@@ -9,8 +9,8 @@ use humantime::format_duration;
 use super::{Miss, await_commit};
 use crate::history::event::{Event, FaultKind, InputKind};
 use crate::history::{History, now_ms};
-use crate::inputs::topic::Writer;
-use crate::progress::{EXITS_MAX, Progress};
+use crate::inputs::topic::InputWriter;
+use crate::progress::{EXITS_MAX, RoundProgress};
 use crate::stage::{RECOVERY_TIMEOUT, Stage};
 
 /// Each partition gets more than the 500 records that a Java consumer takes at once.
@@ -33,7 +33,7 @@ pub async fn retention(stage: &Stage<'_>) -> Result<()> {
     await_commit(stage, 0).await;
     // A freeze would not do: a fetch that is waiting at a broker would still get the records.
     stage.kill(&[]).await?;
-    let mut writer = Writer::new(stage).await?;
+    let mut writer = InputWriter::new(stage).await?;
     writer.write(&writer.unusual(DELETED_RECORDS, InputKind::Deleted)).await?;
     let ends =
         stage.history(|history| History::ends(history.inputs[history.round.first..].iter()));
@@ -84,7 +84,7 @@ pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
                 && history.is_calm_since(delivered_ms)
                 && history.steps() > 0
     };
-    let is_done = |history: &History| history.progress() != Progress::Behind;
+    let is_done = |history: &History| history.progress() != RoundProgress::Behind;
     stage
         .watch_progress(|history, quiet| {
             is_done(history) || is_healthy(history) || quiet >= stuck_after

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{Miss, await_work, group, kills, request_timeout};
 use crate::application::Application;
 use crate::dependencies::Dependency;
-use crate::dependencies::gate::{Fate, Side, Trap};
+use crate::dependencies::gate::{Fate, GateSide, Trap};
 use crate::history::event::FaultKind;
 use crate::history::{History, now_ms};
 use crate::stage::Stage;
@@ -48,7 +48,7 @@ async fn catch_id(stage: &Stage<'_>, dependency: &Dependency) -> bool {
         return false;
     };
     let timeout = OPTIONAL_CALL + stage.history(History::usual_latency);
-    catch(stage, dependency, Trap { side: Side::Request, kind }, timeout).await
+    catch(stage, dependency, Trap { side: GateSide::Request, kind }, timeout).await
 }
 
 /// Holds one call. It has missed unless that is part of the work. Only the first kind of call is
@@ -85,7 +85,7 @@ fn has_held_up(stage: &Stage<'_>, began_ms: f64) -> bool {
 pub async fn fail(
     stage: &Stage<'_>,
     dependency: &Dependency,
-    side: Side,
+    side: GateSide,
     fate: Fate,
 ) -> Result<()> {
     let mut has_failed = false;
@@ -184,7 +184,7 @@ pub async fn hang(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
 /// A correct application does not get past a record while its call is held.
 pub async fn kill_before_call(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     let kind = dependency.gate.kinds().into_iter().next().unwrap_or_default();
-    catch_work(stage, dependency, Trap { side: Side::Request, kind }, true).await?;
+    catch_work(stage, dependency, Trap { side: GateSide::Request, kind }, true).await?;
     dependency.gate.hold_all();
     let sentence = format!("The test began to hold the calls to {}.", dependency.planned.name);
     stage.note_fault(FaultKind::Dependency, sentence);

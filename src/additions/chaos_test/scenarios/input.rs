@@ -12,8 +12,8 @@ use super::{Miss, group};
 use crate::history::event::{Event, FaultKind, InputKind};
 use crate::history::requests::{entries_for, is_delivery};
 use crate::history::{History, now_ms};
-use crate::inputs::topic::{Order, Writer};
-use crate::progress::Progress;
+use crate::inputs::topic::{InputWriter, Order};
+use crate::progress::RoundProgress;
 use crate::stage::{RECOVERY_TIMEOUT, Stage};
 
 /// How many valid records follow an unusual one in its batch, or go to a new partition.
@@ -26,7 +26,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_millis(1500);
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn abort_transaction(stage: &Stage<'_>) -> Result<()> {
-    let writer = Writer::new(stage).await?;
+    let writer = InputWriter::new(stage).await?;
     let orders = writer.unusual(stage.subject.samples.len().clamp(6, 60), InputKind::Aborted);
     writer.write_aborted(&orders).await?;
     stage.note_fault(FaultKind::Input, "A producer of the input aborted a transaction.");
@@ -57,7 +57,7 @@ pub async fn bad_record(stage: &Stage<'_>) -> Result<()> {
 }
 
 async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result<()> {
-    let mut writer = Writer::new(stage).await?;
+    let mut writer = InputWriter::new(stage).await?;
     for topic in stage.plan.input_topics() {
         let follower = writer.valid_in_topic(topic);
         let number = stage.history(|history| history.inputs.len());
@@ -114,7 +114,7 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
         added.push(TopicPartition::new(&*name, index));
         topics.push(CreatePartitionsTopic { name, count: index + 1, assignments: None });
     }
-    let mut writer = Writer::new(stage).await?;
+    let mut writer = InputWriter::new(stage).await?;
     let orders = added.iter().map(|at| Some(vec![writer.valid_in(at.clone())?; FOLLOWERS]));
     let orders: Option<Vec<_>> = orders.collect();
     let orders = orders.ok_or(Miss::NoMoment("the samples' keys have their partitions"))?;
@@ -154,7 +154,7 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
                     && entries_for(request, at).next().is_some()
             })
         };
-        added.iter().all(is_named) || history.progress() != Progress::Behind
+        added.iter().all(is_named) || history.progress() != RoundProgress::Behind
     };
     stage.until(stage.plan.stuck_after, || has_noticed() && stage.history(has_position)).await;
     Ok(())

@@ -15,7 +15,7 @@ use crate::dependencies::gate::Fate;
 use crate::history::event::FaultKind;
 use crate::history::{History, Input, now_ms};
 use crate::ids::Number;
-use crate::inputs::topic::Writer;
+use crate::inputs::topic::InputWriter;
 use crate::stage::Stage;
 
 /// Longer than the default interval of automatic commits, which an application may have beside its
@@ -181,7 +181,7 @@ pub async fn after_promise(stage: &Stage<'_>) -> Result<()> {
 
 /// The application has received one side of a join, and gets the other after its restart.
 pub async fn in_join(stage: &Stage<'_>) -> Result<()> {
-    let mut writer = Writer::new(stage).await?;
+    let mut writer = InputWriter::new(stage).await?;
     let first = stage.history(|history| history.inputs.len());
     let (parts, records) =
         writer.offer(&writer.valid(stage.subject.samples.len().clamp(12, 60)))?;

@@ -3,7 +3,7 @@
 
 use crate::history::History;
 use crate::plan::Plan;
-use crate::stage::Subject;
+use crate::stage::TestSubject;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Need {
@@ -52,7 +52,7 @@ impl Need {
     }
 
     /// Why it is not met, if it is not.
-    pub fn lack(self, subject: &Subject, history: &History) -> Option<&'static str> {
+    pub fn lack(self, subject: &TestSubject, history: &History) -> Option<&'static str> {
         let History { habits, plan, .. } = history;
         let has_members = history.has_members();
         let (is_met, reason) = match self {

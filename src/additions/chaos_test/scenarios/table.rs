@@ -1,10 +1,10 @@
 //! All scenarios.
 
-use super::Fault::{Dependency, Own};
+use super::ScenarioFault::{Dependency, Own};
 use super::needs::Need;
-use super::{Aim, Kind, Scenario, absences, brokers, calls, groups, input, kills, writes};
+use super::{Aim, Scenario, ScenarioKind, absences, brokers, calls, groups, input, kills, writes};
 use crate::dependencies::gate::Fate::{Reset, Status};
-use crate::dependencies::gate::Side::{Request, Response};
+use crate::dependencies::gate::GateSide::{Request, Response};
 use crate::history::requests::{REFUSAL, TOO_LARGE};
 
 /// They run in this order, in which those with lasting effects come last.
@@ -12,7 +12,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "dependency-down",
         help: "A dependency is down for a while",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::go_down(stage, callee))),
@@ -20,7 +20,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "dependency-hangs",
         help: "A dependency does not respond for a while",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Calls],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::hang(stage, callee))),
@@ -28,7 +28,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "call-fails",
         help: "One call fails before it is executed",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Calls],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::fail(stage, callee, Request, Reset))),
@@ -36,7 +36,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "call-gets-500",
         help: "One HTTP call gets the status 500",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Http],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| {
@@ -46,7 +46,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "call-gets-429",
         help: "One HTTP call gets the status 429, with Retry-After",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Http],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| {
@@ -56,7 +56,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "lost-response",
         help: "One call is executed, but its response is lost",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Calls],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::fail(stage, callee, Response, Reset))),
@@ -64,7 +64,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "down-and-rebalance",
         help: "Its partitions are taken away while a dependency is down",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Members],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::go_down_and_rebalance(stage, callee))),
@@ -72,7 +72,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "down-and-stop",
         help: "It is asked to stop while a dependency is down",
-        kind: Kind::Interruption,
+        kind: ScenarioKind::Interruption,
         needs: &[],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::go_down_and_stop(stage, callee))),
@@ -80,7 +80,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-before-call",
         help: "It is killed while its calls are held back",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::Calls],
         aim: Aim::Stream,
         fault: Dependency(|stage, callee| Box::pin(calls::kill_before_call(stage, callee))),
@@ -88,7 +88,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-after-promise",
         help: "It is killed just after it has confirmed a request",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::Requests],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(kills::after_promise(stage))),
@@ -96,7 +96,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-in-join",
         help: "It is killed between the two sides of a join",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::SameIds],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(kills::in_join(stage))),
@@ -104,7 +104,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-at-commit",
         help: "It is killed just as a commit is stored",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::Commits],
         aim: Aim::Busy { blind_times: 3 },
         fault: Own(|stage, _| Box::pin(kills::at_commit(stage))),
@@ -112,7 +112,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-before-output",
         help: "It is killed while its output is held back",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::OutputTopic],
         aim: Aim::EachOutput,
         fault: Own(|stage, topics| Box::pin(kills::before_output(stage, topics))),
@@ -120,7 +120,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "kill-before-commit",
         help: "It is killed after its output and before its commit",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::InputTopic],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(kills::before_commit(stage))),
@@ -128,7 +128,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "slow-partition",
         help: "It is killed while the writes to one partition are held back",
-        kind: Kind::Kill,
+        kind: ScenarioKind::Kill,
         needs: &[Need::OutputTopic],
         aim: Aim::EachOutput,
         fault: Own(|stage, topics| Box::pin(kills::with_slow_partition(stage, topics))),
@@ -136,7 +136,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "stop",
         help: "It is asked to stop in the middle of its work",
-        kind: Kind::Interruption,
+        kind: ScenarioKind::Interruption,
         needs: &[],
         aim: Aim::Busy { blind_times: 1 },
         fault: Own(|stage, _| Box::pin(kills::stop(stage))),
@@ -144,7 +144,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "rebalance",
         help: "Its partitions are taken away in the middle of a batch",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Members],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(groups::rebalance(stage))),
@@ -152,7 +152,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "freeze",
         help: "An instance freezes, is replaced, and wakes up",
-        kind: Kind::Interruption,
+        kind: ScenarioKind::Interruption,
         needs: &[Need::Members],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(groups::freeze(stage))),
@@ -160,7 +160,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "commit-fails",
         help: "A commit fails, because the consumer is no longer in its group",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Members, Need::Commits],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(groups::fail_commit(stage))),
@@ -168,7 +168,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "write-fails",
         help: "A write fails for good",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::OutputTopic],
         aim: Aim::EachOutput,
         fault: Own(|stage, topics| Box::pin(writes::fail(stage, topics, REFUSAL))),
@@ -176,7 +176,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "write-too-large",
         help: "One write is refused as too large",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::OutputTopic],
         aim: Aim::EachOutput,
         fault: Own(|stage, topics| Box::pin(writes::fail(stage, topics, TOO_LARGE))),
@@ -184,7 +184,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "dead-letter-fails",
         help: "The write of a dead letter fails",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::DeadLetters],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(writes::fail_dead_letter(stage))),
@@ -192,7 +192,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "lost-ack",
         help: "A write or a commit is stored, but its acknowledgement is lost",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Acknowledgements],
         aim: Aim::EachOutput,
         fault: Own(|stage, topics| Box::pin(writes::lose_acknowledgement(stage, topics))),
@@ -200,7 +200,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "leader-crash",
         help: "A leader dies before its followers have a write",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::OutputTopic],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::crash_leader(stage))),
@@ -208,7 +208,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "coordinator-crash",
         help: "The group's coordinator crashes",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Group],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::crash_coordinator(stage))),
@@ -216,7 +216,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "transaction-crash",
         help: "A transaction's coordinator crashes",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::Transactions],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::crash_transaction_coordinator(stage))),
@@ -224,7 +224,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "actors-killed",
         help: "The actors that lead its partitions and its group are killed",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::kill_actors(stage))),
@@ -232,7 +232,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "slow-broker",
         help: "One broker is slow",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::slow_down(stage))),
@@ -240,7 +240,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "cluster-hangs",
         help: "The cluster stops responding, but closes no connection",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::hang(stage))),
@@ -248,7 +248,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "outage",
         help: "The whole cluster is down for a while",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(brokers::outage(stage))),
@@ -256,7 +256,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "aborted-input",
         help: "The input has an aborted transaction",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::InputTopic, Need::OwnIds],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::abort_transaction(stage))),
@@ -264,7 +264,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "tombstone",
         help: "The input has a record without a value",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::UnusedKey],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::tombstone(stage))),
@@ -272,7 +272,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "bad-record",
         help: "The input has a record that cannot be parsed",
-        kind: Kind::Transient,
+        kind: ScenarioKind::Transient,
         needs: &[Need::InputTopic],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::bad_record(stage))),
@@ -280,7 +280,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "retention",
         help: "Retention has deleted the records at the group's position",
-        kind: Kind::Lasting,
+        kind: ScenarioKind::Lasting,
         needs: &[Need::Commits],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(absences::retention(stage))),
@@ -288,7 +288,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "new-partition",
         help: "The input gets a new partition",
-        kind: Kind::Lasting,
+        kind: ScenarioKind::Lasting,
         needs: &[Need::InputTopic],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::add_partition(stage))),
@@ -296,7 +296,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "backlog",
         help: "Thousands of records wait when it starts",
-        kind: Kind::Last,
+        kind: ScenarioKind::Last,
         needs: &[Need::InputTopic],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(absences::backlog(stage))),
@@ -304,7 +304,7 @@ pub const ALL: &[Scenario] = &[
     Scenario {
         name: "failover",
         help: "The cluster is lost while its standby lags",
-        kind: Kind::Failover,
+        kind: ScenarioKind::Failover,
         needs: &[Need::Group],
         aim: Aim::Stream,
         fault: Own(|stage, _| Box::pin(kills::with_cluster(stage))),

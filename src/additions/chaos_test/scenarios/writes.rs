@@ -10,7 +10,7 @@ use crate::history::event::{Event, FaultKind, InputKind};
 use crate::history::requests::REFUSAL;
 use crate::history::{History, now_ms};
 use crate::inputs::Pace;
-use crate::inputs::topic::{Order, Writer};
+use crate::inputs::topic::{InputWriter, Order};
 use crate::stage::Stage;
 
 /// How long after a later record's result the dead letter of an earlier one may come.
@@ -52,7 +52,7 @@ async fn await_refusal(stage: &Stage<'_>, rules: &[String], timeout: Duration) -
 
 /// A first bad record shows whether such records become dead letters that have their ids.
 async fn with_bad_record(stage: &Stage<'_>) -> Result<bool> {
-    let mut writer = Writer::new(stage).await?;
+    let mut writer = InputWriter::new(stage).await?;
     let follower = writer.valid_in_topic(&stage.plan.inputs[0].topic);
     let orders = [Order { kind: InputKind::Unparsable, at: follower.at.clone() }, follower];
     let mut write = async || {

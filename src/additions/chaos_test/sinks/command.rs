@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::history::event::Event;
-use crate::process::{Finished, Process};
+use crate::process::{ChildProcess, Finished};
 use crate::stage::Stage;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ pub async fn follow(stage: &Stage<'_>, sink: usize, command: &str) -> Result<Inf
 }
 
 async fn read(stage: &Stage<'_>, sink: usize, command: &str) -> Result<()> {
-    let finished = Process::run(&mut stage.shell(command)).await;
+    let finished = ChildProcess::run(&mut stage.shell(command)).await;
     let output = finished.and_then(Finished::check).context("--results failed")?;
     let mut changes = BTreeMap::new();
     for (line, position) in output.split(|byte| *byte == b'\n').zip(0..) {

@@ -5,16 +5,16 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::admin::fetch::{self, FetchOptions, Isolation, Position};
-use client::admin::offsets::Offsets;
+use client::admin::fetch::{self, FetchOptions, Isolation, ReadPosition};
+use client::admin::offsets::OffsetMap;
 use client::wait::Wait;
 use futures_util::future::try_join_all;
 use protocol::ids::TopicPartition;
 use protocol::record::Record;
 use tokio::time::sleep;
 
-use crate::encoding::Decoder;
-use crate::history::event::Place;
+use crate::encoding::SchemaDecoder;
+use crate::history::event::ResultPlace;
 use crate::ids::Number;
 use crate::stage::{POLL_INTERVAL, Stage};
 
@@ -38,15 +38,15 @@ struct Undecodable {
 struct TopicReader<'a> {
     stage: &'a Stage<'a>,
     name: &'a str,
-    positions: Offsets,
-    decoder: Decoder,
+    positions: OffsetMap,
+    decoder: SchemaDecoder,
 }
 
 /// Reads a topic while it is written, so that neither compaction nor retention hides anything.
 pub async fn follow(
     stage: &Stage<'_>,
     name: &str,
-    mut add: impl FnMut(Number, Place),
+    mut add: impl FnMut(Number, ResultPlace),
 ) -> Result<Infallible> {
     let reader = stage.freshness.reader();
     let mut topic = TopicReader::new(stage, name);
@@ -64,7 +64,7 @@ pub async fn read_all(
     stage: &Stage<'_>,
     name: &str,
     timeout: Duration,
-    mut add: impl FnMut(Number, Place),
+    mut add: impl FnMut(Number, ResultPlace),
 ) -> Result<()> {
     let wait = Wait::new(timeout, RETRY_INTERVAL);
     let mut topic = TopicReader::new(stage, name);
@@ -80,21 +80,21 @@ pub async fn read_all(
 
 impl<'a> TopicReader<'a> {
     fn new(stage: &'a Stage<'a>, name: &'a str) -> TopicReader<'a> {
-        TopicReader { stage, name, positions: Offsets::new(), decoder: Decoder::default() }
+        TopicReader { stage, name, positions: OffsetMap::new(), decoder: SchemaDecoder::default() }
     }
 
     /// Fetches once from each leader, and passes each new id to `add`.
-    async fn read(&mut self, add: &mut dyn FnMut(Number, Place)) -> Result<()> {
+    async fn read(&mut self, add: &mut dyn FnMut(Number, ResultPlace)) -> Result<()> {
         let admin = &self.stage.admin;
         let name = self.name;
         let described = admin.topics_once(&[name.to_owned()], false).await?;
         let topic = described.first().with_context(|| format!("{name} is missing"))?;
-        let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<ReadPosition>> = BTreeMap::new();
         for partition in topic.topic_partitions() {
             let leader = topic.leader(partition.partition.0);
             let leader = leader.with_context(|| format!("{partition} has no leader"))?;
             let offset = self.positions.get(&partition).copied().unwrap_or(0);
-            let position = Position { partition, topic_id: topic.id, offset };
+            let position = ReadPosition { partition, topic_id: topic.id, offset };
             by_leader.entry(leader).or_default().push(position);
         }
         let fetches = by_leader.iter().map(|(leader, from)| admin.fetch(*leader, from, FETCH));

@@ -25,7 +25,7 @@ const UNSUPPORTED_FIELDS: [&str; 3] =
 
 /// An HTTP request, without its headers.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct RestRequest {
     pub method: String,
     /// Still percent-encoded, because a subject may contain a slash.
     pub path: String,
@@ -33,7 +33,7 @@ pub struct Request {
     pub body: Bytes,
 }
 
-impl Request {
+impl RestRequest {
     pub(super) fn segments(&self) -> Vec<String> {
         let decode = |segment: &str| {
             // These characters have a meaning in a form, but not in a path.

@@ -12,7 +12,7 @@ use super::*;
 
 #[derive(Default)]
 struct Fixture {
-    state: State,
+    state: RegistryState,
     log: Vec<Record>,
     last_written: Vec<Record>,
 }
@@ -39,7 +39,7 @@ impl Fixture {
             method => {
                 let (path, query) = argument.split_once('?').unwrap_or((argument, ""));
                 let [method, path, query] = [method, path, query].map(str::to_owned);
-                let request = Request { method, path, query, body: body.into() };
+                let request = RestRequest { method, path, query, body: body.into() };
                 let decision = decide(&self.state, "cluster", &request)?;
                 self.write(decision.records)?;
                 return Ok(decision.response);

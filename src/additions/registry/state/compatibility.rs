@@ -2,7 +2,7 @@
 
 use schemas::{Incompatibility, Policy, Schema};
 
-use super::{NewSchema, State, Version};
+use super::{NewSchema, RegistryState, Version};
 use crate::error::{Error, INCOMPATIBLE_SCHEMA, INVALID_COMPATIBILITY};
 
 /// How many reasons a refusal lists.
@@ -20,21 +20,21 @@ const LEVELS: [&str; 7] = [
 
 /// The result of a compatibility check.
 #[derive(Default)]
-pub(crate) struct Verdict {
+pub(crate) struct CompatibilityVerdict {
     /// Empty if the schema is compatible.
     pub reasons: Vec<String>,
     /// The schema is refused only because we cannot judge the change.
     pub is_uncertain: bool,
 }
 
-impl State {
+impl RegistryState {
     /// Compares a schema with one version, or with those that the subject's level asks for.
     pub(crate) fn test_compatibility(
         &self,
         subject: &str,
         schema: &NewSchema,
         version: Option<&Version>,
-    ) -> Result<Verdict, Error> {
+    ) -> Result<CompatibilityVerdict, Error> {
         let versions = version.map_or_else(|| self.versions_of(subject, false), |one| vec![one]);
         self.check_reference_names(subject, &schema.references)?;
         let schema = self.parse(subject, schema)?;
@@ -56,7 +56,12 @@ impl State {
         Err(Error::new(INCOMPATIBLE_SCHEMA, message))
     }
 
-    fn judge(&self, subject: &str, new: &Schema, versions: &[&Version]) -> Result<Verdict, Error> {
+    fn judge(
+        &self,
+        subject: &str,
+        new: &Schema,
+        versions: &[&Version],
+    ) -> Result<CompatibilityVerdict, Error> {
         let level = self.level(subject)?;
         let policy = self.policy(subject);
         let count = match level {
@@ -79,9 +84,9 @@ impl State {
                 "The subject's compatibility is {level}. To register the schema anyway, set it to \
                  NONE: PUT /config/{subject} with {{\"compatibility\": \"NONE\"}}."
             ));
-            return Ok(Verdict { reasons, is_uncertain });
+            return Ok(CompatibilityVerdict { reasons, is_uncertain });
         }
-        Ok(Verdict::default())
+        Ok(CompatibilityVerdict::default())
     }
 
     /// The incompatibilities with one version, each with the direction in which it occurs.

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ARCHIVE, Decision, LATEST, State, Version};
+use super::{ARCHIVE, LATEST, RegistryDecision, RegistryState, Version};
 use crate::error::{
     Error, REFERENCE_EXISTS, SUBJECT_NOT_SOFT_DELETED, SUBJECT_SOFT_DELETED,
     VERSION_NOT_SOFT_DELETED, VERSION_SOFT_DELETED,
 };
 use crate::record::{Record, Reference};
 
-impl State {
+impl RegistryState {
     /// Removes all subjects, configs and modes. Ids are still served, because clients cache them.
-    pub fn decide_reset(&self) -> Decision<()> {
+    pub fn decide_reset(&self) -> RegistryDecision<()> {
         let mut records = self.archive(&self.versions_in_scope(None), false);
         records.extend(self.configs.keys().map(|scope| Record::config(scope.as_deref(), None)));
         records.extend(self.modes.keys().map(|scope| Record::mode(scope.as_deref(), None)));
-        Decision { records, response: () }
+        RegistryDecision { records, response: () }
     }
 
     /// Responds with the numbers of the versions that it deletes.
@@ -23,7 +23,7 @@ impl State {
         &self,
         subject: &str,
         is_permanent: bool,
-    ) -> Result<Decision<Vec<i32>>, Error> {
+    ) -> Result<RegistryDecision<Vec<i32>>, Error> {
         let highest = self.find_version(subject, LATEST, true)?.version;
         self.check_writable(Some(subject))?;
         let versions = self.versions_of(subject, is_permanent);
@@ -39,7 +39,7 @@ impl State {
                 records
             }
         };
-        Ok(Decision { records, response: versions.iter().map(|v| v.version).collect() })
+        Ok(RegistryDecision { records, response: versions.iter().map(|v| v.version).collect() })
     }
 
     /// Responds with the number of the version that it deletes.
@@ -48,7 +48,7 @@ impl State {
         subject: &str,
         number: i32,
         is_permanent: bool,
-    ) -> Result<Decision<i32>, Error> {
+    ) -> Result<RegistryDecision<i32>, Error> {
         let version = self.find_version(subject, number, is_permanent || number != LATEST)?;
         if version.is_archived() {
             return Err(Error::subject_not_found(subject));
@@ -69,7 +69,7 @@ impl State {
                 records
             }
         };
-        Ok(Decision { records, response: version.version })
+        Ok(RegistryDecision { records, response: version.version })
     }
 
     /// Deletes versions permanently.

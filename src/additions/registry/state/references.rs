@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use schemas::{Dependency, Format, NearestTargets, Schema};
 
-use super::{LATEST, NewSchema, ParsedVersion, State, Version, VersionKey, split_context};
+use super::{LATEST, NewSchema, ParsedVersion, RegistryState, Version, VersionKey, split_context};
 use crate::error::{Error, INVALID_SCHEMA};
 use crate::record::Reference;
 
@@ -18,7 +18,7 @@ type Targets<'a> = BTreeMap<String, &'a Version>;
 
 /// A depth-first walk over the schemas that one schema depends on.
 struct Walk<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     format: Format,
     /// For a name that this lacks, the first use counts.
     targets: Targets<'a>,
@@ -28,7 +28,7 @@ struct Walk<'a> {
     visited: &'a mut BTreeSet<VersionKey>,
 }
 
-impl State {
+impl RegistryState {
     pub(crate) fn parse_version(&self, version: &Version) -> Result<Arc<Schema>, Error> {
         let parse = || {
             let Version { subject, format, text, references, .. } = version;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use schemas::{Format, Schema, Spelling};
 
 use super::references::missing_target;
-use super::{ARCHIVE, Decision, NewSchema, State, Version};
+use super::{ARCHIVE, NewSchema, RegistryDecision, RegistryState, Version};
 use crate::error::{
     Error, INVALID_SCHEMA, INVALID_SUBJECT, NOT_PERMITTED, SCHEMA_NOT_FOUND, SCHEMA_TOO_LARGE,
 };
@@ -29,7 +29,7 @@ pub(crate) struct Submission {
 
 /// A submission that is being compared with the stored schemas.
 struct Candidate<'a> {
-    state: &'a State,
+    state: &'a RegistryState,
     subject: &'a str,
     submission: &'a Submission,
     normalize: bool,
@@ -39,13 +39,13 @@ struct Candidate<'a> {
     parsed: OnceCell<Result<Schema, Error>>,
 }
 
-impl State {
+impl RegistryState {
     /// Adds a version to the subject, unless the subject has this schema already.
     pub fn decide_register(
         &self,
         subject: &str,
         schema: &NewSchema,
-    ) -> Result<Decision<Version>, Error> {
+    ) -> Result<RegistryDecision<Version>, Error> {
         let schema = schema.clone();
         let contract = Object::new();
         let submission =
@@ -57,7 +57,7 @@ impl State {
         &self,
         subject: &str,
         submission: &Submission,
-    ) -> Result<Decision<Version>, Error> {
+    ) -> Result<RegistryDecision<Version>, Error> {
         let candidate = Candidate::new(self, subject, submission)?;
         let mut versions = self.versions_of(subject, false);
         versions.retain(|known| {
@@ -65,7 +65,7 @@ impl State {
                 && submission.version.is_none_or(|version| version == known.version)
         });
         if let Some(known) = candidate.find_among(&versions) {
-            return Ok(Decision { records: Vec::new(), response: known.clone() });
+            return Ok(RegistryDecision { records: Vec::new(), response: known.clone() });
         }
         check_subject(subject)?;
         self.check_mode(subject, submission.id.is_some())?;
@@ -90,7 +90,7 @@ impl State {
             );
             return Err(Error::new(SCHEMA_TOO_LARGE, message));
         }
-        Ok(Decision { records: vec![record], response: version })
+        Ok(RegistryDecision { records: vec![record], response: version })
     }
 
     /// Finds the version of the subject that has this schema.
@@ -114,7 +114,11 @@ impl State {
 }
 
 impl<'a> Candidate<'a> {
-    fn new(state: &'a State, subject: &'a str, submission: &'a Submission) -> Result<Self, Error> {
+    fn new(
+        state: &'a RegistryState,
+        subject: &'a str,
+        submission: &'a Submission,
+    ) -> Result<Self, Error> {
         let normalize = submission.normalize
             || state.effective_config(Some(subject)).get("normalize").is_some_and(is_set);
         let mut references = submission.schema.references.clone();

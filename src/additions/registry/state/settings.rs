@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::compatibility::parse_level;
 use super::registration::check_subject;
-use super::{Decision, State, split_context};
+use super::{RegistryDecision, RegistryState, split_context};
 use crate::error::{Error, INVALID_MODE, NOT_PERMITTED, UNPROCESSABLE};
 use crate::record::{Object, Record, is_set};
 
@@ -14,7 +14,7 @@ const LEVEL: &str = "compatibilityLevel";
 const POLICY: &str = "compatibilityPolicy";
 const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 
-impl State {
+impl RegistryState {
     /// The config that is set for exactly this subject.
     pub(crate) fn config(&self, subject: Option<&str>) -> Option<&Object> {
         self.configs.get(&subject.map(str::to_owned))
@@ -63,15 +63,19 @@ impl State {
         &self,
         subject: Option<&str>,
         level: &str,
-    ) -> Result<Decision<()>, Error> {
+    ) -> Result<RegistryDecision<()>, Error> {
         let update: Object = [("compatibility".to_owned(), level.into())].into_iter().collect();
-        Ok(Decision { records: self.decide_config(subject, &update)?, response: () })
+        Ok(RegistryDecision { records: self.decide_config(subject, &update)?, response: () })
     }
 
     /// Sets whether the subject's schemas are normalized, unless it is set so already.
-    pub fn decide_normalize(&self, subject: &str, normalize: bool) -> Result<Decision<()>, Error> {
+    pub fn decide_normalize(
+        &self,
+        subject: &str,
+        normalize: bool,
+    ) -> Result<RegistryDecision<()>, Error> {
         let update: Object = [("normalize".to_owned(), normalize.into())].into_iter().collect();
-        Ok(Decision { records: self.decide_config(Some(subject), &update)?, response: () })
+        Ok(RegistryDecision { records: self.decide_config(Some(subject), &update)?, response: () })
     }
 
     /// Changes the fields that a request names, and keeps the others.

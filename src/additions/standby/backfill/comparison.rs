@@ -25,20 +25,20 @@ use self::stranded::SpanningTransactions;
 use self::transactions::{SourceEnds, missing_permission_to_abort};
 use super::checkpoint::Checkpoint;
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
-use super::context::Context;
+use super::context::BackfillContext;
 use super::error::Result;
 use super::event::ProgressStep;
 use super::exports;
 use super::groups::search::denied_groups;
 use super::losses;
 use super::rereading::despite_deletions;
-use super::topics::partition::{Partition, RestorationObstacle};
+use super::topics::partition::{PartitionPair, RestorationObstacle};
 use super::topics::{self, frozen};
 use super::{Backfill, Blocker, Permission};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 
 /// What a run has to export, where it then begins to backfill, and what stands in its way.
-pub struct Comparison {
+pub struct LogComparison {
     /// How far the source's logs were read.
     pub ends: SourceEnds,
     pub records_to_export: u64,
@@ -49,9 +49,9 @@ pub struct Comparison {
     checkpoints: Vec<Checkpoint>,
 }
 
-impl Comparison {
+impl LogComparison {
     /// Compares the logs up to the source's `ends`. Hanging transactions count as aborted.
-    pub async fn make(backfill: &mut Backfill<'_>, ends: SourceEnds) -> Result<Comparison> {
+    pub async fn make(backfill: &mut Backfill<'_>, ends: SourceEnds) -> Result<LogComparison> {
         let Backfill { context, partitions, staying_topics, .. } = backfill;
         let mut blockers: Vec<_> =
             missing_permission_to_abort(partitions, &ends.hanging).await?.into_iter().collect();
@@ -67,7 +67,7 @@ impl Comparison {
         drop(step);
         blockers.extend(Box::pin(staying_topics.blocker(context, partitions)).await?);
         blockers.extend(restoration::blockers(partitions, context.options.is_forced));
-        Ok(Comparison {
+        Ok(LogComparison {
             records_to_export: scans.iter().map(|scan| scan.foreign_records).sum(),
             open_transaction: ends.open_transaction(),
             ends,
@@ -87,7 +87,7 @@ impl Comparison {
     }
 
     /// Advances the checkpoints in memory. They must not be stored before the export is complete.
-    pub fn apply_to(self, partitions: &mut [Partition]) {
+    pub fn apply_to(self, partitions: &mut [PartitionPair]) {
         for (partition, checkpoint) in partitions.iter_mut().zip(self.checkpoints) {
             partition.checkpoint = checkpoint;
         }
@@ -97,8 +97,8 @@ impl Comparison {
 /// Gives each partition a checkpoint that counts only what the source has now. Also finds the
 /// transactions that span the divergence, and the writes that both clusters have stored.
 pub async fn compare_logs(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
     ends: &SourceEnds,
 ) -> Result<()> {
     let forwards_transactions = context.forwards_transactions;
@@ -119,8 +119,8 @@ pub async fn compare_logs(
 
 /// Checks the permissions whose lack would otherwise show only in the middle of the run.
 async fn missing_permissions(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<Vec<Blocker>> {
     let grown = topics::of(partitions).filter(|topic| topic.has_grown());
     let grown: Vec<_> = grown.map(|topic| topic.name().to_owned()).collect();
@@ -144,7 +144,7 @@ async fn missing_permissions(
 }
 
 async fn find_divergence(
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
     source_end: SourceOffset,
     forwards_transactions: bool,
 ) -> Result<()> {
@@ -173,7 +173,7 @@ async fn find_divergence(
 }
 
 /// Compares what the source had beyond the divergence before the backfill with the standby's log.
-async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -> Result<()> {
+async fn compare_tails(partition: &mut PartitionPair, hanging: &[OpenTransaction]) -> Result<()> {
     let tail = partition.checkpoint.start.same_at_source()..partition.checkpoint.origin;
     partition.retries = RetrySearch::new(partition.checkpoint.start, &partition.topic);
     partition.disagreements.clear();
@@ -185,7 +185,7 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
     if tail.is_empty() && !hanging.iter().any(|open| open.partition == partition.id) {
         return Ok(());
     }
-    let Partition { source, retries, .. } = partition;
+    let PartitionPair { source, retries, .. } = partition;
     let add_original = |batch: &_| retries.add_original(batch);
     let reading = LostRecords::find(&source.topic, source.index, untyped(tail), add_original);
     let at_source = Box::pin(reading).await?;
@@ -197,7 +197,7 @@ async fn compare_tails(partition: &mut Partition, hanging: &[OpenTransaction]) -
 
 /// Finds a partition's stranded records, and counts its records to export. The checkpoint in the
 /// result may be stored only after the export.
-async fn scan_partition(partition: &mut Partition, ends: &SourceEnds) -> Result<SourceScan> {
+async fn scan_partition(partition: &mut PartitionPair, ends: &SourceEnds) -> Result<SourceScan> {
     let source_end = ends.offsets[&partition.id];
     let mut scan = scan::scan_source(partition, source_end, &ends.hanging).await?;
     let checkpoint = &mut scan.checkpoint;

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use client::admin::configs::{MIRROR, Resource};
-use client::admin::group::Group as GroupClient;
+use client::admin::configs::{MIRROR, SettingsResource};
+use client::admin::group::GroupClient;
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::GroupHandles;
 use client::admin::offsets::OffsetSpec;
@@ -15,23 +15,23 @@ use operations::admin::MirrorAdmin;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 
-use super::checkpoint::store::Store;
+use super::checkpoint::store::CheckpointStore;
 use super::error::{Error, Result};
 use super::event::Events;
-use super::groups::Group;
+use super::groups::BackfillGroup;
 use super::offsets::{LogOffset, SourceOffsets, StandbyOffsets};
 use super::options::Options;
 use super::report::Warnings;
 use super::topics::ids;
-use super::topics::partition::Partition;
+use super::topics::partition::PartitionPair;
 use crate::codes::{FailbackFailure, FailbackNote};
 
 /// The part of a backfill that stays the same from its first step to its last.
-pub struct Context<'a> {
+pub struct BackfillContext<'a> {
     pub options: Options,
     pub events: Events<'a>,
     pub admin: &'a MirrorAdmin,
-    pub store: Store<'a>,
+    pub store: CheckpointStore<'a>,
     pub standby: Admin,
     pub source: Admin,
     pub standby_groups: GroupHandles,
@@ -42,7 +42,7 @@ pub struct Context<'a> {
     pub warnings: RefCell<Warnings>,
 }
 
-impl Context<'_> {
+impl BackfillContext<'_> {
     /// Adds a warning to the report, unless a repeated step has added it before.
     pub fn warn(&self, note: FailbackNote) {
         let notes = &mut self.warnings.borrow_mut().notes;
@@ -52,14 +52,14 @@ impl Context<'_> {
     }
 
     pub async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
-        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
+        let mirror = SettingsResource { kind: MIRROR, name: self.options.mirror.clone() };
         Ok(self.standby.settings(&mirror, keys).await?)
     }
 
     /// Where the standby's logs start or end.
     pub async fn standby_offsets(
         &self,
-        partitions: &[Partition],
+        partitions: &[PartitionPair],
         spec: OffsetSpec,
     ) -> Result<StandbyOffsets> {
         log_offsets(&self.standby, &ids(partitions), spec).await
@@ -84,12 +84,12 @@ impl Context<'_> {
         self.source_offsets(ids, OffsetSpec::Latest(Isolation::Uncommitted)).await
     }
 
-    pub fn group_at_source(&self, group: &Group) -> GroupClient {
+    pub fn group_at_source(&self, group: &BackfillGroup) -> GroupClient {
         self.source_groups.get(&group.id, &group.group_type)
     }
 
     /// The offsets that a group has committed at the source.
-    pub async fn commits_at_source(&self, group: &Group) -> Result<Commits> {
+    pub async fn commits_at_source(&self, group: &BackfillGroup) -> Result<Commits> {
         match self.group_at_source(group).committed(false).await {
             // The plan reports this missing permission together with the others.
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {

@@ -10,15 +10,15 @@ use crate::codes::FailbackDetail;
 
 /// Something that the caller may want to show.
 #[derive(Debug)]
-pub enum Event<'a> {
+pub enum BackfillEvent<'a> {
     /// A step has begun. Steps never overlap.
     Began(ProgressStep),
     /// The step has succeeded, failed or been cancelled.
     Ended,
     /// More records have been backfilled or counted.
-    Progress(Progress),
+    Progress(PassProgress),
     /// Backfilling a partition has failed, and is tried again.
-    Retrying { progress: Progress, partition: &'a TopicPartition, cause: &'a Error },
+    Retrying { progress: PassProgress, partition: &'a TopicPartition, cause: &'a Error },
     /// The run waits for the end of a transaction in this partition of the source. The event is
     /// repeated while the wait lasts.
     WaitingForTransaction { partition: &'a TopicPartition, waited: Duration },
@@ -59,7 +59,7 @@ pub enum ProgressStep {
 
 /// How far one pass over the partitions has come.
 #[derive(Clone, Copy, Debug)]
-pub struct Progress {
+pub struct PassProgress {
     pub offsets_done: i64,
     pub offsets_total: i64,
     /// The size of the keys, values and headers so far.
@@ -68,16 +68,16 @@ pub struct Progress {
 
 /// Sends events to the caller.
 #[derive(Clone, Copy)]
-pub struct Events<'a>(pub &'a dyn Fn(Event<'_>));
+pub struct Events<'a>(pub &'a dyn Fn(BackfillEvent<'_>));
 
 impl<'a> Events<'a> {
-    pub fn send(self, event: Event<'_>) {
+    pub fn send(self, event: BackfillEvent<'_>) {
         self.0(event);
     }
 
     /// Reports the start of a step. The step ends when the guard is dropped.
     pub fn begin(self, step: ProgressStep) -> StepGuard<'a> {
-        self.send(Event::Began(step));
+        self.send(BackfillEvent::Began(step));
         StepGuard(self)
     }
 }
@@ -88,6 +88,6 @@ pub struct StepGuard<'a>(Events<'a>);
 
 impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
-        self.0.send(Event::Ended);
+        self.0.send(BackfillEvent::Ended);
     }
 }

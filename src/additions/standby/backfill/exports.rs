@@ -17,19 +17,19 @@ use super::comparison::transactions::{SourceEnds, source_ends};
 use super::comparison::{compare_logs, scan};
 use super::tail::Tail;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffsets, StandbyOffset, untyped};
 use crate::backfill::options::Options;
 use crate::backfill::padding::is_padding;
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// Stopped topics, and the offsets at which their logs diverge from the source's. Nothing here
 /// changes either cluster.
 pub struct DivergedLogs {
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionPair>,
     ends: SourceEnds,
 }
 
@@ -89,7 +89,7 @@ impl DivergedLogs {
     /// The same for the records that only the standby has.
     pub async fn export_standby_records(&self, mut sink: Box<dyn Sink>) -> Result<u64> {
         let mut records = 0;
-        for Partition { standby, checkpoint, .. } in &self.partitions {
+        for PartitionPair { standby, checkpoint, .. } in &self.partitions {
             let first = checkpoint.next.get();
             records +=
                 Box::pin(save_from(&standby.topic, standby.index, first, sink.as_mut())).await?;
@@ -106,7 +106,10 @@ pub async fn save_from(topic: &Topic, index: i32, first: i64, sink: &mut dyn Sin
 }
 
 /// Saves the records that the source has lost, and whose transactions are open in a frozen copy.
-pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) -> Result<u64> {
+pub async fn save_open_transactions(
+    partition: &PartitionPair,
+    sink: &mut dyn Sink,
+) -> Result<u64> {
     let topic = &partition.topic.standby;
     let index = partition.index();
     let Some(tail) = topic.unstable_tail(index) else { return Ok(0) };
@@ -125,8 +128,8 @@ pub async fn save_open_transactions(partition: &Partition, sink: &mut dyn Sink) 
 /// Saves the records that are not restored because their transactions never ended on the
 /// standby, and returns their number. The sink is opened only if there are any.
 pub async fn export_open_transactions(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     open_sink: OpenSink<'_>,
 ) -> Result<u64> {
     if partitions.iter().all(|partition| partition.totals.in_open_transactions == 0) {
@@ -144,7 +147,10 @@ pub async fn export_open_transactions(
 
 /// Saves the records of the transactions that the checkpoints leave out, and returns their number.
 /// Every run does so, because the file of an earlier one may be on a machine that is gone.
-pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) -> Result<u64> {
+pub async fn export_left_out(
+    partitions: &[PartitionPair],
+    open_sink: OpenSink<'_>,
+) -> Result<u64> {
     let due: Vec<_> = partitions
         .iter()
         .filter(|partition| {
@@ -158,7 +164,7 @@ pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) 
     let mut sink = open_sink()?;
     let mut records = 0;
     for partition in due {
-        let Partition { topic, standby, spanning, .. } = partition;
+        let PartitionPair { topic, standby, spanning, .. } = partition;
         let mut reader = standby.reader(spanning.offsets(), Isolation::Committed);
         while let Some(batch) = reader.next().await? {
             if partition.is_left_out(&batch.header) {
@@ -172,7 +178,7 @@ pub async fn export_left_out(partitions: &[Partition], open_sink: OpenSink<'_>) 
 }
 
 async fn export_since_divergence(
-    partitions: &[Partition],
+    partitions: &[PartitionPair],
     ends: &SourceOffsets,
     sink: &mut dyn Sink,
 ) -> Result<u64> {
@@ -185,7 +191,7 @@ async fn export_since_divergence(
             Ok(tail.without(partition.checkpoint.retried_at_source()))
         });
         for (partition, tail) in chunk.iter().zip(concurrently(tails).await?) {
-            let Partition { checkpoint, spanning, .. } = partition;
+            let PartitionPair { checkpoint, spanning, .. } = partition;
             let is_on_standby = |batch: &BatchHeader| {
                 checkpoint.is_backfilled(batch) || spanning.has_committed(batch)
             };
@@ -198,8 +204,8 @@ async fn export_since_divergence(
 
 /// Saves the records that the comparison up to `ends` has counted, and returns their number.
 pub async fn export_counted(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     ends: &SourceEnds,
     mut sink: Box<dyn Sink>,
 ) -> Result<u64> {
@@ -224,13 +230,13 @@ pub async fn export_counted(
 /// Saves the records of hanging transactions, because the marker that the source has lost may
 /// have been a commit. That is not needed where the standby knows the outcome.
 pub async fn export_hanging(
-    partitions: &[Partition],
+    partitions: &[PartitionPair],
     hanging: &[OpenTransaction],
     sink: &mut dyn Sink,
 ) -> Result<u64> {
     let mut records = 0;
     for partition in partitions {
-        let Partition { id, topic, spanning, mirrored_end, .. } = partition;
+        let PartitionPair { id, topic, spanning, mirrored_end, .. } = partition;
         let own = hanging.iter().filter(|transaction| transaction.partition == *id);
         let Some(first) = own.map(|transaction| transaction.first_offset).min() else { continue };
         let end = partition.source.end(Isolation::Uncommitted).await?;

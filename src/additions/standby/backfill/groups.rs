@@ -17,13 +17,13 @@ use client::admin::group::commits::{CommitMetadata, Commits};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
-use super::rules::placement::Placement;
+use super::rules::placement::GroupPlacement;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::codes::FailbackDetail;
 
 /// A group that reads backfilled partitions on the standby.
 #[derive(Clone, Debug, Default)]
-pub struct Group {
+pub struct BackfillGroup {
     pub id: String,
     pub group_type: String,
     /// Its offsets on the standby, in the backfilled partitions.
@@ -53,7 +53,7 @@ pub struct Group {
     /// Its offsets beyond the end of the source's log, which this run lowered before the copy.
     pub(crate) lowered_from: Commits,
     /// Where it resumes at the source. A dry run does not know the offsets of shifted records.
-    pub placements: BTreeMap<TopicPartition, Placement>,
+    pub placements: BTreeMap<TopicPartition, GroupPlacement>,
 }
 
 /// Why a group's offsets cannot be moved.
@@ -69,7 +69,7 @@ pub enum Obstacle {
     MembersAtSource,
 }
 
-impl Group {
+impl BackfillGroup {
     /// Its offset on the standby in this partition, if it has one.
     pub(crate) fn offset_in(&self, id: &TopicPartition) -> Option<StandbyOffset> {
         self.commits.get(id).map(|commit| StandbyOffset::new(commit.offset))
@@ -132,7 +132,7 @@ impl Group {
 }
 
 /// The groups that cannot be moved, with one entry for each obstacle that any of them has.
-pub fn blocked_groups(groups: &[Group]) -> Vec<FailbackDetail> {
+pub fn blocked_groups(groups: &[BackfillGroup]) -> Vec<FailbackDetail> {
     let mut by_obstacle: BTreeMap<Obstacle, Vec<String>> = BTreeMap::new();
     for group in groups {
         if let Some(obstacle) = group.obstacle {
@@ -156,7 +156,7 @@ fn source_offset_in(commits: &Commits, id: &TopicPartition) -> Option<SourceOffs
 
 /// The commits of the groups that are not left out. A change in them is the only sign of a
 /// consumer that joins no group, such as Flink's.
-pub fn commits_to_move(groups: &[Group]) -> Vec<(Commits, CommitMetadata)> {
+pub fn commits_to_move(groups: &[BackfillGroup]) -> Vec<(Commits, CommitMetadata)> {
     let included = groups.iter().filter(|group| !group.is_left_out());
     included.map(|group| (group.commits.clone(), group.metadata.clone())).collect()
 }
@@ -164,19 +164,24 @@ pub fn commits_to_move(groups: &[Group]) -> Vec<(Commits, CommitMetadata)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use client::admin::group::commits::Commit;
+    use client::admin::group::commits::GroupCommit;
 
     #[test]
     fn move_is_lost_if_the_source_is_behind_it_or_back_at_an_earlier_offset() {
         let id = TopicPartition::new("t", 0);
-        let at = |offset| Commits::from([(id.clone(), Commit { offset, leader_epoch: -1 })]);
-        let group =
-            Group { moved: at(2), replaced: at(6), lowered_from: at(9), ..Group::default() };
+        let at = |offset| Commits::from([(id.clone(), GroupCommit { offset, leader_epoch: -1 })]);
+        let group = BackfillGroup {
+            moved: at(2),
+            replaced: at(6),
+            lowered_from: at(9),
+            ..BackfillGroup::default()
+        };
         let is_lost = |offset| group.is_move_lost(&id, &at(offset));
         assert_eq!([1, 2, 3, 6, 9].map(is_lost), [true, false, false, true, true]);
-        let returned = Group { moved: at(9), lowered_from: at(9), ..Group::default() };
+        let returned =
+            BackfillGroup { moved: at(9), lowered_from: at(9), ..BackfillGroup::default() };
         assert!(!returned.is_move_lost(&id, &at(9)));
         assert!(group.is_move_lost(&id, &Commits::new()));
-        assert!(!Group::default().is_move_lost(&id, &Commits::new()));
+        assert!(!BackfillGroup::default().is_move_lost(&id, &Commits::new()));
     }
 }

@@ -15,11 +15,11 @@ use super::checkpoint::rewind::{Fingerprint, IntactRecords};
 use super::checkpoint::{Checkpoint, Verified, records_between};
 use super::concurrency::{COMPARISONS_MAX, concurrently_up_to};
 use super::error::{Error, Result};
-use super::topics::partition::Partition;
+use super::topics::partition::PartitionPair;
 use crate::backfill::offsets::SourceOffset;
 
 /// Like [`check`], for several partitions.
-pub async fn check_all(partitions: &[Partition]) -> Result<()> {
+pub async fn check_all(partitions: &[PartitionPair]) -> Result<()> {
     let checks = partitions.iter().map(async |partition| {
         Box::pin(check(partition)).await.map_err(|error| error.in_partition(&partition.id))
     });
@@ -27,7 +27,7 @@ pub async fn check_all(partitions: &[Partition]) -> Result<()> {
 }
 
 /// Fails if the source has lost anything that the checkpoint counts.
-pub async fn check(partition: &Partition) -> Result<()> {
+pub async fn check(partition: &PartitionPair) -> Result<()> {
     let end = partition.source.end(Isolation::Uncommitted).await?;
     if is_intact(partition, end).await? { Ok(()) } else { Err(Error::SourceLostRecords) }
 }
@@ -36,7 +36,7 @@ pub async fn check(partition: &Partition) -> Result<()> {
 /// checkpoint counts. A staging log that has this record is therefore complete, whatever the
 /// source has lost since.
 pub async fn last_record(
-    partition: &Partition,
+    partition: &PartitionPair,
     end: SourceOffset,
 ) -> Result<Option<RecordDigest>> {
     debug_assert!(end >= partition.checkpoint.source_end);
@@ -52,7 +52,7 @@ pub async fn last_record(
 }
 
 /// Notes in the checkpoint that the source has all that was written to it, or else fails.
-pub async fn verify(partition: &mut Partition) -> Result<()> {
+pub async fn verify(partition: &mut PartitionPair) -> Result<()> {
     let checkpoint = &partition.checkpoint;
     let &Checkpoint { next, records, after_last, source_end: end, .. } = checkpoint;
     let mut verified = Verified { end: next, source_end: SourceOffset::ZERO, source_epoch: -1 };
@@ -84,7 +84,7 @@ pub async fn verify(partition: &mut Partition) -> Result<()> {
 
 /// Makes the checkpoint count only what the source's log, as it is `now`, still has. Returns false
 /// if nothing is left of the checkpoint, so that the logs may diverge earlier than they did.
-pub async fn keep_or_rewind(partition: &mut Partition, now: Fingerprint) -> Result<bool> {
+pub async fn keep_or_rewind(partition: &mut PartitionPair, now: Fingerprint) -> Result<bool> {
     let &Checkpoint { records, origin, source_end, last_seen, baseline, .. } =
         &partition.checkpoint;
     if (now == last_seen && now.end == source_end) || is_intact(partition, now.end).await? {
@@ -113,13 +113,13 @@ pub async fn keep_or_rewind(partition: &mut Partition, now: Fingerprint) -> Resu
 }
 
 /// Reads the fingerprint of the source's log below `end`, which the log must have reached.
-pub async fn fingerprint(partition: &Partition, end: SourceOffset) -> Result<Fingerprint> {
+pub async fn fingerprint(partition: &PartitionPair, end: SourceOffset) -> Result<Fingerprint> {
     Ok(Fingerprint::new(end, batch_before(partition, end).await?.as_ref()))
 }
 
 /// Whether the leader epoch of the verified records still reaches their end. This reads no batch,
 /// and finds most losses.
-pub async fn has_verified_epoch(partition: &Partition) -> Result<bool> {
+pub async fn has_verified_epoch(partition: &PartitionPair) -> Result<bool> {
     let verified = partition.checkpoint.verified.filter(|verified| verified.source_epoch >= 0);
     let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
     let mark = LogMark { leader_epoch: source_epoch, end: source_end.get() };
@@ -128,7 +128,7 @@ pub async fn has_verified_epoch(partition: &Partition) -> Result<bool> {
 
 /// Whether the source's log, which now ends at `end`, still has the newest record that was seen in
 /// it.
-async fn is_intact(partition: &Partition, end: SourceOffset) -> Result<bool> {
+async fn is_intact(partition: &PartitionPair, end: SourceOffset) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     if end < checkpoint.source_end {
         return Ok(false);
@@ -140,11 +140,15 @@ async fn is_intact(partition: &Partition, end: SourceOffset) -> Result<bool> {
         && matches(partition, checkpoint.last_seen, end).await?)
 }
 
-async fn matches(partition: &Partition, earlier: Fingerprint, end: SourceOffset) -> Result<bool> {
+async fn matches(
+    partition: &PartitionPair,
+    earlier: Fingerprint,
+    end: SourceOffset,
+) -> Result<bool> {
     Ok(earlier.end <= end && !fingerprint(partition, earlier.end).await?.contradicts(earlier))
 }
 
-async fn has_last_backfilled(partition: &Partition, end: SourceOffset) -> Result<bool> {
+async fn has_last_backfilled(partition: &PartitionPair, end: SourceOffset) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     if end < checkpoint.after_last {
         return Ok(false);
@@ -163,7 +167,7 @@ fn is_last_backfilled(checkpoint: &Checkpoint, batch: &BatchHeader) -> bool {
 
 /// The source's batch with the offset before `end`, unless it has been deleted.
 pub async fn batch_before(
-    partition: &Partition,
+    partition: &PartitionPair,
     end: SourceOffset,
 ) -> Result<Option<RecordBatch>> {
     if end == SourceOffset::ZERO {

@@ -11,10 +11,10 @@ use protocol::ids::TopicPartition;
 
 use super::groups::blocked_groups;
 use super::topics::topic_pair::TopicPair;
-use super::{Cluster, Group, PartitionReport, Report, Shift};
+use super::{BackfillCluster, BackfillGroup, BackfillReport, PartitionReport, Shift};
 use crate::codes::{FailbackDetail as Detail, FailbackNote as Note};
 
-impl Report {
+impl BackfillReport {
     /// All notes, in the order in which they are shown.
     pub fn notes(&self) -> Vec<Note> {
         let mut notes = self.comparison_notes();
@@ -49,9 +49,9 @@ impl Report {
                 .map(|transactions| Note::HangingTransactions { transactions }),
             transaction_list(&warnings.aborted_transactions)
                 .map(|transactions| Note::HangingTransactionsAborted { transactions }),
-            self.committed_only_on(Cluster::Source)
+            self.committed_only_on(BackfillCluster::Source)
                 .map(|transactions| Note::TransactionsCommittedOnlyAtSource { transactions }),
-            self.committed_only_on(Cluster::Standby)
+            self.committed_only_on(BackfillCluster::Standby)
                 .map(|transactions| Note::TransactionsCommittedOnlyOnStandby { transactions }),
         ];
         notes.into_iter().flatten().collect()
@@ -85,7 +85,7 @@ impl Report {
         Some((self.partitions.iter().map(of).sum(), partitions))
     }
 
-    fn committed_only_on(&self, cluster: Cluster) -> Option<List<Detail>> {
+    fn committed_only_on(&self, cluster: BackfillCluster) -> Option<List<Detail>> {
         let transactions = self.partitions.iter().flat_map(|partition| {
             let found = partition
                 .disagreements
@@ -154,8 +154,8 @@ fn topic_notes(all: &[Rc<TopicPair>]) -> Vec<Note> {
     settings.chain(others.into_iter().flatten()).collect()
 }
 
-fn group_notes(all: &[Group]) -> Vec<Note> {
-    let groups_where = |applies: fn(&Group) -> bool| {
+fn group_notes(all: &[BackfillGroup]) -> Vec<Note> {
+    let groups_where = |applies: fn(&BackfillGroup) -> bool| {
         non_empty(all.iter().filter(|group| applies(group)).map(|group| group.id.clone()))
     };
     let shared = [
@@ -164,10 +164,11 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
             .map(|groups| Note::GroupsReadExported { groups }),
         groups_where(|group| group.placements.values().any(|placement| placement.skips_exported))
             .map(|groups| Note::GroupsSkipExported { groups }),
-        groups_where(Group::repeats_stranded).map(|groups| Note::GroupsRepeatStranded { groups }),
-        groups_where(Group::repeats_around_retries)
+        groups_where(BackfillGroup::repeats_stranded)
+            .map(|groups| Note::GroupsRepeatStranded { groups }),
+        groups_where(BackfillGroup::repeats_around_retries)
             .map(|groups| Note::GroupsRepeatAroundRetries { groups }),
-        groups_where(Group::replaces_forgotten_offset)
+        groups_where(BackfillGroup::replaces_forgotten_offset)
             .map(|groups| Note::GroupsRestored { groups }),
         groups_where(|group| !group.left_alone.is_empty())
             .map(|groups| Note::GroupsKeepSourceOffsets { groups }),
@@ -180,21 +181,21 @@ fn group_notes(all: &[Group]) -> Vec<Note> {
     notes
 }
 
-fn missed_records_note(group: &Group) -> Option<Note> {
+fn missed_records_note(group: &BackfillGroup) -> Option<Note> {
     let affected = group.placements.iter().filter(|(_, placement)| placement.unavailable > 0);
     let partitions = non_empty(affected.map(|(id, _)| id.clone()))?;
     let records = group.placements.values().map(|placement| placement.unavailable).sum();
     Some(Note::GroupMissesRecords { group: group.id.clone(), records, partitions })
 }
 
-fn held_back_note(group: &Group) -> Option<Note> {
+fn held_back_note(group: &BackfillGroup) -> Option<Note> {
     let held = group.placements.iter().filter(|(_, placement)| placement.held_back_from.is_some());
     let offsets =
         List::complete(held.map(|(id, placement)| offset_in(id, placement.offset.get())));
     Some(Note::GroupHeldBack { offsets: offsets.non_empty()?, group: group.id.clone() })
 }
 
-fn rewound_note(group: &Group) -> Option<Note> {
+fn rewound_note(group: &BackfillGroup) -> Option<Note> {
     let offsets = group.replaced.iter().map(|(id, commit)| offset_in(id, commit.offset));
     let offsets = List::complete(offsets).non_empty()?;
     Some(Note::GroupRewound { group: group.id.clone(), offsets })
@@ -251,7 +252,11 @@ mod tests {
 
     #[test]
     fn note_lists_all_affected_groups_in_its_fields_and_five_in_its_text() {
-        let group = |id: u8| Group { id: id.to_string(), is_inexact: id > 0, ..Group::default() };
+        let group = |id: u8| BackfillGroup {
+            id: id.to_string(),
+            is_inexact: id > 0,
+            ..BackfillGroup::default()
+        };
         let notes = group_notes(&(0..8).map(group).collect::<Vec<_>>());
         assert_eq!(notes.iter().map(Note::code).collect::<Vec<_>>(), ["groups-may-repeat"]);
         let fields = json!({"groups": ["1", "2", "3", "4", "5", "6", "7"]});

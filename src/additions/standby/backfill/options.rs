@@ -21,7 +21,7 @@ pub struct Options {
     /// Whose offsets count for groups that have worked on both clusters, or whose offset at the
     /// source lies before the one that the mirror has copied. The former need a choice. So do
     /// repeated transactions, which are left out if the source is preferred.
-    pub preferred_offsets: Option<Cluster>,
+    pub preferred_offsets: Option<BackfillCluster>,
     /// Whether to go on despite conflicting schemas, lost records that would follow newer ones,
     /// commits that a restore has skipped, transactions that the selection of topics splits, or
     /// repeated transactions that cannot be left out.
@@ -36,7 +36,7 @@ pub struct Options {
 
 /// One of the two clusters of a backfill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cluster {
+pub enum BackfillCluster {
     Standby,
     Source,
 }

@@ -20,16 +20,16 @@ use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-use super::checkpoint::store::Store;
+use super::checkpoint::store::CheckpointStore;
 use super::checkpoint::{PRODUCER_IDS_START, SEQUENCES};
 use super::concurrency::concurrently;
-use super::context::Context;
+use super::context::BackfillContext;
 use super::error::{Error, Result};
 use super::event::ProgressStep;
 use super::records::meter::Meter;
 use super::records::window::WRITE_TIMEOUT;
 use super::records::writer::RETRY_PAUSE;
-use super::topics::partition::Partition;
+use super::topics::partition::PartitionPair;
 use super::{Blocker, losses};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::codes::FailbackFailure;
@@ -46,7 +46,7 @@ const DENIALS: [ErrorCode; 2] =
 
 /// What a partition of the source holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum SourceContent {
     Nothing,
     Padding,
     /// Padding, followed by another writer's records.
@@ -55,8 +55,8 @@ pub enum Content {
 }
 
 /// Writes and deletes the padding that the checkpoints call for. It must precede staging.
-pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
-    let is_due = |partition: &Partition| partition.checkpoint.pending_padding.is_some();
+pub async fn pad(context: &BackfillContext<'_>, partitions: &mut [PartitionPair]) -> Result<()> {
+    let is_due = |partition: &PartitionPair| partition.checkpoint.pending_padding.is_some();
     if !partitions.iter().any(is_due) {
         return Ok(());
     }
@@ -79,9 +79,9 @@ pub async fn pad(context: &Context<'_>, partitions: &mut [Partition]) -> Result<
 /// Deletes padding that has reappeared. Kafka stores a log's start offset only once a minute,
 /// so a crash can bring deleted padding back, even after the restore has ended.
 pub async fn delete_returned_padding(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
-    is_selected: fn(&Partition) -> bool,
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
+    is_selected: fn(&PartitionPair) -> bool,
 ) -> Result<()> {
     let store = &context.store;
     let selected = partitions.iter_mut().filter(|partition| {
@@ -97,8 +97,8 @@ pub async fn delete_returned_padding(
 /// Fails if a group at the source is reading a topic that gets padding. This includes the
 /// groups that the standby does not know.
 async fn check_nobody_reads_padding(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<()> {
     let padded = partitions.iter().filter(|partition| partition.totals.padding > 0);
     let topics: BTreeSet<_> = padded.map(|partition| &partition.id.topic).collect();
@@ -124,8 +124,8 @@ async fn check_nobody_reads_padding(
 
 /// Pads one partition.
 struct PaddingWriter<'a> {
-    partition: &'a mut Partition,
-    store: &'a Store<'a>,
+    partition: &'a mut PartitionPair,
+    store: &'a CheckpointStore<'a>,
     meter: &'a Meter<'a>,
 }
 
@@ -164,14 +164,14 @@ impl PaddingWriter<'_> {
             let target = self.update_target(log_start, end);
             // If the other writer is a run that has taken over, this fails and says so.
             self.store.save_one(self.partition).await?;
-            if matches!(content, Content::Mixed | Content::Records) {
+            if matches!(content, SourceContent::Mixed | SourceContent::Records) {
                 let topics = vec![self.partition.topic.name().to_owned()];
                 return Err(Error::Refused(vec![Blocker::TopicNamesTaken { topics }]));
             }
             if end < target {
                 let timestamp = Box::pin(first_timestamp(self.partition, log_start, slot)).await?;
                 Box::pin(self.write(end..target, timestamp)).await?;
-            } else if content == Content::Padding {
+            } else if content == SourceContent::Padding {
                 let deleted = self.partition.source.delete_below(end).await;
                 return deleted.map_err(Error::DeletePadding);
             } else {
@@ -234,23 +234,23 @@ pub fn is_padding(batch: &BatchHeader) -> bool {
 }
 
 /// What the source's log has below `end`, which it must have reached.
-pub async fn content_below(partition: &Partition, end: SourceOffset) -> Result<Content> {
+pub async fn content_below(partition: &PartitionPair, end: SourceOffset) -> Result<SourceContent> {
     let source = &partition.source;
     // The partition need not exist yet.
     let start = if end > SourceOffset::ZERO { source.start().await? } else { SourceOffset::ZERO };
     if start >= end {
-        return Ok(Content::Nothing);
+        return Ok(SourceContent::Nothing);
     }
     let last = losses::batch_before(partition, end).await?;
     if last.is_some_and(|last| is_in_place(&last.header)) {
-        return Ok(Content::Padding);
+        return Ok(SourceContent::Padding);
     }
     let first = source.first_batch(start..end).await?;
     let has_padding = first.is_some_and(|first| is_padding(&first.header));
-    Ok(if has_padding { Content::Mixed } else { Content::Records })
+    Ok(if has_padding { SourceContent::Mixed } else { SourceContent::Records })
 }
 
-async fn delete_padding(partition: &mut Partition, store: &Store<'_>) -> Result<()> {
+async fn delete_padding(partition: &mut PartitionPair, store: &CheckpointStore<'_>) -> Result<()> {
     let Some(end) = end_of_padding(partition).await? else { return Ok(()) };
     // If the crash has taken the records too, the staging log has begun again with the padding.
     partition.checkpoint.is_staging_stale = true;
@@ -259,7 +259,7 @@ async fn delete_padding(partition: &mut Partition, store: &Store<'_>) -> Result<
 }
 
 /// Where the padding ends with which the source's log begins; `None` if it has none.
-async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
+async fn end_of_padding(partition: &PartitionPair) -> Result<Option<SourceOffset>> {
     let checkpoint = &partition.checkpoint;
     let limit = match checkpoint.restored_from {
         Some(_) => checkpoint.origin,
@@ -273,7 +273,7 @@ async fn end_of_padding(partition: &Partition) -> Result<Option<SourceOffset>> {
     let mut next = partition.source.start().await?;
     let mut end = None;
     // Usually, the last batch proves that everything below it is padding.
-    if next < limit && content_below(partition, limit).await? == Content::Padding {
+    if next < limit && content_below(partition, limit).await? == SourceContent::Padding {
         return Ok(Some(limit));
     }
     while next < limit
@@ -298,7 +298,7 @@ fn sequence_at(offset: SourceOffset) -> Sequence {
 /// padding stays in Kafka's time index, where a later timestamp would hide the restored records
 /// from lookups.
 async fn first_timestamp(
-    partition: &Partition,
+    partition: &PartitionPair,
     log_start: StandbyOffset,
     slot: &ReadSlot,
 ) -> Result<TimestampMs> {

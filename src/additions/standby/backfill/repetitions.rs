@@ -19,14 +19,14 @@ use mirror::problem::List;
 use protocol::ids::ProducerEpoch;
 
 use self::evidence::Evidence;
-use super::comparison::completed::Outcome;
+use super::comparison::completed::CompletedOutcome;
 use super::comparison::stranded;
-use super::context::Context;
+use super::context::BackfillContext;
 use super::error::Result;
 use super::offsets::StandbyOffset;
-use super::options::Cluster;
+use super::options::BackfillCluster;
 use super::report::Warnings;
-use super::topics::partition::Partition;
+use super::topics::partition::PartitionPair;
 use crate::codes::{Blocker, FailbackDetail, FailbackNote};
 
 /// What becomes of a transaction that may have been repeated.
@@ -48,8 +48,8 @@ enum Decision {
 /// the run. The checkpoints must not be stored before the records that they leave out are saved.
 /// A real run passes the warnings of the plan that the operator has `confirmed`.
 pub async fn decide(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
     confirmed: Option<&Warnings>,
 ) -> Result<Vec<Blocker>> {
     let options = &context.options;
@@ -70,12 +70,12 @@ pub async fn decide(
         let mut decision = match options.preferred_offsets {
             _ if is_left_out(partitions, producer) => Decision::LeftOutEarlier,
             _ if !evidence.has_worked_at_source => continue,
-            Some(Cluster::Standby) => Decision::Write,
-            Some(Cluster::Source) if !has_begun && evidence.is_whole => Decision::LeaveOut,
-            Some(Cluster::Source) if options.is_forced => Decision::Write,
+            Some(BackfillCluster::Standby) => Decision::Write,
+            Some(BackfillCluster::Source) if !has_begun && evidence.is_whole => Decision::LeaveOut,
+            Some(BackfillCluster::Source) if options.is_forced => Decision::Write,
             _ if has_begun => Decision::PartlyCopied,
             None if evidence.is_whole => Decision::NeedsChoice,
-            Some(Cluster::Source) | None => Decision::NotWhole,
+            Some(BackfillCluster::Source) | None => Decision::NotWhole,
         };
         let entry = (producer, decision == Decision::Write);
         context.warnings.borrow_mut().repeated_transactions.insert(entry);
@@ -92,7 +92,7 @@ pub async fn decide(
         }
     }
     let mut refusals = report(context, decided);
-    for Partition { id, checkpoint, .. } in &*partitions {
+    for PartitionPair { id, checkpoint, .. } in &*partitions {
         for group in &checkpoint.repeating_groups {
             let reader = (group.clone(), id.clone());
             if findings.at_source.get(&reader) == Some(&None) {
@@ -106,7 +106,7 @@ pub async fn decide(
 
 /// Warns of the decisions that are made, and returns the others as refusals.
 fn report(
-    context: &Context<'_>,
+    context: &BackfillContext<'_>,
     decided: BTreeMap<Decision, Vec<FailbackDetail>>,
 ) -> Vec<Blocker> {
     let mut refusals = Vec::new();
@@ -132,9 +132,9 @@ fn report(
 }
 
 /// The producers of the completed transactions that are left out, or may have records to write.
-fn candidates(partitions: &[Partition]) -> BTreeMap<i64, ProducerEpoch> {
+fn candidates(partitions: &[PartitionPair]) -> BTreeMap<i64, ProducerEpoch> {
     let mut candidates = BTreeMap::new();
-    for Partition { completed, stranded, checkpoint, .. } in partitions {
+    for PartitionPair { completed, stranded, checkpoint, .. } in partitions {
         // A record that another transaction has replaced is due once that one is left out.
         let may_change = !stranded.is_empty() && !checkpoint.has_begun_writing();
         let is_due = |offset: &StandbyOffset| {
@@ -142,7 +142,8 @@ fn candidates(partitions: &[Partition]) -> BTreeMap<i64, ProducerEpoch> {
         };
         for (producer, part) in completed {
             if checkpoint.left_out_producers.contains(producer)
-                || (part.at_source != Outcome::Unstable && part.offsets.iter().any(is_due))
+                || (part.at_source != CompletedOutcome::Unstable
+                    && part.offsets.iter().any(is_due))
             {
                 candidates.insert(*producer, part.epoch);
             }
@@ -150,23 +151,24 @@ fn candidates(partitions: &[Partition]) -> BTreeMap<i64, ProducerEpoch> {
     }
     // No application repeats what the source has committed, even if it has lost some markers.
     candidates.retain(|&producer, _| {
-        is_left_out(partitions, producer) || !has_outcome(partitions, producer, Outcome::Committed)
+        is_left_out(partitions, producer)
+            || !has_outcome(partitions, producer, CompletedOutcome::Committed)
     });
     candidates
 }
 
 /// One partition is enough, because a run may have ended while it stored the checkpoints.
-fn is_left_out(partitions: &[Partition], producer: i64) -> bool {
+fn is_left_out(partitions: &[PartitionPair], producer: i64) -> bool {
     partitions.iter().any(|partition| partition.checkpoint.left_out_producers.contains(&producer))
 }
 
 /// Whether any partition of the source shows this outcome of a producer's completed transaction.
-fn has_outcome(partitions: &[Partition], producer: i64, outcome: Outcome) -> bool {
+fn has_outcome(partitions: &[PartitionPair], producer: i64, outcome: CompletedOutcome) -> bool {
     let mut parts = partitions.iter().filter_map(|partition| partition.completed.get(&producer));
     parts.any(|part| part.at_source == outcome)
 }
 
-fn describe(partitions: &[Partition], producer: i64, evidence: &Evidence) -> FailbackDetail {
+fn describe(partitions: &[PartitionPair], producer: i64, evidence: &Evidence) -> FailbackDetail {
     let written =
         partitions.iter().filter(|partition| partition.completed.contains_key(&producer));
     let mut groups: Vec<_> = evidence.readers.iter().map(|(group, _)| group.clone()).collect();
@@ -183,8 +185,12 @@ fn describe(partitions: &[Partition], producer: i64, evidence: &Evidence) -> Fai
 }
 
 /// Takes a transaction's records and offsets out of the backfill of one partition.
-async fn leave_out(partition: &mut Partition, producer: i64, evidence: &Evidence) -> Result<()> {
-    let Partition { id, completed, checkpoint, .. } = partition;
+async fn leave_out(
+    partition: &mut PartitionPair,
+    producer: i64,
+    evidence: &Evidence,
+) -> Result<()> {
+    let PartitionPair { id, completed, checkpoint, .. } = partition;
     let readers = evidence.readers.iter().filter(|(_, input)| input == id);
     checkpoint.repeating_groups.extend(readers.map(|(group, _)| group.clone()));
     if !completed.contains_key(&producer) || checkpoint.has_begun_writing() {
@@ -193,7 +199,7 @@ async fn leave_out(partition: &mut Partition, producer: i64, evidence: &Evidence
     checkpoint.left_out_producers.insert(producer);
     let stable_end = partition.source.end(Isolation::Committed).await?;
     let remaining = Box::pin(stranded::find(partition, StandbyOffset::ZERO, stable_end)).await?;
-    let Partition { source, stranded, checkpoint, totals, .. } = partition;
+    let PartitionPair { source, stranded, checkpoint, totals, .. } = partition;
     *stranded = Rc::new(remaining);
     checkpoint.change_first_stranded(stranded.first().copied());
     totals.stranded = stranded.len();

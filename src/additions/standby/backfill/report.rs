@@ -14,17 +14,17 @@ use super::Blocker;
 use super::checkpoint::Shift;
 use super::checkpoint::mapping::{self, MappedRange};
 use super::comparison::outcomes::Disagreement;
-use super::groups::Group;
-use super::options::Cluster;
+use super::groups::BackfillGroup;
+use super::options::BackfillCluster;
 use super::records::estimate;
-use super::topics::partition::{Partition, Totals};
+use super::topics::partition::{PartitionPair, Totals};
 use super::topics::topic_pair::TopicPair;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::codes::{FailbackDetail, FailbackNote};
 
 /// What a run has done. For a dry run, what the real run would do.
 #[derive(Debug)]
-pub struct Report {
+pub struct BackfillReport {
     /// Why a dry run has found that the real run would be refused.
     pub refusals: Vec<Blocker>,
     /// The topics that this run has worked on, as they were when it began.
@@ -32,7 +32,7 @@ pub struct Report {
     /// The partitions of those topics, sorted by topic and index.
     pub partitions: Vec<PartitionReport>,
     /// Empty if the run ended before it began to move the groups.
-    pub groups: Vec<Group>,
+    pub groups: Vec<BackfillGroup>,
     /// Where groups have worked on both clusters since the failover.
     pub offset_conflicts: Vec<OffsetConflict>,
     pub records_exported: u64,
@@ -43,7 +43,7 @@ pub struct Report {
     pub warnings: Warnings,
 }
 
-impl Report {
+impl BackfillReport {
     /// How positions change in each partition.
     pub fn mapping(&self) -> Vec<(&TopicPartition, MappedRange)> {
         let mut ranges = Vec::new();
@@ -159,7 +159,7 @@ pub struct PartitionReport {
 }
 
 impl PartitionReport {
-    pub(crate) fn new(partition: &Partition) -> PartitionReport {
+    pub(crate) fn new(partition: &PartitionPair) -> PartitionReport {
         let checkpoint = &partition.checkpoint;
         let (mapping, has_equal_offsets) = if let Some(first) = partition.newer_records_start() {
             let ranges = mapping::ranges_before_newer_records(checkpoint, first);
@@ -215,10 +215,10 @@ pub struct Cost {
 impl OffsetConflict {
     /// For each group, what it costs in all partitions together to prefer `cluster`'s offsets.
     /// The conflicts of a group must follow each other.
-    pub fn costs(conflicts: &[OffsetConflict], cluster: Cluster) -> Vec<FailbackDetail> {
+    pub fn costs(conflicts: &[OffsetConflict], cluster: BackfillCluster) -> Vec<FailbackDetail> {
         let cost = |conflict: &OffsetConflict| match cluster {
-            Cluster::Source => conflict.with_source_offset,
-            Cluster::Standby => conflict.with_standby_offset,
+            BackfillCluster::Source => conflict.with_source_offset,
+            BackfillCluster::Standby => conflict.with_standby_offset,
         };
         let groups = conflicts.chunk_by(|a, b| a.group == b.group);
         let sum = |all: &[OffsetConflict]| FailbackDetail::CostOfChoice {
@@ -232,8 +232,8 @@ impl OffsetConflict {
     pub(crate) fn blocker(conflicts: &[OffsetConflict]) -> Blocker {
         let costs = |cluster| List::abbreviated(OffsetConflict::costs(conflicts, cluster));
         Blocker::GroupsWorkedOnBoth {
-            kafka: costs(Cluster::Source),
-            standby: costs(Cluster::Standby),
+            kafka: costs(BackfillCluster::Source),
+            standby: costs(BackfillCluster::Standby),
         }
     }
 }

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::admin::configs::{Resource, Setting};
+use client::admin::configs::{Setting, SettingsResource};
 use client::admin::{Admin, TIMEOUT};
 use client::wait::Wait;
 
 use super::checkpoint::restoration::SettingChanges;
-use super::context::Context;
+use super::context::BackfillContext;
 use super::error::{Error, Result};
-use super::topics::partition::Partition;
+use super::topics::partition::PartitionPair;
 use crate::codes::FailbackFailure;
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ pub(crate) fn is_relaxed(settings: &Settings) -> bool {
 }
 
 /// Must follow the first checkpoints of a run, and precede its first write.
-pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
+pub async fn relax(context: &BackfillContext<'_>, partitions: &mut [PartitionPair]) -> Result<()> {
     let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
     let names: Vec<_> = lost.map(|partition| partition.topic.name().to_owned()).collect();
     if names.is_empty() {
@@ -63,7 +63,7 @@ pub async fn relax(context: &Context<'_>, partitions: &mut [Partition]) -> Resul
 }
 
 /// Gives the lost topics their final settings. This must precede their applications' start.
-pub async fn finish(context: &Context<'_>, partitions: &[Partition]) -> Result<()> {
+pub async fn finish(context: &BackfillContext<'_>, partitions: &[PartitionPair]) -> Result<()> {
     let lost = partitions.iter().filter(|partition| holds_final_settings(partition));
     let changes = lost.map(|partition| {
         (partition.topic.name().to_owned(), partition.checkpoint.final_settings.clone())
@@ -71,7 +71,7 @@ pub async fn finish(context: &Context<'_>, partitions: &[Partition]) -> Result<(
     Box::pin(apply(&context.source, changes.collect())).await
 }
 
-fn holds_final_settings(partition: &Partition) -> bool {
+fn holds_final_settings(partition: &PartitionPair) -> bool {
     partition.topic.is_lost && partition.index() == 0
 }
 
@@ -104,7 +104,7 @@ async fn apply(source: &Admin, mut topics: BTreeMap<String, SettingChanges>) -> 
         return Ok(());
     }
     let resources = topics.iter().map(|(name, changes)| {
-        (Resource::topic(name), changes.clone().into_iter().collect::<Vec<_>>())
+        (SettingsResource::topic(name), changes.clone().into_iter().collect::<Vec<_>>())
     });
     for part in resources.collect::<Vec<_>>().chunks(TOPICS_MAX) {
         source.ensure_configs(part).await.map_err(Error::at_source)?;

@@ -17,11 +17,11 @@ use protocol::messages::describe_staged_topics_response::StagingSpace;
 use protocol::messages::stage_mirror_topics_request::{PartitionToStage, TopicToStage};
 use tokio::time::Instant;
 
-use self::backlog::{Backlog, REPLICA_TIMEOUT, STALL_TIMEOUT};
+use self::backlog::{CopyBacklog, REPLICA_TIMEOUT, STALL_TIMEOUT};
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::event::{Event, ProgressStep};
-use super::topics::partition::Partition;
+use super::event::{BackfillEvent, ProgressStep};
+use super::topics::partition::PartitionPair;
 use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::codes::FailbackFailure;
@@ -79,7 +79,7 @@ impl StagingTopics {
         });
         let seed_ends: SourceOffsets =
             Box::pin(concurrently(seed_ends)).await?.into_iter().collect();
-        let start = |partition: &Partition| {
+        let start = |partition: &PartitionPair| {
             let divergence = seed_ends[&partition.id];
             // Backfilled records have old timestamps, but the source got them only recently.
             let origin = partition.checkpoint.origin;
@@ -127,7 +127,7 @@ impl StagingTopics {
         let step = events.begin(ProgressStep::Staging);
         let began = Instant::now();
         let mut source_check_at = began;
-        let mut backlog = Backlog::default();
+        let mut backlog = CopyBacklog::default();
         let mut offsets_total = 0;
         let mut blocking = obstacles::BlockingTransaction::default();
         loop {
@@ -158,7 +158,9 @@ impl StagingTopics {
                 && (self.ignores_lagging_replicas || idle_time > REPLICA_TIMEOUT)
             {
                 self.ignores_lagging_replicas = true;
-                events.send(Event::ReplicasLeftOut(&logs.keys().cloned().collect::<Vec<_>>()));
+                events.send(BackfillEvent::ReplicasLeftOut(
+                    &logs.keys().cloned().collect::<Vec<_>>(),
+                ));
                 return Ok(true);
             }
             let problem = logs.values().find_map(|log| log.problem.clone()).map(Problem::decode);
@@ -166,7 +168,7 @@ impl StagingTopics {
                 return Err(stall_failure(logs, problem).into());
             }
             offsets_total = offsets_left.max(offsets_total);
-            events.send(Event::StagingBacklog {
+            events.send(BackfillEvent::StagingBacklog {
                 offsets_left,
                 offsets_total,
                 problem: problem.as_ref(),
@@ -190,7 +192,10 @@ fn divergences(backfill: &Backfill<'_>) -> Vec<StandbyOffset> {
 
 /// The offset up to which a staging log is seeded with the records of the live log. That is the
 /// part of the live log that a start of mirroring would keep.
-async fn seed_end(partition: &Partition, at_source: Range<SourceOffset>) -> Result<SourceOffset> {
+async fn seed_end(
+    partition: &PartitionPair,
+    at_source: Range<SourceOffset>,
+) -> Result<SourceOffset> {
     let divergence = partition.checkpoint.start;
     let limit = CommonPrefix::up_to(partition.mirrored_end.max(divergence).into(), true);
     let mut source_start = Offset::from(at_source.start);

@@ -12,10 +12,10 @@ use operations::rows::PartitionRow;
 use protocol::ids::{TopicId, TopicPartition};
 
 use crate::backfill::Blocker;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{StandbyOffset, StandbyOffsets};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
 
 /// The topics of the standby that a backfill does not copy.
@@ -42,7 +42,7 @@ impl StayingTopics {
     }
 
     /// Warns of the topics that are in no mirror, whether they have changed or not.
-    pub async fn warn(&mut self, context: &Context<'_>) -> Result<()> {
+    pub async fn warn(&mut self, context: &BackfillContext<'_>) -> Result<()> {
         let topics = self.unmirrored_topics(context).await?;
         if !topics.is_empty() && !context.options.are_frozen {
             let names = topics.into_iter().map(|topic| topic.name).collect();
@@ -52,7 +52,11 @@ impl StayingTopics {
     }
 
     /// Fails if a changed topic would stay behind without the operator's consent.
-    pub async fn check(&mut self, context: &Context<'_>, partitions: &[Partition]) -> Result<()> {
+    pub async fn check(
+        &mut self,
+        context: &BackfillContext<'_>,
+        partitions: &[PartitionPair],
+    ) -> Result<()> {
         match self.blocker(context, partitions).await? {
             Some(blocker) => Err(Error::Refused(vec![blocker])),
             None => Ok(()),
@@ -62,8 +66,8 @@ impl StayingTopics {
     /// Finds changed topics that would stay behind without the operator's consent.
     pub async fn blocker(
         &mut self,
-        context: &Context<'_>,
-        partitions: &[Partition],
+        context: &BackfillContext<'_>,
+        partitions: &[PartitionPair],
     ) -> Result<Option<Blocker>> {
         if context.options.are_frozen {
             // In a restore no application moves, so none leaves its output behind.
@@ -81,7 +85,10 @@ impl StayingTopics {
 
     /// The mirror's topics that are neither selected nor left behind on purpose, and that were
     /// written since the stop, or may have been.
-    async fn written_unselected_topics(&self, context: &Context<'_>) -> Result<Vec<String>> {
+    async fn written_unselected_topics(
+        &self,
+        context: &BackfillContext<'_>,
+    ) -> Result<Vec<String>> {
         let mut ids: Vec<_> = self.unselected.keys().cloned().collect();
         ids.retain(|id| !context.options.left_behind.iter().any(|name| name == id.topic.as_str()));
         if ids.is_empty() {
@@ -95,7 +102,10 @@ impl StayingTopics {
         Ok(topic_names(&ids))
     }
 
-    async fn unmirrored_topics(&mut self, context: &Context<'_>) -> Result<Vec<TopicDescription>> {
+    async fn unmirrored_topics(
+        &mut self,
+        context: &BackfillContext<'_>,
+    ) -> Result<Vec<TopicDescription>> {
         let mut topics = context.standby.all_topics().await?;
         topics.retain(|topic| !topic.is_internal);
         // The result is cached: a drain needs it in every round, and the response can be large.
@@ -130,8 +140,8 @@ pub async fn changed_since(
 /// The topics that were written or created since the stop, or may have been. An empty one
 /// counts only if the source has a topic of its name, whose records would take its place.
 async fn changed_since_stop(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     topics: &[TopicDescription],
 ) -> Result<Vec<String>> {
     let stop_times = partitions.iter().filter_map(|partition| partition.failover.time_ms);

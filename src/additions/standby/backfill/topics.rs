@@ -11,14 +11,14 @@ use client::admin::{Admin, TIMEOUT};
 use client::topic::Topic;
 use mirror::MirroringState;
 use operations::rows::PartitionRow;
-use operations::selection::{Scope, Selection, select};
+use operations::selection::{PatternScope, TopicSelection, select};
 use operations::source::check_same_topic;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicPartition};
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
-use self::partition::Partition;
-use self::topic_pair::{Side, TopicPair};
+use self::partition::PartitionPair;
+use self::topic_pair::{TopicPair, TopicSide};
 use super::checkpoint::{Fillers, Shift};
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
@@ -28,7 +28,7 @@ use crate::codes::FailbackFailure;
 /// The rows of the selected topics, sorted. By default, all stopped topics are selected.
 pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
     if let Some(topics) = &options.topics {
-        let Selection { names, failures } = select(topics, Scope::All, &rows)?;
+        let TopicSelection { names, failures } = select(topics, PatternScope::All, &rows)?;
         if let Some(failure) = failures.into_iter().next() {
             return Err(Error::Pattern(Box::new(failure)));
         }
@@ -69,7 +69,7 @@ pub async fn open(
     rows: &[PartitionRow],
     options: &Options,
     now: TimestampMs,
-) -> Result<Vec<Partition>> {
+) -> Result<Vec<PartitionPair>> {
     let rows_by_topic: Vec<_> = rows.chunk_by(|a, b| a.topic == b.topic).collect();
     let first_rows: Vec<_> = rows_by_topic.iter().map(|rows| &rows[0]).collect();
     let topics = open_pairs(standby, source, &first_rows, now).await?;
@@ -83,7 +83,7 @@ pub async fn open(
             topic.fillers = Fillers::Never(shift);
         }
         let topic = Rc::new(topic);
-        partitions.extend(rows.iter().map(|row| Partition::new(row, Rc::clone(&topic))));
+        partitions.extend(rows.iter().map(|row| PartitionPair::new(row, Rc::clone(&topic))));
     }
     Ok(partitions)
 }
@@ -117,8 +117,8 @@ async fn open_pairs(
         };
         let is_lost = is_lost(&theirs, &ours, row);
         pairs.push(TopicPair::new(
-            Side { topic: ours, settings: our_settings.remove(name).unwrap_or_default() },
-            Side { topic: theirs, settings: their_settings.remove(name).unwrap_or_default() },
+            TopicSide { topic: ours, settings: our_settings.remove(name).unwrap_or_default() },
+            TopicSide { topic: theirs, settings: their_settings.remove(name).unwrap_or_default() },
             cluster_id.clone(),
             is_lost,
             now,
@@ -143,7 +143,7 @@ fn is_lost(theirs: &Topic, ours: &Topic, row: &PartitionRow) -> bool {
 }
 
 /// Fails if the source lacks one of the topics.
-pub fn check_none_is_missing(partitions: &[Partition]) -> Result<()> {
+pub fn check_none_is_missing(partitions: &[PartitionPair]) -> Result<()> {
     let Some(topic) = of(partitions).find(|topic| topic.is_missing()) else { return Ok(()) };
     let unknown = client::Error::refused(topic.name(), ErrorCode::UnknownTopicOrPartition);
     Err(unusable_at_source(topic.name(), unknown))
@@ -166,22 +166,22 @@ async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Optio
 }
 
 /// The topics of sorted partitions, each once.
-pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &Rc<TopicPair>> {
+pub fn of(partitions: &[PartitionPair]) -> impl Iterator<Item = &Rc<TopicPair>> {
     partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|partitions| &partitions[0].topic)
 }
 
-pub fn ids(partitions: &[Partition]) -> Vec<TopicPartition> {
+pub fn ids(partitions: &[PartitionPair]) -> Vec<TopicPartition> {
     partitions.iter().map(|partition| partition.id.clone()).collect()
 }
 
 /// The partitions that the source had when this run began.
-pub fn ids_at_source(partitions: &[Partition]) -> Vec<TopicPartition> {
+pub fn ids_at_source(partitions: &[PartitionPair]) -> Vec<TopicPartition> {
     let existing = partitions.iter().filter(|partition| partition.existed_at_source());
     existing.map(|partition| partition.id.clone()).collect()
 }
 
 /// Adds the partitions at the source that were added on the standby, and waits for their leaders.
-pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
+pub async fn grow_source(source: &Admin, partitions: &[PartitionPair]) -> Result<()> {
     let additions = of(partitions).filter(|topic| topic.has_grown()).map(async |topic| {
         let name = topic.name();
         let count = i32::try_from(topic.standby_partitions())?;

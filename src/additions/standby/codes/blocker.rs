@@ -2,7 +2,7 @@
 
 use mirror::codes;
 use mirror::problem::List;
-use mirror::problem::field::Field;
+use mirror::problem::field::ProblemField;
 use mirror::problem::sentences::{Show, Style};
 use protocol::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,7 @@ pub enum FailbackPermission {
     AbortTransactions,
 }
 
-impl Field for FailbackPermission {
+impl ProblemField for FailbackPermission {
     fn to_json(&self) -> Value {
         json!(self)
     }

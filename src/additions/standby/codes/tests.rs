@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use golden::Golden;
-use mirror::problem::field::Field;
-use mirror::problem::sentences::{Row, Show, Style, Table, fill};
+use mirror::problem::field::ProblemField;
+use mirror::problem::sentences::{SentenceRow, SentenceTable, Show, Style, fill};
 use mirror::problem::{Clusters, Item, Problem};
 use operations::notice::Notice;
 use serde_json::{Value, json};
@@ -40,9 +40,9 @@ fn all_codes() -> impl Iterator<Item = (&'static str, &'static [&'static str])> 
     .into_iter()
 }
 
-fn all_rows() -> impl Iterator<Item = &'static Row> {
+fn all_rows() -> impl Iterator<Item = &'static SentenceRow> {
     let tables = [&mirror::problem::SENTENCES, &operations::notice::SENTENCES, &super::SENTENCES];
-    tables.into_iter().flat_map(Table::rows)
+    tables.into_iter().flat_map(SentenceTable::rows)
 }
 
 /// Stands for any value of a field.
@@ -71,7 +71,7 @@ fn wrapped(text: &str) -> String {
 }
 
 /// Panics if a template of the row has a malformed placeholder.
-fn reference_entry(row: &Row) -> String {
+fn reference_entry(row: &SentenceRow) -> String {
     let Some((code, fields)) = all_codes().find(|(code, _)| *code == row.code) else {
         return format!("\n## {}\n\n", row.code.trim_matches(['[', ']']));
     };

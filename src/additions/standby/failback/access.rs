@@ -18,7 +18,7 @@ use crate::settings::{ACL_INCLUDE, StoredSettings};
 
 /// What the source lacks for the applications to use it.
 #[derive(Debug, Default)]
-pub struct Access {
+pub struct MissingAccess {
     pub acls: AclDifferences,
     /// The copied quotas for which the source has no value.
     pub quotas: BTreeMap<Entity, Quotas>,
@@ -40,13 +40,17 @@ pub struct AclDifferences {
     pub needs_consent: bool,
 }
 
-impl Access {
+impl MissingAccess {
     /// Compares the clusters, and changes nothing.
-    pub(super) async fn plan(admin: &MirrorAdmin, source: &Admin, mirror: &str) -> Result<Access> {
+    pub(super) async fn plan(
+        admin: &MirrorAdmin,
+        source: &Admin,
+        mirror: &str,
+    ) -> Result<MissingAccess> {
         let standby = admin.patient();
         let settings = StoredSettings::of(admin, mirror).await?;
         let users = missing_users(&standby, source).await.ok();
-        let mut access = Access { users, ..Access::default() };
+        let mut access = MissingAccess { users, ..MissingAccess::default() };
         if !settings.list(config::QUOTAS_INCLUDE).is_empty() {
             access.quotas = standby.copied_quotas(mirror).await?;
         }

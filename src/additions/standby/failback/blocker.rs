@@ -3,12 +3,12 @@
 use super::creation::Creation;
 use super::new_topics::NewTopics;
 use crate::applications::SCHEMAS_TOPIC;
+use crate::backfill::{BackfillReport, PartitionReport, Shift};
 pub use crate::backfill::{Blocker, Permission};
-use crate::backfill::{PartitionReport, Report, Shift};
 
 /// Returns every reason to refuse this plan.
 pub(super) fn of_plan(
-    preview: &Report,
+    preview: &BackfillReport,
     new_topics: &NewTopics,
     creation: &Creation,
     is_forced: bool,
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
     use crate::backfill::{SourceOffset, StandbyOffset, Totals, Warnings};
 
-    fn preview(topic: &str, records: usize, only_at_source: u64) -> Report {
+    fn preview(topic: &str, records: usize, only_at_source: u64) -> BackfillReport {
         let partition = PartitionReport {
             id: TopicPartition::new(topic, 0),
             phase: BackfillPhase::Writable,
@@ -84,7 +84,7 @@ mod tests {
             source_has_own_records: only_at_source > 0,
             mapping: Vec::new(),
         };
-        Report {
+        BackfillReport {
             refusals: Vec::new(),
             topics: Vec::new(),
             partitions: vec![partition],
@@ -97,7 +97,7 @@ mod tests {
         }
     }
 
-    fn blockers(preview: &Report, is_forced: bool) -> Vec<Blocker> {
+    fn blockers(preview: &BackfillReport, is_forced: bool) -> Vec<Blocker> {
         of_plan(preview, &NewTopics::default(), &Creation::default(), is_forced)
     }
 
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn permission_for_fillers_is_required_only_if_offsets_could_stay_equal() {
-        let without_permission = |only_at_source| Report {
+        let without_permission = |only_at_source| BackfillReport {
             lacks_filler_permission: true,
             ..preview("orders", 1, only_at_source)
         };
@@ -134,7 +134,7 @@ mod tests {
     fn changed_topic_that_stays_behind_blocks_even_a_forced_failback() {
         let topics = vec!["output".to_owned()];
         let refusals = vec![Blocker::UnselectedTopicsChanged { topics: topics.clone() }];
-        let preview = Report { refusals, ..preview("orders", 1, 0) };
+        let preview = BackfillReport { refusals, ..preview("orders", 1, 0) };
         assert_eq!(blockers(&preview, true), [Blocker::UnselectedTopicsChanged { topics }]);
     }
 }

@@ -11,7 +11,7 @@ use client::admin::configs::Setting;
 use client::admin::quotas::{Entity, Quotas};
 use operations::admin::MirrorAdmin;
 
-use super::access::{Access, missing_users};
+use super::access::{MissingAccess, missing_users};
 use crate::inventory;
 use crate::settings::{ACL_INCLUDE, StoredSettings};
 
@@ -21,15 +21,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The differences in each subject, or why that subject could not be compared.
 #[derive(Debug)]
 pub struct Changes {
-    pub users: Result<Vec<Change>>,
-    pub acls: Result<Vec<Change>>,
-    pub quotas: Result<Vec<Change>>,
-    pub settings: Result<Vec<Change>>,
+    pub users: Result<Vec<StandbyDifference>>,
+    pub acls: Result<Vec<StandbyDifference>>,
+    pub quotas: Result<Vec<StandbyDifference>>,
+    pub settings: Result<Vec<StandbyDifference>>,
 }
 
 /// One way in which the standby differs from the source.
 #[derive(Debug, PartialEq)]
-pub enum Change {
+pub enum StandbyDifference {
     UserOnlyOnStandby(String),
     AclOnlyOnStandby(Acl),
     AclOnlyAtSource(Acl),
@@ -71,14 +71,18 @@ impl Changes {
     }
 }
 
-impl Change {
+impl StandbyDifference {
     /// Whether the plan for a source that has lost data deals with this difference.
-    pub fn is_covered_by(&self, access: &Access) -> bool {
+    pub fn is_covered_by(&self, access: &MissingAccess) -> bool {
         match self {
-            Change::UserOnlyOnStandby(_) | Change::AclOnlyAtSource(_) => true,
-            Change::AclOnlyOnStandby(acl) => access.acls.missing.contains(acl),
-            Change::Quotas { entity, quotas } => access.quotas.get(entity) == Some(quotas),
-            Change::Setting { .. } => false,
+            StandbyDifference::UserOnlyOnStandby(_) | StandbyDifference::AclOnlyAtSource(_) => {
+                true
+            }
+            StandbyDifference::AclOnlyOnStandby(acl) => access.acls.missing.contains(acl),
+            StandbyDifference::Quotas { entity, quotas } => {
+                access.quotas.get(entity) == Some(quotas)
+            }
+            StandbyDifference::Setting { .. } => false,
         }
     }
 }
@@ -89,9 +93,9 @@ struct Clusters {
 }
 
 impl Clusters {
-    async fn users(&self) -> Result<Vec<Change>> {
+    async fn users(&self) -> Result<Vec<StandbyDifference>> {
         let added = missing_users(&self.standby, &self.source).await?;
-        Ok(added.into_iter().map(Change::UserOnlyOnStandby).collect())
+        Ok(added.into_iter().map(StandbyDifference::UserOnlyOnStandby).collect())
     }
 
     async fn acls(
@@ -99,7 +103,7 @@ impl Clusters {
         admin: &MirrorAdmin,
         mirror: &str,
         own_principal: Option<&str>,
-    ) -> Result<Vec<Change>> {
+    ) -> Result<Vec<StandbyDifference>> {
         if !inventory::has_authorizer(&self.standby).await? {
             return Ok(Vec::new());
         }
@@ -113,17 +117,20 @@ impl Clusters {
         Ok(acl_changes(&on_standby, &at_source, own_principal, are_copied))
     }
 
-    async fn quotas(&self) -> Result<Vec<Change>> {
+    async fn quotas(&self) -> Result<Vec<StandbyDifference>> {
         let mut changed = self.standby.quotas(Vec::new()).await?;
         if changed.is_empty() {
             return Ok(Vec::new());
         }
         let at_source = self.source.quotas(Vec::new()).await?;
         changed.retain(|entity, quotas| at_source.get(entity) != Some(quotas));
-        Ok(changed.into_iter().map(|(entity, quotas)| Change::Quotas { entity, quotas }).collect())
+        Ok(changed
+            .into_iter()
+            .map(|(entity, quotas)| StandbyDifference::Quotas { entity, quotas })
+            .collect())
     }
 
-    async fn settings(&self, topics: &[String]) -> Result<Vec<Change>> {
+    async fn settings(&self, topics: &[String]) -> Result<Vec<StandbyDifference>> {
         let source_topics = self.source.topic_settings(topics).await?;
         let mut changes = Vec::new();
         for (topic, on_standby) in self.standby.topic_settings(topics).await? {
@@ -139,14 +146,14 @@ fn acl_changes(
     at_source: &BTreeSet<Acl>,
     own_principal: Option<&str>,
     are_copied: bool,
-) -> Vec<Change> {
+) -> Vec<StandbyDifference> {
     let is_listed = |acl: &Acl| Some(acl.principal.as_str()) != own_principal;
     let added = (on_standby - at_source).into_iter().filter(is_listed);
-    let mut changes: Vec<_> = added.map(Change::AclOnlyOnStandby).collect();
+    let mut changes: Vec<_> = added.map(StandbyDifference::AclOnlyOnStandby).collect();
     // Unless ACLs are copied, the standby has never had the source's.
     if are_copied {
         let removed = (at_source - on_standby).into_iter().filter(is_listed);
-        changes.extend(removed.map(Change::AclOnlyAtSource));
+        changes.extend(removed.map(StandbyDifference::AclOnlyAtSource));
     }
     changes
 }
@@ -156,7 +163,7 @@ pub(super) fn setting_changes(
     topic: &str,
     on_standby: BTreeMap<String, Setting>,
     at_source: &BTreeMap<String, Setting>,
-) -> Vec<Change> {
+) -> Vec<StandbyDifference> {
     let mut changes = Vec::new();
     for (key, ours) in on_standby {
         let Some(theirs) = at_source.get(&key) else { continue };
@@ -164,7 +171,12 @@ pub(super) fn setting_changes(
         if is_set && ours.value != theirs.value && !config::is_never_mirrored(&key) {
             let on_standby = ours.value;
             let at_source = theirs.value.clone();
-            changes.push(Change::Setting { topic: topic.to_owned(), key, on_standby, at_source });
+            changes.push(StandbyDifference::Setting {
+                topic: topic.to_owned(),
+                key,
+                on_standby,
+                at_source,
+            });
         }
     }
     changes
@@ -179,7 +191,10 @@ mod tests {
         let acl = |principal: &str| Acl { principal: principal.to_owned(), ..Acl::default() };
         let on_standby = BTreeSet::from(["both", "new"].map(acl));
         let at_source = BTreeSet::from(["both", "old", "own"].map(acl));
-        let all = [Change::AclOnlyOnStandby(acl("new")), Change::AclOnlyAtSource(acl("old"))];
+        let all = [
+            StandbyDifference::AclOnlyOnStandby(acl("new")),
+            StandbyDifference::AclOnlyAtSource(acl("old")),
+        ];
         assert_eq!(acl_changes(&on_standby, &at_source, Some("own"), true), all);
         assert_eq!(acl_changes(&on_standby, &at_source, Some("own"), false), all[..1]);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use client::admin::Admin;
 use client::admin::acls::Operation;
-use client::admin::configs::{MIRROR, Resource, Setting};
+use client::admin::configs::{MIRROR, Setting, SettingsResource};
 use client::admin::offsets::OffsetSpec;
 use client::admin::topics::{TopicDescription, find, new_topic};
 use client::topic::{Isolation, Topic};
@@ -20,7 +20,7 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::create_topics_request::CreatableTopic;
 
 use super::blocker::{Blocker, Permission};
-use super::changes::{Change, setting_changes};
+use super::changes::{StandbyDifference, setting_changes};
 use crate::backfill::is_relaxed;
 use crate::settings::PROPERTIES_EXCLUDE;
 
@@ -38,7 +38,7 @@ const TOPICS_IN_FLIGHT: usize = 64;
 type Settings = BTreeMap<String, Setting>;
 
 /// The topics of one run, by what the source has of them.
-pub(super) struct Topics<'a> {
+pub(super) struct RunTopics<'a> {
     /// Those that were created during the outage, and that no run has begun to copy.
     pub(super) new: &'a [String],
     pub(super) lost: &'a [String],
@@ -67,7 +67,7 @@ pub struct Creation {
     /// The topics that the source has already.
     pub existing: Vec<String>,
     /// The settings in which the source's topics will differ from the standby's.
-    pub differences: Vec<Change>,
+    pub differences: Vec<StandbyDifference>,
     /// The missing and the existing topics, by how safely they will be stored.
     pub durability: BTreeMap<Durability, Vec<String>>,
     /// How many replicas a topic of the source should have.
@@ -88,7 +88,7 @@ impl Creation {
         admin: &MirrorAdmin,
         mirror: &str,
         source: &Admin,
-        topics: Topics<'_>,
+        topics: RunTopics<'_>,
     ) -> Result<Creation> {
         let mut creation = Creation::default();
         let names = [topics.new, topics.lost].concat();
@@ -252,7 +252,7 @@ struct AbsentTopic {
 struct Definition {
     topic: CreatableTopic,
     durability: Durability,
-    differences: Vec<Change>,
+    differences: Vec<StandbyDifference>,
 }
 
 impl AbsentTopic {
@@ -281,7 +281,7 @@ impl AbsentTopic {
         }
         let chosen = settings.iter().find(|(key, _)| *key == MIN_ISR).map(|(_, value)| *value);
         let min_isr = chosen.or(defaults.get(MIN_ISR).map(String::as_str));
-        let differences = left_out.into_iter().map(|(key, value)| Change::Setting {
+        let differences = left_out.into_iter().map(|(key, value)| StandbyDifference::Setting {
             topic: topic.name.clone(),
             key: key.to_owned(),
             on_standby: Some(value.to_owned()),
@@ -300,7 +300,7 @@ fn value<'a>(settings: &'a Settings, key: &str) -> Option<&'a str> {
 }
 
 async fn is_excluded(standby: &Admin, mirror: &str, key: &str) -> Result<bool> {
-    let mirror = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let mirror = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
     let settings = standby.settings(&mirror, &[PROPERTIES_EXCLUDE]).await?;
     let patterns = split_list(settings.get(PROPERTIES_EXCLUDE).map_or("", String::as_str));
     Ok(PatternSet::new(&patterns)?.matches(key))

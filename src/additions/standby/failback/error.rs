@@ -13,12 +13,12 @@ pub enum Error<E> {
     Operator(E),
     /// It is not safe to go on until the operator has acted. The list is not empty.
     Blocked(Vec<Blocker>),
-    Failed(Box<Failure>),
+    Failed(Box<RunFailure>),
 }
 
 /// Something that did not work.
 #[derive(Debug)]
-pub enum Failure {
+pub enum RunFailure {
     Request(client::Error),
     /// The standby's brokers cannot reach the source.
     SourceUnreachable,
@@ -35,12 +35,12 @@ pub enum Failure {
     PortNotTurned,
 }
 
-impl Failure {
-    pub(super) fn of_preview(error: client::Error) -> Failure {
+impl RunFailure {
+    pub(super) fn of_preview(error: client::Error) -> RunFailure {
         if error.refusal_code() == Some(ErrorCode::BrokerNotAvailable.code()) {
-            Failure::SourceUnreachable
+            RunFailure::SourceUnreachable
         } else {
-            Failure::Preview(error)
+            RunFailure::Preview(error)
         }
     }
 
@@ -48,37 +48,37 @@ impl Failure {
     pub fn problem(&self, source_servers: &str) -> FailbackFailure {
         use FailbackFailure as F;
         match self {
-            Failure::Request(cause) => {
+            RunFailure::Request(cause) => {
                 F::RequestFailed { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Failure::SourceUnreachable => {
+            RunFailure::SourceUnreachable => {
                 F::StandbyCannotReachSource { servers: source_servers.to_owned() }
             }
-            Failure::Preview(cause) => {
+            RunFailure::Preview(cause) => {
                 F::CannotPreviewStart { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Failure::CannotMirror(outcomes) => F::CannotMirror {
+            RunFailure::CannotMirror(outcomes) => F::CannotMirror {
                 topics: outcomes.iter().map(|outcome| outcome.topic.clone()).collect(),
             },
-            Failure::TopicCreation(cause) => {
+            RunFailure::TopicCreation(cause) => {
                 F::CannotCreateTopics { error: cause.refusal_code(), message: cause.to_string() }
             }
-            Failure::Backfill(cause) => F::BackfillFailed { cause: cause.problem().into() },
-            Failure::NotResumed(_) => F::NotResumed,
-            Failure::PortNotTurned => F::PortNotTurned,
+            RunFailure::Backfill(cause) => F::BackfillFailed { cause: cause.problem().into() },
+            RunFailure::NotResumed(_) => F::NotResumed,
+            RunFailure::PortNotTurned => F::PortNotTurned,
         }
     }
 }
 
-impl<E> From<Failure> for Error<E> {
-    fn from(failure: Failure) -> Error<E> {
+impl<E> From<RunFailure> for Error<E> {
+    fn from(failure: RunFailure) -> Error<E> {
         Error::Failed(Box::new(failure))
     }
 }
 
 impl<E> From<client::Error> for Error<E> {
     fn from(error: client::Error) -> Error<E> {
-        Failure::Request(error).into()
+        RunFailure::Request(error).into()
     }
 }
 
@@ -87,7 +87,7 @@ impl<E> From<backfill::Error> for Error<E> {
         if let backfill::Error::Refused(blockers) = error {
             return Error::Blocked(blockers);
         }
-        Failure::Backfill(error).into()
+        RunFailure::Backfill(error).into()
     }
 }
 

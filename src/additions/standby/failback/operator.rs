@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use client::admin::Admin;
 use operations::export::sink::{Sink, SinkError};
-use operations::outcome::Outcome;
+use operations::outcome::TopicsOutcome;
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 
 use super::blocker::Blocker;
-use super::error::Failure;
+use super::error::RunFailure;
 use super::phases::Phase;
-use super::plan::Plan;
-use super::scope::Scope;
-use crate::backfill::{self, Discards, Report};
+use super::plan::FailbackPlan;
+use super::scope::FailbackScope;
+use crate::backfill::{self, BackfillReport, Discards};
 
 /// The caller of a failback. It can end a run, but cannot skip a phase or a check.
 pub trait Operator {
@@ -35,21 +35,21 @@ pub trait Operator {
     }
 
     /// Opens the place for records that only `cluster` has.
-    fn open_sink(&self, cluster: backfill::Cluster) -> Result<Box<dyn Sink>, SinkError>;
+    fn open_sink(&self, cluster: backfill::BackfillCluster) -> Result<Box<dyn Sink>, SinkError>;
 
     /// How to show and cancel the wait for the standby to catch up.
     fn wait_options(&self) -> WaitOptions<WaitStatus>;
 
     /// Receives an event.
-    fn show(&self, event: Event<'_>);
+    fn show(&self, event: FailbackEvent<'_>);
 }
 
 /// A change that needs the operator's consent.
 pub enum Question<'a> {
     /// Copy records and offsets to the source as planned?
-    Backfill { scope: &'a Scope, plan: &'a Plan },
+    Backfill { scope: &'a FailbackScope, plan: &'a FailbackPlan },
     /// Follow the source again? It lacks nothing, so there is nothing to copy.
-    Follow { scope: &'a Scope, plan: &'a Plan },
+    Follow { scope: &'a FailbackScope, plan: &'a FailbackPlan },
     /// Restore the mirror's patterns and the bootstrap port? No topic is left to fail back.
     Resume,
     /// Give up these records, which the source has deleted? They are saved first.
@@ -57,20 +57,20 @@ pub enum Question<'a> {
 }
 
 /// Something that the operator may want to see.
-pub enum Event<'a> {
+pub enum FailbackEvent<'a> {
     /// The run has read the state of the standby. This is the first event.
-    Found(&'a Scope),
+    Found(&'a FailbackScope),
     /// The run enters a phase for the first time.
     Entered(Phase),
     /// There is nothing to fail back or restore, perhaps because an earlier run has done it.
     NothingToDo,
     /// Mirroring could not start now. The run goes on, because its goal does not need that.
-    CannotResumeYet(Box<Failure>),
+    CannotResumeYet(Box<RunFailure>),
     /// The clusters are compared. The run may still be refused.
-    Previewed(&'a Report),
+    Previewed(&'a BackfillReport),
     /// The mirror has this new address of the source.
     AddressChanged(&'a str),
-    BackfillProgress(backfill::Event<'a>),
+    BackfillProgress(backfill::BackfillEvent<'a>),
     /// The records that only the source has are saved, this many of them by this run.
     Exported {
         records: u64,
@@ -83,9 +83,9 @@ pub enum Event<'a> {
         slowed_by_fillers: &'a [String],
     },
     /// The source has the records and the groups' offsets.
-    GroupsMoved(&'a Report),
+    GroupsMoved(&'a BackfillReport),
     /// The run fails, after it has come this far.
-    BackfillFailed(&'a Report),
+    BackfillFailed(&'a BackfillReport),
     /// These topics are in no mirror, and stay on the standby.
     TopicsRemain(&'a [String]),
     /// The records that the swap will discard are saved.
@@ -101,7 +101,7 @@ pub enum Event<'a> {
     /// All selected topics are mirrored again.
     Swapped,
     /// The mirror has its patterns again. Any failures concern new topics of the source.
-    Resumed(&'a Outcome),
+    Resumed(&'a TopicsOutcome),
     /// The standby has caught up, apart from these failures to copy the groups' offsets.
     CaughtUp {
         offset_errors: &'a [mirror::problem::Problem],

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use operations::request::TopicSelector;
 
-use crate::backfill::Cluster;
+use crate::backfill::BackfillCluster;
 
 /// The options of one run.
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub struct Options {
     /// The same for only these topics.
     pub shifted_topics: Vec<String>,
     /// Whose offsets count for groups that have worked on both clusters since the failover.
-    pub preferred_offsets: Option<Cluster>,
+    pub preferred_offsets: Option<BackfillCluster>,
     /// Whether to go on although both clusters have registered schemas since the failover,
     /// records that the source has lost would follow newer ones, the source checks no ACLs, or an
     /// interrupted restore has skipped records that a failover has since committed.

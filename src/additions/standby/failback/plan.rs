@@ -4,24 +4,24 @@ use std::time::Duration;
 
 use client::admin::Admin;
 
-use super::access::Access;
+use super::access::MissingAccess;
 use super::blocker::Blocker;
 use super::creation::Creation;
 use super::rebinding::Rebinding;
-use crate::backfill::{self, Report};
+use crate::backfill::{self, BackfillReport};
 
 /// What the operator is asked to agree to.
-pub struct Plan {
+pub struct FailbackPlan {
     /// A client of the source.
     pub source: Admin,
     /// What would be copied, apart from the new topics.
-    pub preview: Report,
+    pub preview: BackfillReport,
     pub creation: Creation,
     /// The topics of the mirror that are copied from their first record.
     pub lost_topics: Vec<String>,
     pub rebinding: Option<Rebinding>,
     /// Only if the source has lost data.
-    pub access: Option<Access>,
+    pub access: Option<MissingAccess>,
     /// The bytes that the staging logs of lost topics need on the fullest broker of the standby.
     pub space_needed: Option<u64>,
     /// The refusals that the operator may overrule, each with an answer of its own.

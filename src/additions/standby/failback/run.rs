@@ -5,36 +5,36 @@ use std::cell::Cell;
 use operations::admin::MirrorAdmin;
 
 use super::error::Error;
-use super::operator::{Event, Operator, Question};
+use super::operator::{FailbackEvent, Operator, Question};
 use super::options::{Goal, Options};
 use super::phases::Phase;
-use super::scope::Scope;
+use super::scope::FailbackScope;
 use super::staging_lease::StagingLease;
 
 /// The result of a step, in a run with the operator `O`.
 pub(super) type RunResult<O, T = ()> = Result<T, Error<<O as Operator>::Error>>;
 
 /// One attempt to fail back or restore, from Planning to its end.
-pub(super) struct Run<'a, O> {
+pub(super) struct FailbackRun<'a, O> {
     pub admin: &'a MirrorAdmin,
     pub options: &'a Options,
     pub operator: &'a O,
     /// The standby as the run found it.
-    pub scope: &'a Scope,
+    pub scope: &'a FailbackScope,
     pub staging_lease: StagingLease<'a>,
     furthest_phase: Cell<Option<Phase>>,
     are_applications_released: Cell<bool>,
 }
 
-impl<'a, O: Operator> Run<'a, O> {
+impl<'a, O: Operator> FailbackRun<'a, O> {
     pub fn new(
         admin: &'a MirrorAdmin,
         options: &'a Options,
         operator: &'a O,
-        scope: &'a Scope,
-    ) -> Run<'a, O> {
+        scope: &'a FailbackScope,
+    ) -> FailbackRun<'a, O> {
         let continues = scope.has_begun && options.goal == Goal::Mirroring && !options.is_dry_run;
-        Run {
+        FailbackRun {
             admin,
             options,
             operator,
@@ -45,7 +45,7 @@ impl<'a, O: Operator> Run<'a, O> {
         }
     }
 
-    pub fn show(&self, event: Event<'_>) {
+    pub fn show(&self, event: FailbackEvent<'_>) {
         self.operator.show(event);
     }
 
@@ -58,14 +58,14 @@ impl<'a, O: Operator> Run<'a, O> {
     pub fn enter(&self, phase: Phase) {
         if self.furthest_phase.get() < Some(phase) {
             self.furthest_phase.set(Some(phase));
-            self.show(Event::Entered(phase));
+            self.show(FailbackEvent::Entered(phase));
         }
     }
 
     /// Says that the applications may start, unless an earlier phase has said so.
     pub fn release_applications(&self) {
         if !self.are_applications_released.replace(true) {
-            self.show(Event::ApplicationsMayStart);
+            self.show(FailbackEvent::ApplicationsMayStart);
         }
     }
 }

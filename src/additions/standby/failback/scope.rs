@@ -30,14 +30,14 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
 
 /// The topics of a standby that are on their way back to the source.
 #[derive(Debug, Default)]
-pub struct Scope {
+pub struct FailbackScope {
     /// The selected topics of the mirror, sorted. They are stopped, unless the run is a restore.
     pub selected_topics: Vec<String>,
     /// The topics that exist only on the standby.
     pub new_topics: NewTopics,
     /// Whether an earlier run has begun to copy these topics.
     pub has_begun: bool,
-    pub route: Route,
+    pub route: ClientRoute,
     /// The stopped topics that are not selected, and can fail back later.
     pub postponed_topics: Vec<String>,
     /// The topics that Resuming excludes from the mirror for good.
@@ -72,7 +72,7 @@ pub struct Scope {
 
 /// How applications reach the source after the failback.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Route {
+pub enum ClientRoute {
     /// They connect to the source.
     #[default]
     Direct,
@@ -90,7 +90,7 @@ struct Standby {
     stopped_patterns: Vec<String>,
     new_topics: NewTopics,
     /// The route, if the mirror forwards writes.
-    forwarding: Option<Route>,
+    forwarding: Option<ClientRoute>,
 }
 
 impl Standby {
@@ -159,14 +159,15 @@ impl Standby {
         if topics.is_empty() && !unselected.is_empty() {
             return Ok(Some(Blocker::NewTopicsUnselected { topics: unselected }));
         }
-        let needs_all = self.forwarding == Some(Route::Forwarded { with_transactions: true });
+        let needs_all =
+            self.forwarding == Some(ClientRoute::Forwarded { with_transactions: true });
         Ok((needs_all && !topics.is_empty())
             .then_some(Blocker::TransactionsNeedAllTopics { topics }))
     }
 }
 
-impl Scope {
-    pub(super) async fn find(admin: &MirrorAdmin, options: &Options) -> Result<Scope> {
+impl FailbackScope {
+    pub(super) async fn find(admin: &MirrorAdmin, options: &Options) -> Result<FailbackScope> {
         let Options { mirror, left_behind, taken_along, .. } = options;
         let settings = StoredSettings::of(admin, mirror).await?;
         let exclusions = settings.list(EXCLUDE);
@@ -186,7 +187,7 @@ impl Scope {
             rows,
             exclusions,
         };
-        Ok(Scope { deleted_topics, ..Scope::of(standby, options)? })
+        Ok(FailbackScope { deleted_topics, ..FailbackScope::of(standby, options)? })
     }
 
     /// The scope of a restore: the selected topics of which the source has lost all records or the
@@ -195,7 +196,7 @@ impl Scope {
         admin: &MirrorAdmin,
         source: &Admin,
         options: &Options,
-    ) -> Result<Scope> {
+    ) -> Result<FailbackScope> {
         let settings = StoredSettings::of(admin, &options.mirror).await?;
         let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
         let is_selected = selection(options)?;
@@ -217,22 +218,22 @@ impl Scope {
         rows.retain(|row| topics.contains(&row.topic));
         let topics: Vec<_> = topics.into_iter().collect();
         let has_begun = rows.iter().any(PartitionRow::is_frozen);
-        Ok(Scope {
+        Ok(FailbackScope {
             topics: TopicSelector::names(topics.clone()),
             selected_topics: topics,
             has_begun,
-            route: forwarding(&settings).unwrap_or(Route::Direct),
+            route: forwarding(&settings).unwrap_or(ClientRoute::Direct),
             has_other_topics_at_source: true,
             running_topics,
             may_be_sealed,
             selection_error,
             rows,
-            ..Scope::default()
+            ..FailbackScope::default()
         })
     }
 
     /// Applies the operator's choice of topics. No I/O.
-    fn of(standby: Standby, options: &Options) -> Result<Scope> {
+    fn of(standby: Standby, options: &Options) -> Result<FailbackScope> {
         let left_behind = &options.left_behind;
         let selection_error = standby.selection_error(options)?;
         let postponed = standby.postponed_topics(options)?;
@@ -264,7 +265,7 @@ impl Scope {
         let abandoned = left_behind.iter().filter(|topic| is_last && !excluded.matches(topic));
         let abandoned_topics: Vec<_> = abandoned.cloned().collect();
         let turns_port = is_last && port_leads_to_standby(&rows);
-        Ok(Scope {
+        Ok(FailbackScope {
             topics: TopicSelector {
                 literals: selected_topics.iter().cloned().collect(),
                 patterns: stopped_patterns,
@@ -276,7 +277,9 @@ impl Scope {
                 .collect(),
             new_topics,
             has_begun: returning.iter().any(|row| row.backfill.is_some()),
-            route: forwarding.or(turns_port.then_some(Route::BootstrapPort)).unwrap_or_default(),
+            route: forwarding
+                .or(turns_port.then_some(ClientRoute::BootstrapPort))
+                .unwrap_or_default(),
             postponed_topics: postponed.into_iter().collect(),
             left_behind: staying.into_iter().collect(),
             blocked_topics: blocked.into_iter().collect(),
@@ -298,7 +301,7 @@ impl Scope {
     /// Whether all topics are back or given up, but the port, the patterns or the exclusions still
     /// have to be changed.
     pub(super) fn has_only_settings_left(&self) -> bool {
-        let has_changes = self.route == Route::BootstrapPort
+        let has_changes = self.route == ClientRoute::BootstrapPort
             || !self.topics.patterns.is_empty()
             || !self.newly_excluded.is_empty();
         has_changes && self.topics.literals.is_empty()
@@ -412,10 +415,10 @@ fn topics_where(rows: &[PartitionRow], test: impl Fn(&PartitionRow) -> bool) -> 
     rows.iter().filter(|row| test(row)).map(|row| row.topic.clone()).collect()
 }
 
-fn forwarding(settings: &StoredSettings) -> Option<Route> {
+fn forwarding(settings: &StoredSettings) -> Option<ClientRoute> {
     let with_transactions = !settings.list(config::standby::TRANSACTIONAL_IDS).is_empty();
     config::standby::forwards_writes(&settings.readable())
-        .then_some(Route::Forwarded { with_transactions })
+        .then_some(ClientRoute::Forwarded { with_transactions })
 }
 
 /// Whether the mirror of these rows has a bootstrap port that sends clients to the standby.
@@ -474,7 +477,7 @@ mod tests {
         }
     }
 
-    fn scope(standby: Standby, topics: &str, left_behind: &str) -> Scope {
+    fn scope(standby: Standby, topics: &str, left_behind: &str) -> FailbackScope {
         let options = Options {
             mirror: "main".to_owned(),
             goal: Goal::Mirroring,
@@ -492,7 +495,7 @@ mod tests {
             rate_mb: None,
             drain: Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },
         };
-        Scope::of(standby, &options).unwrap()
+        FailbackScope::of(standby, &options).unwrap()
     }
 
     #[test]
@@ -513,7 +516,7 @@ mod tests {
         ] {
             let mut standby = standby();
             standby.new_topics.returning.insert("new".to_owned(), false);
-            standby.forwarding = Some(Route::Forwarded { with_transactions });
+            standby.forwarding = Some(ClientRoute::Forwarded { with_transactions });
             let error = serde_json::json!(scope(standby, topics, left_behind).selection_error);
             assert_eq!(error["code"].as_str(), code, "{topics} without {left_behind}");
         }

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 
 use operations::admin::MirrorAdmin;
 
-use crate::requests::staging::{RENEWAL_INTERVAL, Staging, is_fenced};
+use crate::requests::staging::{RENEWAL_INTERVAL, RunStaging, is_fenced};
 
 /// The id in the requests of a run that has no staging topics yet.
 const ANY_RUN: i64 = -1;
@@ -50,7 +50,7 @@ impl<'a> StagingLease<'a> {
 
     /// A client for the staging topics. Before the phase Staging, it can send only the requests
     /// that need no run id.
-    pub fn client(&self) -> Staging<'a> {
-        Staging::new(self.admin, self.mirror, self.run_id.get().unwrap_or(ANY_RUN))
+    pub fn client(&self) -> RunStaging<'a> {
+        RunStaging::new(self.admin, self.mirror, self.run_id.get().unwrap_or(ANY_RUN))
     }
 }

@@ -4,23 +4,23 @@ use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use operations::request::TopicRequest;
 
 use super::blocker::Blocker;
-use super::error::{Error, Failure, refuse_if_any};
-use super::operator::{Event, Operator};
+use super::error::{Error, RunFailure, refuse_if_any};
+use super::operator::{FailbackEvent, Operator};
 use super::options::Goal;
-use super::run::{Run, RunResult};
+use super::run::{FailbackRun, RunResult};
 use crate::backfill;
 use crate::requests::staging::is_fenced;
 
 /// Fails if the start would fail or lose records, so that no application is stopped in vain.
 pub(super) async fn check<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     lost_topics: &[String],
 ) -> RunResult<O, Vec<TopicPreview>> {
-    let Run { scope, options, .. } = run;
+    let FailbackRun { scope, options, .. } = run;
     let previews = match Box::pin(preview(run, lost_topics)).await {
         // The backfill needs only the operator's own connection to the source.
         Err(failure) if options.goal == Goal::Copied => {
-            run.show(Event::CannotResumeYet(Box::new(failure)));
+            run.show(FailbackEvent::CannotResumeYet(Box::new(failure)));
             Vec::new()
         }
         previews => previews?,
@@ -34,13 +34,16 @@ pub(super) async fn check<O: Operator>(
 }
 
 /// Leaves out the topics whose logs the source no longer has.
-async fn preview<O>(run: &Run<'_, O>, lost: &[String]) -> Result<Vec<TopicPreview>, Failure> {
+async fn preview<O>(
+    run: &FailbackRun<'_, O>,
+    lost: &[String],
+) -> Result<Vec<TopicPreview>, RunFailure> {
     let previews = run.admin.preview_start(&run.scope.start_request(&run.options.mirror)).await;
-    let mut previews = previews.map_err(Failure::of_preview)?;
+    let mut previews = previews.map_err(RunFailure::of_preview)?;
     let gone = [lost, &run.scope.deleted_topics].concat();
     previews.retain(|preview| !gone.contains(&preview.outcome.topic));
     let failed = run.scope.unstartable_topics(&previews);
-    if failed.is_empty() { Ok(previews) } else { Err(Failure::CannotMirror(failed)) }
+    if failed.is_empty() { Ok(previews) } else { Err(RunFailure::CannotMirror(failed)) }
 }
 
 /// Starts the topics. Fails if somebody has failed over again since this run has begun.

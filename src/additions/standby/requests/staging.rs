@@ -19,7 +19,7 @@ use protocol::messages::{
     StageMirrorTopicsResponse, SwapMirrorTopicsRequest, SwapMirrorTopicsResponse,
 };
 
-/// How often a run calls [`Staging::renew`].
+/// How often a run calls [`RunStaging::renew`].
 pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Enough for the election of a new leader.
@@ -28,7 +28,7 @@ const SYNC_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The staging topics of one run of a failback.
 #[derive(Clone, Copy)]
-pub struct Staging<'a> {
+pub struct RunStaging<'a> {
     admin: &'a MirrorAdmin,
     mirror: &'a str,
     run_id: i64,
@@ -47,9 +47,9 @@ pub fn is_fenced(error: &Error) -> bool {
     error.code() == Some(ErrorCode::InvalidUpdateVersion)
 }
 
-impl<'a> Staging<'a> {
-    pub fn new(admin: &'a MirrorAdmin, mirror: &'a str, run_id: i64) -> Staging<'a> {
-        Staging { admin, mirror, run_id }
+impl<'a> RunStaging<'a> {
+    pub fn new(admin: &'a MirrorAdmin, mirror: &'a str, run_id: i64) -> RunStaging<'a> {
+        RunStaging { admin, mirror, run_id }
     }
 
     /// Gives each topic an unsealed staging topic, and drops the mirror's others. One that exists

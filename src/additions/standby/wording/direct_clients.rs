@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mirror::patterns::is_literal;
 use operations::stop::activity::{Activity, PartitionActivity};
 
-use super::remedy::{Command, exclude, exclude_running_topics, is_usable};
+use super::remedy::{RemedyCommand, exclude, exclude_running_topics, is_usable};
 use crate::settings::{GROUPS_EXCLUDE, StoredSettings};
 
 /// Follows the names of topics that are written to on Kafka after a failover.
@@ -21,7 +21,11 @@ pub const EXCLUDE_TOOLS: &str = "If only Kafka's own tools are left, and your ap
     need those topics or groups, exclude them.";
 
 /// The commands that exclude the topics and groups whose clients a switchover is waiting for.
-pub fn exclusions(mirror: &str, settings: &StoredSettings, active: &[Activity]) -> Vec<Command> {
+pub fn exclusions(
+    mirror: &str,
+    settings: &StoredSettings,
+    active: &[Activity],
+) -> Vec<RemedyCommand> {
     use PartitionActivity::{Written, WrittenDirectly};
     let mut topics = BTreeSet::new();
     let mut groups = BTreeSet::new();

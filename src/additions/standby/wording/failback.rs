@@ -8,9 +8,9 @@ pub mod plan;
 use client::text::plural;
 use wording::text::some_of;
 
-use crate::backfill::{Discards, Report};
+use crate::backfill::{BackfillReport, Discards};
 use crate::codes::{FailbackDetail, FailbackNote};
-use crate::failback::scope::Route;
+use crate::failback::scope::ClientRoute;
 
 /// Explains the table of changed offsets.
 pub const MAPPING_ADVICE: &str = "The failback has converted the offsets of consumer groups. If \
@@ -40,18 +40,18 @@ pub fn is_detail(note: &FailbackNote) -> bool {
 pub const UNUSED: &str = "Nobody has used the standby since the failover.";
 
 /// Says where to start the applications. The arguments are the two clusters' addresses.
-pub fn start_applications(route: Route, standby: &str, kafka: &str) -> String {
+pub fn start_applications(route: ClientRoute, standby: &str, kafka: &str) -> String {
     match route {
-        Route::Direct => format!("Start your applications on Kafka, at {kafka}."),
-        Route::BootstrapPort => {
+        ClientRoute::Direct => format!("Start your applications on Kafka, at {kafka}."),
+        ClientRoute::BootstrapPort => {
             "Start your applications. Clients that connect to the standby's bootstrap port are \
              sent to Kafka again."
                 .to_owned()
         }
-        Route::Forwarded { with_transactions: true } => {
+        ClientRoute::Forwarded { with_transactions: true } => {
             format!("Start your applications on the standby, at {standby}.")
         }
-        Route::Forwarded { with_transactions: false } => format!(
+        ClientRoute::Forwarded { with_transactions: false } => format!(
             "Start your applications on the standby, at {standby}. Applications that use \
              transactions must connect directly to Kafka instead."
         ),
@@ -59,7 +59,7 @@ pub fn start_applications(route: Route, standby: &str, kafka: &str) -> String {
 }
 
 /// What to do about the applications whose local state refers to offsets that change.
-pub fn state_advice(report: &Report) -> Vec<String> {
+pub fn state_advice(report: &BackfillReport) -> Vec<String> {
     let mapping = report.mapping();
     super::applications::after_shift(mapping.iter().map(|(partition, _)| partition.topic.as_str()))
 }
@@ -97,8 +97,8 @@ pub fn discard_lines(discards: &Discards) -> Vec<String> {
 }
 
 /// What to do with the saved records that only Kafka has.
-pub fn export_advice(route: Route) -> &'static str {
-    if matches!(route, Route::Forwarded { .. }) {
+pub fn export_advice(route: ClientRoute) -> &'static str {
+    if matches!(route, ClientRoute::Forwarded { .. }) {
         "Resend a saved record only if its producer wrote directly to Kafka, or did not use \
          acks=all. The other producers have already resent theirs, or reported an error. \
          Resend nothing for groups that have kept Kafka's offsets, because they skip no record."

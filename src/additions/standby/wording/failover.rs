@@ -5,7 +5,7 @@ use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::{Clusters, List, Problem};
 use operations::count::Count;
 use operations::description::BootstrapPort;
-use operations::stop::report::Report;
+use operations::stop::report::StopSummary;
 use wording::line::{Line, lay_out};
 use wording::text::partition_list;
 use wording::timestamp::utc;
@@ -106,7 +106,12 @@ pub fn question(standby: &Standby, servers: &str, clusters: Clusters) -> String 
 }
 
 /// Where the applications go once the destination has taken over.
-pub fn next_step(standby: &Standby, report: &Report, servers: &str, clusters: Clusters) -> String {
+pub fn next_step(
+    standby: &Standby,
+    report: &StopSummary,
+    servers: &str,
+    clusters: Clusters,
+) -> String {
     let Clusters { source, destination } = clusters;
     let leads_to_destination =
         |port: &BootstrapPort| port.leads_to == BootstrapTarget::Destination;
@@ -137,7 +142,7 @@ pub fn next_step(standby: &Standby, report: &Report, servers: &str, clusters: Cl
 
 /// The first few warnings about topics with the selected problem.
 fn topic_warnings(
-    report: &Report,
+    report: &StopSummary,
     is_selected: fn(&Problem) -> bool,
     clusters: Clusters,
 ) -> Vec<Line> {
@@ -155,7 +160,7 @@ fn topic_warnings(
 }
 
 /// What some applications need before they start, if records may have been lost.
-pub fn precautions(standby: &Standby, report: &Report, clusters: Clusters) -> Vec<Line> {
+pub fn precautions(standby: &Standby, report: &StopSummary, clusters: Clusters) -> Vec<Line> {
     let mut lines =
         topic_warnings(report, |problem| matches!(problem, Problem::CopyDamaged { .. }), clusters);
     if report.is_complete() {
@@ -181,12 +186,12 @@ pub fn precautions(standby: &Standby, report: &Report, clusters: Clusters) -> Ve
 }
 
 /// Three lines on what the destination lacks: records, progress of groups, and transactions.
-fn losses(report: &Report, clusters: Clusters) -> [Line; 3] {
+fn losses(report: &StopSummary, clusters: Clusters) -> [Line; 3] {
     [lost_records(report, clusters), lost_progress(report), lost_transactions(report, clusters)]
         .map(Line::Item)
 }
 
-fn lost_records(report: &Report, clusters: Clusters) -> String {
+fn lost_records(report: &StopSummary, clusters: Clusters) -> String {
     let Clusters { source, destination } = clusters;
     let rows: Vec<_> = report.description.rows.iter().collect();
     let uncopied: Count = report.losses.iter().map(|loss| loss.uncopied).sum();
@@ -225,7 +230,7 @@ fn lost_records(report: &Report, clusters: Clusters) -> String {
     }
 }
 
-fn lost_progress(report: &Report) -> String {
+fn lost_progress(report: &StopSummary) -> String {
     let rows = &report.description.rows;
     let copy_times = rows.iter().filter_map(|row| row.topic_status.offsets_copy.time_ms());
     match copy_times.min() {
@@ -239,7 +244,7 @@ fn lost_progress(report: &Report) -> String {
     }
 }
 
-fn lost_transactions(report: &Report, clusters: Clusters) -> String {
+fn lost_transactions(report: &StopSummary, clusters: Clusters) -> String {
     let rows = &report.description.rows;
     let destination = clusters.destination;
     match report.losses.iter().map(|loss| loss.aborted).sum() {
@@ -261,7 +266,7 @@ fn lost_transactions(report: &Report, clusters: Clusters) -> String {
 }
 
 /// The first few warnings, and the number of the others.
-fn warnings(report: &Report, clusters: Clusters) -> Vec<Line> {
+fn warnings(report: &StopSummary, clusters: Clusters) -> Vec<Line> {
     let destination = clusters.destination;
     let incomplete = report.description.rows.iter().filter(|row| row.destination.copy_incomplete);
     let incomplete: Vec<_> = incomplete.collect();

@@ -22,28 +22,28 @@ const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
 
 /// One of the two clusters of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub enum MirrorSide {
     Source,
     Standby,
 }
 
 /// A command, and the cluster on which it must run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Command {
-    pub cluster: Side,
+pub struct RemedyCommand {
+    pub cluster: MirrorSide,
     /// The tool and its arguments, unquoted and without options for the connection.
     pub words: Vec<String>,
 }
 
-impl Command {
+impl RemedyCommand {
     /// `start` is split at its spaces, so it must not contain names.
-    pub fn new(cluster: Side, start: &str) -> Command {
-        Command { cluster, words: start.split(' ').map(str::to_owned).collect() }
+    pub fn new(cluster: MirrorSide, start: &str) -> RemedyCommand {
+        RemedyCommand { cluster, words: start.split(' ').map(str::to_owned).collect() }
     }
 
     /// Adds an option with its value.
     #[must_use]
-    pub fn with(mut self, option: &str, value: &str) -> Command {
+    pub fn with(mut self, option: &str, value: &str) -> RemedyCommand {
         // As a word of its own, such a value would be taken for an option.
         if value.starts_with('-') {
             self.words.push(format!("{option}={value}"));
@@ -56,7 +56,7 @@ impl Command {
 
 /// The commands that resolve a finding, in the order in which they must run. There are none if it
 /// has no remedy, or if the caller may not see the names that they would need.
-pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
+pub fn commands(mirror: &str, finding: &Finding) -> Vec<RemedyCommand> {
     let Some(remedy) = finding.remedy else { return Vec::new() };
     let names: Vec<_> = usable_items(finding).filter_map(Item::name).collect();
     let topics: Vec<_> = names.iter().copied().filter(|name| is_literal(name)).collect();
@@ -86,13 +86,13 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
         Remedy::ResumeTopics => on_affected_topics("--resume"),
         Remedy::RecoverTopics => on_affected_topics("--recover"),
         Remedy::StartTopics => on_topics("--start"),
-        Remedy::FailBack => vec![Command::new(Side::Standby, "standby failback")],
+        Remedy::FailBack => vec![RemedyCommand::new(MirrorSide::Standby, "standby failback")],
         Remedy::ExcludeTopics => exclude(mirror, EXCLUDE, argument, &topics),
         Remedy::ExcludeGroups => exclude(mirror, GROUPS_EXCLUDE, argument, &names),
         Remedy::ExcludeRunningTopics => exclude_running_topics(argument, &topics),
         // Without a list, a restore takes all that the source has lost.
         Remedy::RestoreTopics if finding.problem == Problem::SourceLostTopics => {
-            vec![Command::new(Side::Standby, "standby restore")]
+            vec![RemedyCommand::new(MirrorSide::Standby, "standby restore")]
         }
         Remedy::RestoreTopics => on_lost_topics("standby restore", finding).into_iter().collect(),
         Remedy::AlterTopics => one_for_each(finding, alter_topic),
@@ -129,7 +129,7 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<Command> {
 /// The command that gives up what the [`commands`] would restore. It is not offered for a whole
 /// cluster's topics, which nobody should be able to delete by pasting the wrong line.
 #[expect(clippy::wildcard_enum_match_arm, reason = "only losses can be accepted")]
-pub fn drop_command(finding: &Finding) -> Option<Command> {
+pub fn drop_command(finding: &Finding) -> Option<RemedyCommand> {
     let is_offered = match finding.problem {
         Problem::SourceLostTopics => finding.count == 1,
         Problem::SourceLostTail | Problem::TopicsDeleted | Problem::TopicsRecreated => true,
@@ -138,20 +138,22 @@ pub fn drop_command(finding: &Finding) -> Option<Command> {
     on_lost_topics("standby drop", finding).filter(|_| is_offered)
 }
 
-fn on_lost_topics(start: &str, finding: &Finding) -> Option<Command> {
+fn on_lost_topics(start: &str, finding: &Finding) -> Option<RemedyCommand> {
     let names = usable_items(finding).filter_map(Item::name).filter(|name| is_literal(name));
     let topics = names.collect::<Vec<_>>().join(",");
-    (!topics.is_empty()).then(|| Command::new(Side::Standby, start).with("--topics", &topics))
+    (!topics.is_empty())
+        .then(|| RemedyCommand::new(MirrorSide::Standby, start).with("--topics", &topics))
 }
 
 /// Other partitions may still get their records back by waiting.
-fn elect_uncleanly(item: &Item) -> Option<Command> {
+fn elect_uncleanly(item: &Item) -> Option<RemedyCommand> {
     let Item::Partition { topic, partition } = item else { return None };
-    let command = Command::new(Side::Standby, "kafka-leader-election --election-type unclean");
+    let command =
+        RemedyCommand::new(MirrorSide::Standby, "kafka-leader-election --election-type unclean");
     Some(command.with("--topic", topic).with("--partition", &partition.to_string()))
 }
 
-fn lower_coordinator_min_isr() -> Command {
+fn lower_coordinator_min_isr() -> RemedyCommand {
     alter("topics", "__transaction_state", "min.insync.replicas=1")
 }
 
@@ -203,28 +205,31 @@ fn usable_items(finding: &Finding) -> impl Iterator<Item = &Item> {
     finding.items.iter().filter(|item| item.name().is_some_and(is_usable))
 }
 
-fn one_for_each(finding: &Finding, command: fn(&Item) -> Option<Command>) -> Vec<Command> {
+fn one_for_each(
+    finding: &Finding,
+    command: fn(&Item) -> Option<RemedyCommand>,
+) -> Vec<RemedyCommand> {
     usable_items(finding).filter_map(command).take(COMMANDS_MAX).collect()
 }
 
-fn change_topics(mirror: &str, action: &str, topics: &[&str]) -> Vec<Command> {
+fn change_topics(mirror: &str, action: &str, topics: &[&str]) -> Vec<RemedyCommand> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let command = Command::new(Side::Standby, &format!("kafka-mirrors {action}"));
+    let command = RemedyCommand::new(MirrorSide::Standby, &format!("kafka-mirrors {action}"));
     vec![command.with("--mirror", mirror).with("--topics", &topics.join(","))]
 }
 
-fn alter(entity_type: &str, name: &str, settings: &str) -> Command {
-    Command::new(Side::Standby, "kafka-configs --alter")
+fn alter(entity_type: &str, name: &str, settings: &str) -> RemedyCommand {
+    RemedyCommand::new(MirrorSide::Standby, "kafka-configs --alter")
         .with("--entity-type", entity_type)
         .with("--entity-name", name)
         .with("--add-config", settings)
 }
 
 /// A command that lacks only the resources on which the operations are allowed.
-pub fn grant(principal: Option<&str>, operations: &[&str]) -> Command {
-    let command = Command::new(Side::Source, "kafka-acls --add").with(
+pub fn grant(principal: Option<&str>, operations: &[&str]) -> RemedyCommand {
+    let command = RemedyCommand::new(MirrorSide::Source, "kafka-acls --add").with(
         "--allow-principal",
         principal.filter(|principal| is_usable(principal)).unwrap_or(UNKNOWN_PRINCIPAL),
     );
@@ -239,26 +244,31 @@ fn exclusions(excluded: Option<&str>, names: &[&str]) -> Option<String> {
 }
 
 /// The command that adds names to the mirror's setting `key`, whose value is `excluded` so far.
-pub fn exclude(mirror: &str, key: &str, excluded: Option<&str>, names: &[&str]) -> Vec<Command> {
+pub fn exclude(
+    mirror: &str,
+    key: &str,
+    excluded: Option<&str>,
+    names: &[&str],
+) -> Vec<RemedyCommand> {
     let setting = exclusions(excluded, names).map(|list| format!("{key}=[{list}]"));
     setting.map(|setting| alter("mirrors", mirror, &setting)).into_iter().collect()
 }
 
 /// The command that takes topics out of a mirror, and keeps what is `excluded` already.
-pub fn exclude_running_topics(excluded: Option<&str>, topics: &[&str]) -> Vec<Command> {
+pub fn exclude_running_topics(excluded: Option<&str>, topics: &[&str]) -> Vec<RemedyCommand> {
     let Some(list) = exclusions(excluded, topics) else { return Vec::new() };
     // The command adds this pattern by itself.
     let list = list.strip_prefix(&format!("{INTERNAL_TOPICS},")).unwrap_or(&list);
-    vec![Command::new(Side::Standby, "standby create").with("--exclude", list)]
+    vec![RemedyCommand::new(MirrorSide::Standby, "standby create").with("--exclude", list)]
 }
 
-fn create_user(item: &Item) -> Option<Command> {
+fn create_user(item: &Item) -> Option<RemedyCommand> {
     let Item::ScramUser { name, mechanism } = item else { return None };
     is_usable(mechanism)
         .then(|| alter("users", name, &format!("{mechanism}=[password={PASSWORD_PLACEHOLDER}]")))
 }
 
-fn alter_topic(item: &Item) -> Option<Command> {
+fn alter_topic(item: &Item) -> Option<RemedyCommand> {
     let Item::TopicSettings { topic, settings } = item else { return None };
     let is_complete = settings.items.len() == settings.count;
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-,".contains(letter);
@@ -297,7 +307,7 @@ mod tests {
         finding.items = items;
         finding.remedy = Some(remedy);
         finding.remedy_argument = argument.map(str::to_owned);
-        let line = |command: Command| {
+        let line = |command: RemedyCommand| {
             let words: Vec<_> = command.words.iter().map(|word| shell_word(word)).collect();
             format!("{:?}: {}", command.cluster, words.join(" "))
         };

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use standby::create::permissions::{MissingPermissions, Resource};
-use standby::wording::remedy::{Command, grant, is_usable};
+use standby::wording::remedy::{RemedyCommand, grant, is_usable};
 
-use crate::connection::{Connection, Kafka};
+use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::Dialog;
 use crate::paste::Paste;
 
@@ -17,7 +17,7 @@ brokers ACLs of their own. The new ACLs would otherwise lock them out.";
 /// The commands with their headings. It also adds the permissions to the result of `--json`.
 pub(super) fn lines(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     kafka: &Kafka,
     missing: &MissingPermissions,
 ) -> Vec<String> {
@@ -37,7 +37,7 @@ pub(super) fn lines(
 }
 
 /// Resources that need the same operations share a command.
-fn commands(principal: Option<&str>, missing: &MissingPermissions) -> Vec<Command> {
+fn commands(principal: Option<&str>, missing: &MissingPermissions) -> Vec<RemedyCommand> {
     let mut shared: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
     for (resource, operations) in &missing.operations {
         if !matches!(resource, Resource::Topic(name) | Resource::Group(name) if !is_usable(name)) {
@@ -54,7 +54,7 @@ fn commands(principal: Option<&str>, missing: &MissingPermissions) -> Vec<Comman
     commands.collect()
 }
 
-fn with_resource(mut command: Command, resource: &Resource) -> Command {
+fn with_resource(mut command: RemedyCommand, resource: &Resource) -> RemedyCommand {
     match resource {
         Resource::AllTopics => command.with("--topic", "*"),
         Resource::Topic(name) | Resource::TopicPrefix(name) => command.with("--topic", name),

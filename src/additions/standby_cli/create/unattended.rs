@@ -6,11 +6,11 @@ use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use operations::rows::PartitionRow;
 use standby::codes::StandbyNotice;
-use standby::create::{self, Error, Request};
+use standby::create::{self, CreateRequest, Error};
 use standby::settings::{EXCLUDE, StoredSettings};
 
 use super::{Arguments, apply, explain, request, show_missing_permissions, show_plan};
-use crate::connection::{Connection, Kafka};
+use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::{Dialog, DialogResult, Halt};
 use crate::endpoint::Endpoint;
 
@@ -18,10 +18,10 @@ use crate::endpoint::Endpoint;
 pub(super) async fn create(
     dialog: &Dialog,
     arguments: &Arguments,
-    connection: &Connection,
+    connection: &StandbyConnection,
     from: Endpoint,
 ) -> DialogResult {
-    let Connection { admin, mirror, .. } = connection;
+    let StandbyConnection { admin, mirror, .. } = connection;
     let mut stored = StoredSettings::default();
     if connection.listed.is_some() {
         stored = StoredSettings::of(admin, mirror).await?;
@@ -97,7 +97,7 @@ fn skip_outage(error: &anyhow::Error) -> Halt {
 /// Keeps the exclusions that match `topics` of the standby, such as those that a failback has left
 /// behind. Without them, the next failback would take those topics to Kafka.
 fn keep_exclusions(
-    request: &mut Request,
+    request: &mut CreateRequest,
     stored: &StoredSettings,
     topics: &[String],
 ) -> DialogResult {

@@ -1,19 +1,19 @@
 //! Refuses a change that would break the applications that write or commit through the standby.
 
 use standby::codes::StandbyNotice;
-use standby::create::Plan;
+use standby::create::CreatePlan;
 use standby::writers::Writers;
 use tools::progress::with_spinner;
 
 use super::Arguments;
-use crate::connection::Connection;
+use crate::connection::StandbyConnection;
 use crate::dialog::{Dialog, DialogResult, Halt};
 
 /// Returns the warnings about a change that may go ahead.
 pub(super) async fn check(
     dialog: &Dialog,
-    connection: &Connection,
-    plan: &Plan,
+    connection: &StandbyConnection,
+    plan: &CreatePlan,
     arguments: &Arguments,
 ) -> DialogResult<Vec<StandbyNotice>> {
     let ends_forwarding = plan.ends_forwarding();

@@ -7,25 +7,25 @@ use std::ops::{Range, RangeInclusive};
 use anyhow::{Context, Result, ensure};
 use client::admin::Admin;
 use client::admin::group::GroupListing;
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use mirror::problem::quote;
 
 use super::report::GroupResult;
 
 /// Committed offsets by group; for a share group, its start offsets.
-pub type GroupOffsets = BTreeMap<String, Offsets>;
+pub type OffsetsByGroup = BTreeMap<String, OffsetMap>;
 
 /// Reads every group's committed offsets in the partitions that `ends` lists.
-pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
+pub async fn read(admin: &Admin, ends: &OffsetMap) -> Result<OffsetsByGroup> {
     let listings = admin.groups().await?.into_iter().filter(GroupListing::has_offsets);
     let reads = listings.map(async |GroupListing { id, group_type, .. }| {
         let commits = admin.group(&id).of_type(&group_type).committed(false).await?;
         let wanted = commits.into_iter().filter(|(partition, _)| ends.contains_key(partition));
         let offsets = wanted.map(|(partition, commit)| (partition, commit.offset));
-        anyhow::Ok((id, offsets.collect::<Offsets>()))
+        anyhow::Ok((id, offsets.collect::<OffsetMap>()))
     });
-    let mut groups: GroupOffsets =
+    let mut groups: OffsetsByGroup =
         stream::iter(reads).buffer_unordered(net::IN_FLIGHT_MAX).try_collect().await?;
     groups.retain(|_, offsets| !offsets.is_empty());
     Ok(groups)
@@ -36,8 +36,8 @@ pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
 pub async fn compare(
     standby: &Admin,
     copy: &Admin,
-    before: &GroupOffsets,
-    ends: &Offsets,
+    before: &OffsetsByGroup,
+    ends: &OffsetMap,
 ) -> Result<Vec<GroupResult>> {
     let after = read(standby, ends).await?;
     let copied = read(copy, ends).await?;
@@ -47,7 +47,7 @@ pub async fn compare(
     for (group, offsets) in before {
         let mut result = GroupResult { group: group.clone(), ..GroupResult::default() };
         for (partition, &offset_before) in offsets {
-            let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
+            let find = |groups: &OffsetsByGroup| groups.get(group)?.get(partition).copied();
             let found = find(&copied).with_context(|| {
                 format!(
                     "Group {} has lost its offset in {partition} in the drill's copy.",

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
-use client::admin::offsets::Offsets;
+use client::admin::offsets::OffsetMap;
 use net::Client;
 use operations::admin::MirrorAdmin;
 use operations::verify::Verifier;
 use protocol::ids::TopicPartition;
 use tools::comparison::show_on;
-use tools::progress::Progress;
+use tools::progress::StepProgress;
 use wording::difference;
 
 /// Compares partitions with the source's, each below its end offset, and returns the number of
@@ -17,9 +17,9 @@ use wording::difference;
 pub async fn equal_offsets(
     admin: &MirrorAdmin,
     source: &Client,
-    ends: &Offsets,
+    ends: &OffsetMap,
     rate_mb: u32,
-    bar: &mut Progress,
+    bar: &mut StepProgress,
 ) -> Result<BTreeMap<TopicPartition, i64>> {
     let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(bar) };
     let mut equal = BTreeMap::new();

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use client::admin::configs::{self, Resource};
-use client::admin::offsets::{OffsetSpec, Offsets, by_topic};
+use client::admin::configs::{self, SettingsResource};
+use client::admin::offsets::{OffsetMap, OffsetSpec, by_topic};
 use client::admin::topics::new_topic;
 use client::text::plural;
 use client::topic::{self, Isolation, PartitionReader, Topic};
@@ -16,7 +16,7 @@ use indicatif::DecimalBytes;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use operations::selection::{Scope, select};
+use operations::selection::{PatternScope, select};
 use operations::standby::check::{self, Verdict};
 use operations::wait::{WaitOptions, WaitStatus};
 use operations::{catch_up, stop};
@@ -25,17 +25,17 @@ use protocol::ids::TopicPartition;
 use storage::disk::Disk;
 use tools::cluster::read_settings;
 use tools::now;
-use tools::progress::{LINE_PERIOD, Progress};
+use tools::progress::{LINE_PERIOD, StepProgress};
 use tools::properties::Properties;
 use tools::waiting::with_progress;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
 use super::Arguments;
-use super::groups::{self, GroupOffsets};
+use super::groups::{self, OffsetsByGroup};
 use super::records::equal_offsets;
 use super::report::{self, DrillStep, Report, TopicResult, span};
-use crate::connection::Connection;
+use crate::connection::StandbyConnection;
 
 /// The name of the temporary cluster's mirror, of our clients, and of the topic for test records.
 const NAME: &str = "heliograph-drill";
@@ -49,9 +49,9 @@ pub struct Rehearsal<'a> {
     topics: TopicSelector,
     /// The temporary cluster's last stable offsets before its failover. The failover changes
     /// nothing below these offsets.
-    ends: Offsets,
+    ends: OffsetMap,
     /// The standby's committed offsets at that time.
-    groups: GroupOffsets,
+    groups: OffsetsByGroup,
     report: Report,
 }
 
@@ -59,16 +59,16 @@ impl<'a> Rehearsal<'a> {
     /// Selects the topics, reads the standby's state, and creates the mirror. Copies nothing yet.
     pub async fn prepare(
         arguments: &'a Arguments,
-        connection: &Connection,
+        connection: &StandbyConnection,
         cluster: &'a Cluster,
     ) -> Result<Self> {
-        let Connection { mirror, servers, .. } = connection;
+        let StandbyConnection { mirror, servers, .. } = connection;
         let settings = read_settings(connection.command_config(), NAME)?;
         let standby = MirrorAdmin::new(settings.client(servers));
         let rows = standby.describe(Some(mirror)).await?;
         let mirrored: BTreeSet<_> = rows.iter().map(|row| &row.topic).collect();
         let selection =
-            select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
+            select(&TopicSelector::parse(&arguments.topics), PatternScope::NotStopped, &rows)?;
         fail_if_any(selection.failures.iter().flat_map(|failure| {
             wording::outcome::error_lines(failure, mirror, Clusters::STANDBY)
         }))?;
@@ -107,15 +107,15 @@ impl<'a> Rehearsal<'a> {
             standby,
             copy,
             topics: TopicSelector::names(names),
-            ends: Offsets::new(),
-            groups: GroupOffsets::new(),
+            ends: OffsetMap::new(),
+            groups: OffsetsByGroup::new(),
             report,
         };
         rehearsal.create_mirror(connection).await.context("cannot mirror the standby")?;
         Ok(rehearsal)
     }
 
-    async fn create_mirror(&self, connection: &Connection) -> Result<()> {
+    async fn create_mirror(&self, connection: &StandbyConnection) -> Result<()> {
         let mut settings = Properties::read(connection.command_config(), &[])?.into_map();
         let mut set = |key: &str, value: &str| settings.insert(key.to_owned(), value.to_owned());
         set("bootstrap.servers", &self.report.standby);
@@ -125,9 +125,9 @@ impl<'a> Rehearsal<'a> {
             set("mirror.replication.throttled.replicas", "*");
             let bytes = (u64::from(rate) * 1_000_000).to_string();
             let change = ("mirror.replication.throttled.rate".to_owned(), Some(bytes));
-            self.copy.admin.ensure_configs(&[(Resource::broker(1), vec![change])]).await?;
+            self.copy.admin.ensure_configs(&[(SettingsResource::broker(1), vec![change])]).await?;
         }
-        let mirror = Resource { kind: configs::MIRROR, name: connection.mirror.clone() };
+        let mirror = SettingsResource { kind: configs::MIRROR, name: connection.mirror.clone() };
         let stop_settings = self.standby.admin.settings(&mirror, &["mirror.pid.reset"]).await;
         settings.extend(stop_settings.unwrap_or_default());
         Ok(self.copy.create(NAME, &settings).await.map(drop)?)
@@ -283,7 +283,7 @@ impl<'a> Rehearsal<'a> {
     async fn compare_records(&mut self) -> Result<String> {
         let standby = self.standby.client();
         let rate = self.arguments.rate.unwrap_or(u32::MAX);
-        let progress = &mut Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
+        let progress = &mut StepProgress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
         let equal = equal_offsets(&self.copy, standby, &self.ends, rate, progress).await?;
         for (topic, counts) in by_topic(&equal) {
             let partitions = counts.len();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use config::schema::split_list;
-use standby::backfill::Cluster;
+use standby::backfill::BackfillCluster;
 use standby::failback::options::{AclChoice, Drain, Goal, Options};
 use wording::shell::shell_word;
 
@@ -152,8 +152,8 @@ impl CommonArguments {
             shifts_offsets: self.shifts_all_topics(),
             shifted_topics: split_list(self.shifted_topics().unwrap_or_default()),
             preferred_offsets: self.offsets.map(|choice| match choice {
-                Offsets::Kafka => Cluster::Source,
-                Offsets::Standby => Cluster::Standby,
+                Offsets::Kafka => BackfillCluster::Source,
+                Offsets::Standby => BackfillCluster::Standby,
             }),
             is_forced: self.force,
             rate_mb: self.rate,

@@ -2,21 +2,21 @@
 
 use mirror::problem::escape;
 use serde_json::Map;
-use standby::failback::Plan;
-use standby::failback::changes::{Change, Changes};
-use standby::failback::scope::Scope;
+use standby::failback::FailbackPlan;
+use standby::failback::changes::{Changes, StandbyDifference};
+use standby::failback::scope::FailbackScope;
 use tools::acls::binding::summary;
 use tools::configs::quotas;
 use tools::progress::with_spinner;
 
-use crate::connection::{Connection, Kafka};
+use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::Dialog;
 
 /// How many entries of each list are printed. `--json` has all of them.
 const SHOWN_MAX: usize = 10;
 
 /// Prints the differences of a Kafka that has lost data.
-pub fn show_planned(dialog: &Dialog, plan: &Plan) {
+pub fn show_planned(dialog: &Dialog, plan: &FailbackPlan) {
     let list = |key: &str, heading: &str, sentences: Vec<String>, shown_max: usize| {
         dialog.say_all((!sentences.is_empty()).then_some(heading));
         dialog.say_all(
@@ -31,8 +31,8 @@ pub fn show_planned(dialog: &Dialog, plan: &Plan) {
     if let Some(acls) =
         plan.access.as_ref().map(|access| &access.acls).filter(|acls| acls.needs_consent)
     {
-        let ours = acls.missing.iter().cloned().map(Change::AclOnlyOnStandby);
-        let theirs = acls.only_at_source.iter().cloned().map(Change::AclOnlyAtSource);
+        let ours = acls.missing.iter().cloned().map(StandbyDifference::AclOnlyOnStandby);
+        let theirs = acls.only_at_source.iter().cloned().map(StandbyDifference::AclOnlyAtSource);
         let heading =
             "These ACLs differ. Each may have been revoked on the cluster that lacks it:";
         // The operator must see every permission that they agree to.
@@ -48,17 +48,17 @@ pub fn show_planned(dialog: &Dialog, plan: &Plan) {
 /// Prints the other differences, and what could not be compared.
 pub async fn show(
     dialog: &Dialog,
-    connection: &Connection,
+    connection: &StandbyConnection,
     kafka: &Kafka,
-    scope: &Scope,
-    plan: &Plan,
+    scope: &FailbackScope,
+    plan: &FailbackPlan,
 ) {
     let mut topics = scope.selected_topics.clone();
     topics.retain(|topic| !plan.lost_topics.contains(topic));
-    let stays = |change: &&Change| {
+    let stays = |change: &&StandbyDifference| {
         !plan.access.as_ref().is_some_and(|access| change.is_covered_by(access))
     };
-    let Connection { admin, mirror, .. } = connection;
+    let StandbyConnection { admin, mirror, .. } = connection;
     let principal = kafka.principal();
     let finding = Changes::find(admin, mirror, &kafka.admin, principal.as_deref(), &topics);
     let Changes { users, acls, quotas, settings } =
@@ -94,15 +94,19 @@ pub async fn show(
     }
 }
 
-fn sentence(change: &Change) -> String {
+fn sentence(change: &StandbyDifference) -> String {
     match change {
-        Change::UserOnlyOnStandby(user) => format!("Only the standby has the user {user}."),
-        Change::AclOnlyOnStandby(acl) => format!("Only the standby has {}.", summary(acl)),
-        Change::AclOnlyAtSource(acl) => format!("Only Kafka has {}.", summary(acl)),
-        Change::Quotas { entity, quotas } => {
+        StandbyDifference::UserOnlyOnStandby(user) => {
+            format!("Only the standby has the user {user}.")
+        }
+        StandbyDifference::AclOnlyOnStandby(acl) => {
+            format!("Only the standby has {}.", summary(acl))
+        }
+        StandbyDifference::AclOnlyAtSource(acl) => format!("Only Kafka has {}.", summary(acl)),
+        StandbyDifference::Quotas { entity, quotas } => {
             format!("{} on the standby.", quotas::line(entity, quotas))
         }
-        Change::Setting { topic, key, on_standby, at_source } => format!(
+        StandbyDifference::Setting { topic, key, on_standby, at_source } => format!(
             "The topic {topic} has {key}={} on the standby, and {} on Kafka.",
             on_standby.as_deref().unwrap_or_default(),
             at_source.as_deref().unwrap_or("no value")

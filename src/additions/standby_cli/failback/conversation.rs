@@ -10,20 +10,20 @@ use client::text::plural;
 use mirror::problem::Clusters;
 use operations::export::file::ExportFile;
 use operations::export::sink::{Sink, SinkError};
-use operations::outcome::Outcome;
+use operations::outcome::TopicsOutcome;
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use serde_json::json;
-use standby::backfill::{Cluster, Discards, Report};
+use standby::backfill::{BackfillCluster, BackfillReport, Discards};
 use standby::codes::FailbackFailure;
 use standby::failback::blocker::Blocker;
 use standby::failback::conflicts::Conflict;
 use standby::failback::error::Error;
-use standby::failback::operator::{Event, Operator, Question};
+use standby::failback::operator::{FailbackEvent, Operator, Question};
 use standby::failback::options::{Goal, Options};
 use standby::failback::phases::Phase;
-use standby::failback::scope::{Route, Scope};
-use standby::failback::{Ending, Plan};
+use standby::failback::scope::{ClientRoute, FailbackScope};
+use standby::failback::{Ending, FailbackPlan};
 use standby::wording::failback::duration::backlog_lines;
 use standby::wording::failback::errors::blocker_text;
 use standby::wording::failback::{UNUSED, export_advice, losses, start_applications};
@@ -37,16 +37,16 @@ use wording::timestamp::utc;
 use super::halt::EndedRun;
 use super::report::Notes;
 use super::{CommonArguments, PhaseLine, changes, json, progress, tables};
-use crate::connection::{Connection, Kafka};
+use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::{Dialog, DialogResult, Halt};
 use crate::endpoint::Endpoint;
 use crate::memory::Remembered;
-use crate::status::{CHECK_TIMEOUT, Status};
+use crate::status::{CHECK_TIMEOUT, StandbyStatus};
 
 /// The operator's side of one run. What it remembers of the events only chooses words.
 pub struct Conversation<'a> {
     dialog: &'a Dialog,
-    connection: &'a Connection,
+    connection: &'a StandbyConnection,
     arguments: &'a CommonArguments,
     options: &'a Options,
     /// The arguments that repeat the run.
@@ -63,9 +63,9 @@ pub struct Conversation<'a> {
     /// The complete files with records that only the standby has.
     discard_files: RefCell<Vec<String>>,
     notes: Notes<'a>,
-    progress: RefCell<progress::View>,
+    progress: RefCell<progress::FailbackView>,
     phase: Cell<Phase>,
-    route: Cell<Route>,
+    route: Cell<ClientRoute>,
     /// This run's topics, if other topics are in use on Kafka.
     own_topics: OnceCell<Vec<String>>,
     continues_earlier_run: Cell<bool>,
@@ -103,10 +103,10 @@ impl Operator for Conversation<'_> {
         self.dialog.is_interactive() && self.dialog.confirm(&text).await.is_ok()
     }
 
-    fn open_sink(&self, cluster: Cluster) -> Result<Box<dyn Sink>, SinkError> {
+    fn open_sink(&self, cluster: BackfillCluster) -> Result<Box<dyn Sink>, SinkError> {
         match cluster {
-            Cluster::Source => ExportFile::create_or_confirm(&self.export_path),
-            Cluster::Standby => ExportFile::create(&self.discard_path()),
+            BackfillCluster::Source => ExportFile::create_or_confirm(&self.export_path),
+            BackfillCluster::Standby => ExportFile::create(&self.discard_path()),
         }
     }
 
@@ -114,14 +114,14 @@ impl Operator for Conversation<'_> {
         self.dialog.cancellable(with_progress("Copying", Duration::MAX))
     }
 
-    fn show(&self, event: Event<'_>) {
-        if !matches!(event, Event::BackfillProgress(_)) {
+    fn show(&self, event: FailbackEvent<'_>) {
+        if !matches!(event, FailbackEvent::BackfillProgress(_)) {
             self.progress.borrow_mut().hide_spinner();
         }
         match event {
-            Event::Found(scope) => self.show_scope(scope),
-            Event::Entered(phase) => self.show_phase(phase),
-            Event::NothingToDo => {
+            FailbackEvent::Found(scope) => self.show_scope(scope),
+            FailbackEvent::Entered(phase) => self.show_phase(phase),
+            FailbackEvent::NothingToDo => {
                 self.has_nothing_to_do.set(true);
                 self.continues_earlier_run.set(false);
                 self.dialog.say(if self.options.is_restore {
@@ -130,40 +130,42 @@ impl Operator for Conversation<'_> {
                     "No topic has failed over, so there is nothing to fail back."
                 });
             }
-            Event::Previewed(preview) => json::set_preview(self.dialog, preview),
-            Event::AddressChanged(address) => self.show_address(address),
-            Event::BackfillProgress(event) => self.progress.borrow_mut().show(event, self.dialog),
-            Event::Exported { records } => self.show_export(records),
-            Event::BacklogGrowing { last_pass, slowed_by_fillers } => {
+            FailbackEvent::Previewed(preview) => json::set_preview(self.dialog, preview),
+            FailbackEvent::AddressChanged(address) => self.show_address(address),
+            FailbackEvent::BackfillProgress(event) => {
+                self.progress.borrow_mut().show(event, self.dialog)
+            }
+            FailbackEvent::Exported { records } => self.show_export(records),
+            FailbackEvent::BacklogGrowing { last_pass, slowed_by_fillers } => {
                 self.dialog.say_all(backlog_lines(last_pass, slowed_by_fillers, self.options));
             }
-            Event::GroupsMoved(report) => self.show_backfill(report),
-            Event::BackfillFailed(report) => json::set_result(self.dialog, report),
-            Event::TopicsRemain([]) => {}
-            Event::TopicsRemain(topics) => self.dialog.say(&format!(
+            FailbackEvent::GroupsMoved(report) => self.show_backfill(report),
+            FailbackEvent::BackfillFailed(report) => json::set_result(self.dialog, report),
+            FailbackEvent::TopicsRemain([]) => {}
+            FailbackEvent::TopicsRemain(topics) => self.dialog.say(&format!(
                 "These topics are not mirrored, and stay on the standby: {}.",
                 some_of(topics)
             )),
-            Event::DiscardsSaved { records } => self.show_discards(records),
-            Event::SwapPostponed => self.dialog.say(
+            FailbackEvent::DiscardsSaved { records } => self.show_discards(records),
+            FailbackEvent::SwapPostponed => self.dialog.say(
                 "Records or offsets have changed meanwhile, so step 3 is repeated. Its new result \
                  replaces the one above.",
             ),
-            Event::StandbyInUse => self.dialog.say(
+            FailbackEvent::StandbyInUse => self.dialog.say(
                 "An application has used the standby meanwhile, so its work must go to Kafka.",
             ),
-            Event::Following => self.dialog.say("The standby follows Kafka again."),
-            Event::Swapped => self.dialog.say("4/4  The standby follows Kafka again."),
-            Event::Resumed(outcome) => self.show_resumed(outcome),
-            Event::CannotResumeYet(failure) => {
+            FailbackEvent::Following => self.dialog.say("The standby follows Kafka again."),
+            FailbackEvent::Swapped => self.dialog.say("4/4  The standby follows Kafka again."),
+            FailbackEvent::Resumed(outcome) => self.show_resumed(outcome),
+            FailbackEvent::CannotResumeYet(failure) => {
                 self.dialog.say("This run goes on, but step 4 would fail now:");
                 self.dialog.say(&self.ended_run().failure_text(*failure));
             }
-            Event::CaughtUp { offset_errors } => {
+            FailbackEvent::CaughtUp { offset_errors } => {
                 self.dialog
                     .say_all(wording::wait::offset_warnings(offset_errors, Clusters::STANDBY));
             }
-            Event::ApplicationsMayStart => self.show_release(),
+            FailbackEvent::ApplicationsMayStart => self.show_release(),
         }
     }
 }
@@ -171,7 +173,7 @@ impl Operator for Conversation<'_> {
 impl<'a> Conversation<'a> {
     pub fn new(
         dialog: &'a Dialog,
-        connection: &'a Connection,
+        connection: &'a StandbyConnection,
         arguments: &'a CommonArguments,
         options: &'a Options,
         repetition: &'a str,
@@ -195,9 +197,9 @@ impl<'a> Conversation<'a> {
             ),
             time,
             discard_files: RefCell::default(),
-            progress: RefCell::new(progress::View::new()),
+            progress: RefCell::new(progress::FailbackView::new()),
             phase: Cell::new(Phase::Planning),
-            route: Cell::new(Route::Direct),
+            route: Cell::new(ClientRoute::Direct),
             own_topics: OnceCell::new(),
             continues_earlier_run: Cell::new(false),
             has_nothing_to_do: Cell::new(false),
@@ -228,7 +230,7 @@ impl<'a> Conversation<'a> {
     }
 
     async fn save_conflicts(&self, blockers: &[Blocker]) -> DialogResult {
-        let Connection { admin, mirror, .. } = self.connection;
+        let StandbyConnection { admin, mirror, .. } = self.connection;
         for conflict in blockers.iter().filter_map(Conflict::of) {
             let (key, path) = match conflict {
                 Conflict::NamesTaken(_) => ("exportFile", self.export_path.clone()),
@@ -288,7 +290,7 @@ impl<'a> Conversation<'a> {
         Ok(self.kafka.get_or_init(|| kafka))
     }
 
-    async fn confirm_plan(&self, scope: &Scope, plan: &Plan) -> DialogResult {
+    async fn confirm_plan(&self, scope: &FailbackScope, plan: &FailbackPlan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
         json::set_plan(dialog, plan, self.options);
@@ -317,7 +319,7 @@ impl<'a> Conversation<'a> {
         dialog.confirm(&format!("{action} to Kafka at {}?", kafka.servers)).await
     }
 
-    async fn confirm_follow(&self, scope: &Scope, plan: &Plan) -> DialogResult {
+    async fn confirm_follow(&self, scope: &FailbackScope, plan: &FailbackPlan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
         json::set_plan(dialog, plan, self.options);
@@ -351,7 +353,7 @@ impl<'a> Conversation<'a> {
         self.dialog.confirm(&question).await
     }
 
-    fn show_scope(&self, scope: &Scope) {
+    fn show_scope(&self, scope: &FailbackScope) {
         self.route.set(scope.route);
         self.continues_earlier_run.set(scope.has_begun);
         if scope.has_other_topics_at_source {
@@ -370,7 +372,7 @@ impl<'a> Conversation<'a> {
                 some_of(&scope.deleted_topics)
             ));
         }
-        if scope.postpones_port && scope.route == Route::Direct {
+        if scope.postpones_port && scope.route == ClientRoute::Direct {
             self.dialog.say(
                 "The bootstrap port leads to the standby until the last topics fail back. The \
                  applications of the selected topics must connect to Kafka directly.",
@@ -404,7 +406,7 @@ impl<'a> Conversation<'a> {
     /// The file of `--from` is never remembered, or `create` would store its login in the mirror.
     fn show_address(&self, address: &str) {
         self.new_address.get_or_init(|| address.to_owned());
-        let Connection { memory, mirror, .. } = self.connection;
+        let StandbyConnection { memory, mirror, .. } = self.connection;
         let remembered = memory.recall(mirror, "--from").ok().flatten();
         let Some(Remembered { from, on }) =
             remembered.filter(|remembered| self.connection.is_at(&remembered.on))
@@ -435,7 +437,7 @@ impl<'a> Conversation<'a> {
         }
     }
 
-    fn show_backfill(&self, report: &Report) {
+    fn show_backfill(&self, report: &BackfillReport) {
         json::set_result(self.dialog, report);
         let step = if self.options.goal == Goal::Copied { "2/4" } else { "3/4" };
         let noun = if self.continues_earlier_run.get() { "more record" } else { "record" };
@@ -456,7 +458,7 @@ impl<'a> Conversation<'a> {
         self.dialog.set("laterDiscardedFiles", files[1..].to_vec());
     }
 
-    fn show_resumed(&self, outcome: &Outcome) {
+    fn show_resumed(&self, outcome: &TopicsOutcome) {
         let mirror = &self.connection.mirror;
         self.dialog.say_all(wording::notes::lines(&outcome.notes, Mode::Real, Clusters::STANDBY));
         self.dialog.say_all(wording::outcome::failure_lines(outcome, mirror, Clusters::STANDBY));
@@ -491,8 +493,8 @@ impl<'a> Conversation<'a> {
                 // The mirror's source may have changed since the command began.
                 let mirrors = connection.admin.list().await?;
                 let listed = mirrors.into_iter().find(|row| row.mirror == connection.mirror);
-                let connection = &Connection { listed, ..connection.clone() };
-                Status::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
+                let connection = &StandbyConnection { listed, ..connection.clone() };
+                StandbyStatus::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
             }
             Ending::StillCatchingUp => dialog.say(&format!(
                 "The standby keeps copying. To follow its progress, run:\n{}",

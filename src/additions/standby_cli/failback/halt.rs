@@ -5,22 +5,22 @@ use std::path::PathBuf;
 use operations::admin::TopicOutcome;
 use serde_json::json;
 use standby::failback::blocker::Blocker;
-use standby::failback::error::{Error, Failure};
+use standby::failback::error::{Error, RunFailure};
 use standby::failback::options::Options;
 use standby::failback::phases::Phase;
 use standby::settings::exact_pattern;
 use standby::wording::failback::errors::{blocker_text, failure_text, grant, leave_behind};
-use standby::wording::remedy::{Command, Side};
+use standby::wording::remedy::{MirrorSide, RemedyCommand};
 use wording::shell::shell_word;
 
-use crate::connection::{Connection, Kafka};
+use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::{Dialog, Halt};
 use crate::paste::Paste;
 
 /// A run that has ended early.
 pub struct EndedRun<'a> {
     pub dialog: &'a Dialog,
-    pub connection: &'a Connection,
+    pub connection: &'a StandbyConnection,
     pub kafka: Option<&'a Kafka>,
     pub options: &'a Options,
     pub phase: Phase,
@@ -102,7 +102,7 @@ impl EndedRun<'_> {
     /// The command that makes these topics writable on the standby, or all topics.
     fn stop_command(&self, topics: Option<&[String]>) -> String {
         let Some(topics) = topics else { return self.connection.command("failover --force") };
-        let stop = Command::new(Side::Standby, "kafka-mirrors --stop")
+        let stop = RemedyCommand::new(MirrorSide::Standby, "kafka-mirrors --stop")
             .with("--mirror", &self.connection.mirror)
             .with("--topics", &topics.join(","));
         self.paste(&[stop]).join("\n")
@@ -154,14 +154,14 @@ impl EndedRun<'_> {
             Blocker::TopicKeepsLess { topic, key, expected, .. } => {
                 let value =
                     if expected.contains(',') { &format!("[{expected}]") } else { expected };
-                let alter = Command::new(Side::Source, "kafka-configs --alter")
+                let alter = RemedyCommand::new(MirrorSide::Source, "kafka-configs --alter")
                     .with("--entity-type", "topics")
                     .with("--entity-name", topic)
                     .with("--add-config", &format!("{key}={value}"));
                 self.paste(&[alter]).join("\n")
             }
             Blocker::MirrorCannotConnect { .. } => {
-                let alter = Command::new(Side::Standby, "kafka-configs --alter")
+                let alter = RemedyCommand::new(MirrorSide::Standby, "kafka-configs --alter")
                     .with("--entity-type", "mirrors")
                     .with("--entity-name", &self.connection.mirror)
                     .with("--add-config-file", "CHANGED.properties");
@@ -180,7 +180,8 @@ impl EndedRun<'_> {
     fn steps_for_taken_names(&self, topics: &[String]) -> String {
         let pattern =
             topics.iter().map(|topic| exact_pattern(topic)).collect::<Vec<_>>().join("|");
-        let delete = Command::new(Side::Source, "kafka-topics --delete").with("--topic", &pattern);
+        let delete = RemedyCommand::new(MirrorSide::Source, "kafka-topics --delete")
+            .with("--topic", &pattern);
         let alternative = if self.options.is_restore {
             format!("and delete the standby's copies, run:\n{}", self.drop_command(topics))
         } else {
@@ -211,10 +212,13 @@ impl EndedRun<'_> {
     }
 
     fn choices_for_uncopied_records(&self, topics: &[String]) -> String {
-        let discard = Command::new(Side::Standby, "kafka-mirrors --start --discard-local-records")
-            .with("--export", &self.discard_path.display().to_string())
-            .with("--mirror", &self.connection.mirror)
-            .with("--topics", &topics.join(","));
+        let discard = RemedyCommand::new(
+            MirrorSide::Standby,
+            "kafka-mirrors --start --discard-local-records",
+        )
+        .with("--export", &self.discard_path.display().to_string())
+        .with("--mirror", &self.connection.mirror)
+        .with("--topics", &topics.join(","));
         format!(
             "To take those records to Kafka, stop mirroring these topics, and then repeat the \
              failback.\n{}\n\
@@ -224,7 +228,7 @@ impl EndedRun<'_> {
         )
     }
 
-    fn paste(&self, commands: &[Command]) -> Vec<String> {
+    fn paste(&self, commands: &[RemedyCommand]) -> Vec<String> {
         let security = self.kafka.map(|kafka| &kafka.security);
         let is_kafka_secured =
             security.is_some_and(|security| security.has_login() || security.tls.is_some());
@@ -233,9 +237,9 @@ impl EndedRun<'_> {
     }
 
     /// Explains a failure.
-    pub fn failure_text(&self, failure: Failure) -> String {
+    pub fn failure_text(&self, failure: RunFailure) -> String {
         let problem = failure.problem(self.connection.kafka_servers());
-        let (Failure::CannotMirror(topics) | Failure::NotResumed(topics)) = failure else {
+        let (RunFailure::CannotMirror(topics) | RunFailure::NotResumed(topics)) = failure else {
             return failure_text(&problem, Vec::new());
         };
         // These details are the errors of a start, as `kafka-mirrors` prints them.

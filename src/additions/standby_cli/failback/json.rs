@@ -3,15 +3,15 @@
 use protocol::ids::TopicPartition;
 use serde_json::{Value, json};
 use standby::backfill::{
-    Cost, Group, MappedRange, OffsetConflict, PartitionReport, Report, Shift,
+    BackfillGroup, BackfillReport, Cost, MappedRange, OffsetConflict, PartitionReport, Shift,
 };
-use standby::failback::Plan;
+use standby::failback::FailbackPlan;
 use standby::failback::options::Options;
 
 use crate::dialog::Dialog;
 
 /// Sets the fields that describe the plan.
-pub fn set_preview(dialog: &Dialog, preview: &Report) {
+pub fn set_preview(dialog: &Dialog, preview: &BackfillReport) {
     dialog.set("recordsToCopy", preview.records());
     dialog.set("recordsOnlyOnKafka", preview.records_only_at_source());
     let conflicts = preview.offset_conflicts.iter().map(conflict_json);
@@ -20,7 +20,7 @@ pub fn set_preview(dialog: &Dialog, preview: &Report) {
 }
 
 /// Sets the fields that describe what Kafka has lost.
-pub fn set_plan(dialog: &Dialog, plan: &Plan, options: &Options) {
+pub fn set_plan(dialog: &Dialog, plan: &FailbackPlan, options: &Options) {
     dialog.set("standbyUnused", plan.is_standby_unused);
     dialog.set("lostTopics", plan.lost_topics.clone());
     dialog.set("shiftedTopics", plan.preview.shifted_topics());
@@ -40,14 +40,14 @@ pub fn set_plan(dialog: &Dialog, plan: &Plan, options: &Options) {
 }
 
 /// Sets the fields that describe the result, some of which replace those of the plan.
-pub fn set_result(dialog: &Dialog, report: &Report) {
+pub fn set_result(dialog: &Dialog, report: &BackfillReport) {
     dialog.set("recordsCopied", report.records());
     dialog.set("groupsMoved", report.groups_moved());
     dialog.set("recordsExported", report.records_exported);
     set_details(dialog, report);
 }
 
-fn set_details(dialog: &Dialog, report: &Report) {
+fn set_details(dialog: &Dialog, report: &BackfillReport) {
     let mut partitions = report.partitions.iter();
     dialog.set("readOnly", partitions.any(|partition| partition.phase.is_read_only()));
     dialog.set("partitions", report.partitions.iter().map(partition_json).collect::<Vec<_>>());
@@ -75,7 +75,7 @@ fn partition_json(partition: &PartitionReport) -> Value {
     })
 }
 
-fn group_json(group: &Group) -> Value {
+fn group_json(group: &BackfillGroup) -> Value {
     let offsets = group.commits.iter().map(|(id, commit)| {
         let placement = group.placements.get(id);
         let moved = group.moved.get(id);

@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use mirror::problem::{Clusters, escape};
-use standby::backfill::{self, Event, ProgressStep};
+use standby::backfill::{self, BackfillEvent, ProgressStep};
 use standby::codes::{Blocker, FailbackDetail};
 use standby::failback::phases::Phase;
 use standby::wording::failback::{drain_advice, short_list};
 use tools::layout::fit;
-use tools::progress::{Progress, Spinner};
+use tools::progress::{Spinner, StepProgress};
 use tools::terminal_width;
 
 use crate::dialog::Dialog;
@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 const NOTICE_PERIOD: Duration = Duration::from_secs(5);
 
 /// What is on the screen.
-pub struct View {
+pub struct FailbackView {
     spinner: Option<Spinner>,
     pass: Option<Pass>,
     /// The last list of what the drain waits for.
@@ -34,12 +34,12 @@ pub struct View {
 struct Pass {
     label: &'static str,
     began: Instant,
-    bar: Option<Progress>,
+    bar: Option<StepProgress>,
 }
 
-impl View {
-    pub fn new() -> View {
-        View {
+impl FailbackView {
+    pub fn new() -> FailbackView {
+        FailbackView {
             spinner: None,
             pass: None,
             waiting_for: Vec::new(),
@@ -72,34 +72,39 @@ impl View {
         self.spinner = None;
     }
 
-    pub fn show(&mut self, event: Event<'_>, dialog: &Dialog) {
+    pub fn show(&mut self, event: BackfillEvent<'_>, dialog: &Dialog) {
         match event {
-            Event::Began(step) => self.begin_step(step),
-            Event::Ended => self.end_step(),
-            Event::Progress(progress) => {
-                let backfill::Progress { offsets_done, offsets_total, bytes } = progress;
+            BackfillEvent::Began(step) => self.begin_step(step),
+            BackfillEvent::Ended => self.end_step(),
+            BackfillEvent::Progress(progress) => {
+                let backfill::PassProgress { offsets_done, offsets_total, bytes } = progress;
                 let megabytes = bytes / 1_000_000;
                 let line = format!("{offsets_done} of {offsets_total} offsets, {megabytes} MB");
                 self.show_progress(progress, &line);
             }
-            Event::Retrying { progress, partition, cause } => {
+            BackfillEvent::Retrying { progress, partition, cause } => {
                 let line = format!("retrying {partition}: {cause}");
                 self.show_progress(progress, &escape(&line));
             }
-            Event::WaitingForTransaction { partition, waited: Duration::ZERO } => {
+            BackfillEvent::WaitingForTransaction { partition, waited: Duration::ZERO } => {
                 self.hide_spinner();
                 let topic = partition.topic.to_string();
                 let open = Blocker::OpenTransaction { topic, partition: partition.partition.0 };
                 say(&format!("{open} Waiting for its end or its timeout."));
             }
-            Event::WaitingForTransaction { partition, waited } => say(&format!(
+            BackfillEvent::WaitingForTransaction { partition, waited } => say(&format!(
                 "Still waiting for a transaction in {partition}, after {} s. Kafka aborts the \
                  transaction when the producer's transaction.timeout.ms has passed. If the \
                  transaction stays open after that timeout, see `heliograph guide \
                  troubleshooting`.",
                 waited.as_secs()
             )),
-            Event::StagingBacklog { offsets_left, offsets_total, problem, transaction } => {
+            BackfillEvent::StagingBacklog {
+                offsets_left,
+                offsets_total,
+                problem,
+                transaction,
+            } => {
                 let offsets_done = offsets_total - offsets_left;
                 let line = match (problem, transaction) {
                     (None, Some((id, offset))) => {
@@ -113,15 +118,15 @@ impl View {
                         format!("{offsets_done} of {offsets_total} offsets from Kafka")
                     }
                 };
-                let progress = backfill::Progress { offsets_done, offsets_total, bytes: 0 };
+                let progress = backfill::PassProgress { offsets_done, offsets_total, bytes: 0 };
                 self.show_progress(progress, &line);
             }
-            Event::ReplicasLeftOut(partitions) => say(&format!(
+            BackfillEvent::ReplicasLeftOut(partitions) => say(&format!(
                 "Warning: some of the standby's replicas lack the new copy of {}. The failback \
                  goes on without them, so those partitions will have fewer replicas in sync.",
                 short_list(partitions)
             )),
-            Event::OffsetsNotLowered(groups) => {
+            BackfillEvent::OffsetsNotLowered(groups) => {
                 self.hide_spinner();
                 dialog.say(&format!(
                     "Warning: Kafka has lost records that these groups had read, and refuses to \
@@ -130,7 +135,7 @@ impl View {
                     short_list(groups)
                 ));
             }
-            Event::DrainWaiting(activities) => self.show_activities(activities),
+            BackfillEvent::DrainWaiting(activities) => self.show_activities(activities),
         }
     }
 
@@ -158,11 +163,11 @@ impl View {
         }
     }
 
-    fn show_progress(&mut self, progress: backfill::Progress, text: &str) {
+    fn show_progress(&mut self, progress: backfill::PassProgress, text: &str) {
         if let Some(pass) = &mut self.pass
             && pass.began.elapsed() >= SILENCE
         {
-            let new_bar = || Progress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"));
+            let new_bar = || StepProgress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"));
             let bar = pass.bar.get_or_insert_with(new_bar);
             bar.show(progress.offsets_done, progress.offsets_total, text);
         }

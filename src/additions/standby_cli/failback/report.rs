@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use standby::backfill::Report;
+use standby::backfill::BackfillReport;
 use standby::codes::FailbackNote;
 use standby::wording::failback::{is_detail, plan, state_advice};
 use tools::layout::fit;
@@ -27,7 +27,7 @@ impl<'a> Notes<'a> {
 
     /// Prints the notes that the plan does not have in other words. A dry run has no report, so it
     /// prints the details too.
-    pub fn show_planned(&self, preview: &Report, is_dry_run: bool) {
+    pub fn show_planned(&self, preview: &BackfillReport, is_dry_run: bool) {
         let mut notes = preview.notes();
         notes.retain(|note| !plan::covers(note) && (is_dry_run || !is_detail(note)));
         self.show_new(notes.iter().map(FailbackNote::to_string));
@@ -38,7 +38,7 @@ impl<'a> Notes<'a> {
     }
 
     /// Prints what is new since the plan, and saves the report if there is more to say.
-    pub fn show_result(&self, report: &Report) {
+    pub fn show_result(&self, report: &BackfillReport) {
         let notes = report.notes();
         let mapping = report.mapping();
         self.show_new(notes.iter().filter(|note| !is_detail(note)).map(FailbackNote::to_string));

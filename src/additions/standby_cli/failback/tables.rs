@@ -1,7 +1,7 @@
 //! The tables of a failback: what it copies of each topic, and which offsets change.
 
 use protocol::ids::TopicPartition;
-use standby::backfill::{MappedRange, PartitionReport, Report};
+use standby::backfill::{BackfillReport, MappedRange, PartitionReport};
 use standby::wording::failback::MAPPING_ADVICE;
 use tools::layout::{columns, fit};
 use tools::terminal_width;
@@ -12,7 +12,7 @@ const MAPPING_HEADER: [&str; 3] = ["PARTITION", "OFFSET-ON-STANDBY", "ON-KAFKA"]
 pub const REPORT_COLUMNS: usize = 80;
 
 /// A row for each topic.
-pub fn topics(report: &Report) -> String {
+pub fn topics(report: &BackfillReport) -> String {
     let topics = report.partitions.chunk_by(|previous, next| previous.id.topic == next.id.topic);
     columns(HEADER, &topics.map(topic_row).collect::<Vec<_>>(), &[0], terminal_width())
 }

@@ -35,7 +35,7 @@ pub const DEFAULT_SOURCE: i8 = 5;
 
 /// Something that has settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resource {
+pub struct SettingsResource {
     /// [`TOPIC`], [`BROKER`] and so on.
     pub kind: i8,
     /// Empty for the default of all brokers.
@@ -43,7 +43,7 @@ pub struct Resource {
 }
 
 /// A key and its new value; `None` removes the setting.
-pub type Change = (String, Option<String>);
+pub type SettingChange = (String, Option<String>);
 
 /// The value of a topic's setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,13 +56,13 @@ pub struct Setting {
     pub is_explicit: bool,
 }
 
-impl Resource {
-    pub fn topic(name: impl ToString) -> Resource {
-        Resource { kind: TOPIC, name: name.to_string() }
+impl SettingsResource {
+    pub fn topic(name: impl ToString) -> SettingsResource {
+        SettingsResource { kind: TOPIC, name: name.to_string() }
     }
 
-    pub fn broker(id: i32) -> Resource {
-        Resource { kind: BROKER, name: id.to_string() }
+    pub fn broker(id: i32) -> SettingsResource {
+        SettingsResource { kind: BROKER, name: id.to_string() }
     }
 
     /// Only a node itself knows its settings and log levels; any broker knows the rest.
@@ -90,7 +90,7 @@ impl Admin {
         if names.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let resources: Vec<Resource> = names.iter().map(Resource::topic).collect();
+        let resources: Vec<SettingsResource> = names.iter().map(SettingsResource::topic).collect();
         let request = describe_request(&resources, keys);
         let response: DescribeConfigsResponse = match broker {
             Some(broker) => self.call(broker, request).await?,
@@ -113,7 +113,7 @@ impl Admin {
     /// The values of some settings. Those that are unknown or null are left out.
     pub async fn settings(
         &self,
-        resource: &Resource,
+        resource: &SettingsResource,
         keys: &[&str],
     ) -> Result<BTreeMap<String, String>> {
         let request = describe_request(std::slice::from_ref(resource), Some(keys));
@@ -131,7 +131,7 @@ impl Admin {
     /// as a change, so that it sees the change.
     pub async fn describe_configs(
         &self,
-        resource: &Resource,
+        resource: &SettingsResource,
         keys: Option<&[&str]>,
     ) -> Result<Vec<DescribeConfigsResourceResult>> {
         let mut request = describe_request(std::slice::from_ref(resource), keys);
@@ -143,13 +143,13 @@ impl Admin {
     /// resource: either all of its changes apply, or none.
     pub async fn alter_configs(
         &self,
-        changes: &[(Resource, Vec<Change>)],
+        changes: &[(SettingsResource, Vec<SettingChange>)],
     ) -> Result<Vec<Result<()>>> {
         // The active controller changes any node's settings, even while that node is down.
         let is_controller = self.client.endpoint_type() == EndpointType::Controllers;
         let first = changes.first().map(|(resource, _)| resource);
         let node = first.filter(|resource| !is_controller || resource.kind == BROKER_LOGGER);
-        let node = node.and_then(Resource::node);
+        let node = node.and_then(SettingsResource::node);
         let response: IncrementalAlterConfigsResponse =
             self.call_node_or_once(node, alter_request(changes).into()).await?;
         let results = response.responses.iter();
@@ -162,7 +162,10 @@ impl Admin {
 
     /// Like [`Admin::alter_configs`], but repeats the changes until all are in force, and skips
     /// topics that have been deleted.
-    pub async fn ensure_configs(&self, changes: &[(Resource, Vec<Change>)]) -> Result<()> {
+    pub async fn ensure_configs(
+        &self,
+        changes: &[(SettingsResource, Vec<SettingChange>)],
+    ) -> Result<()> {
         let node = changes.first().and_then(|(resource, _)| resource.node());
         let attempt = || async {
             let response: IncrementalAlterConfigsResponse = match node {
@@ -190,13 +193,16 @@ impl Admin {
     }
 }
 
-fn describe_request(resources: &[Resource], keys: Option<&[&str]>) -> DescribeConfigsRequest {
+fn describe_request(
+    resources: &[SettingsResource],
+    keys: Option<&[&str]>,
+) -> DescribeConfigsRequest {
     let resources = resources.iter().map(|resource| (resource.kind, resource.name.as_str()));
     DescribeConfigsRequest::for_resources(resources, keys)
 }
 
 fn entries(
-    resource: &Resource,
+    resource: &SettingsResource,
     response: DescribeConfigsResponse,
 ) -> Result<Vec<DescribeConfigsResourceResult>> {
     let subject = resource.node().map_or(resource.name.clone(), |id| format!("broker {id}"));
@@ -205,8 +211,10 @@ fn entries(
     Ok(result.configs)
 }
 
-fn alter_request(changes: &[(Resource, Vec<Change>)]) -> IncrementalAlterConfigsRequest {
-    let config = |(name, value): &Change| AlterableConfig {
+fn alter_request(
+    changes: &[(SettingsResource, Vec<SettingChange>)],
+) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): &SettingChange| AlterableConfig {
         name: name.clone(),
         config_operation: if value.is_some() { SET } else { DELETE },
         value: value.clone(),

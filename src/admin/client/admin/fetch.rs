@@ -15,7 +15,7 @@ use protocol::record::Record;
 use super::Admin;
 use crate::{Error, Result, check};
 
-pub use net::Position;
+pub use net::ReadPosition;
 
 /// Fetches have connections of their own, because they wait for records.
 const FETCH_LANE: u16 = 1;
@@ -63,9 +63,9 @@ impl Admin {
     pub async fn fetch(
         &self,
         leader: i32,
-        positions: &[Position],
+        positions: &[ReadPosition],
         options: FetchOptions,
-    ) -> Result<Vec<(Position, Result<Fetched>)>> {
+    ) -> Result<Vec<(ReadPosition, Result<Fetched>)>> {
         let timeout = self.attempt_timeout() + options.wait;
         let call = self.client.call_on(leader, FETCH_LANE, request(positions, options), timeout);
         let response = FetchResponse::try_from(Box::pin(call).await?)?;
@@ -91,7 +91,7 @@ impl Admin {
 }
 
 /// Keeps the order of the positions, because a leader fills its response in that order.
-pub(crate) fn request(positions: &[Position], options: FetchOptions) -> FetchRequest {
+pub(crate) fn request(positions: &[ReadPosition], options: FetchOptions) -> FetchRequest {
     let runs = positions.chunk_by(|a, b| a.partition.topic == b.partition.topic);
     let topics = runs.map(|run| {
         let partitions = run.iter().map(|position| FetchPartition {
@@ -116,7 +116,11 @@ pub(crate) fn request(positions: &[Position], options: FetchOptions) -> FetchReq
     }
 }
 
-fn fetched(position: &Position, data: &PartitionData, isolation: Isolation) -> Result<Fetched> {
+fn fetched(
+    position: &ReadPosition,
+    data: &PartitionData,
+    isolation: Isolation,
+) -> Result<Fetched> {
     let partition = &position.partition;
     check(partition, data.error_code, None)?;
     let batches = whole_batches(data.records.clone().unwrap_or_default())
@@ -132,10 +136,10 @@ fn fetched(position: &Position, data: &PartitionData, isolation: Isolation) -> R
 
 /// Verifies and decompresses a fetched batch, and returns its records from the position on.
 pub fn records(
-    position: &Position,
+    position: &ReadPosition,
     batch: &RecordBatch,
 ) -> Result<impl Iterator<Item = Result<Record>> + use<>> {
-    let Position { partition, offset, .. } = position.clone();
+    let ReadPosition { partition, offset, .. } = position.clone();
     let records = batch.verify_crc().and_then(|()| batch.records());
     let records = records.map_err(|error| malformed(&partition, error))?;
     let wanted = records

@@ -57,7 +57,7 @@ impl GroupListing {
 
 /// A group, which need not exist. Clones share the known coordinator and topic names.
 #[derive(Clone, Debug)]
-pub struct Group {
+pub struct GroupClient {
     admin: Admin,
     id: String,
     is_share: bool,
@@ -77,9 +77,9 @@ impl Admin {
     }
 
     /// A handle for one group. Sends nothing yet.
-    pub fn group(&self, id: &str) -> Group {
+    pub fn group(&self, id: &str) -> GroupClient {
         let coordinator = Arc::new(AtomicI32::new(UNKNOWN));
-        Group {
+        GroupClient {
             admin: self.clone(),
             id: id.to_owned(),
             is_share: false,
@@ -139,11 +139,11 @@ impl Admin {
     }
 }
 
-impl Group {
+impl GroupClient {
     /// For the type `share`, its start offsets then stand for committed offsets.
     #[must_use]
-    pub fn of_type(self, group_type: &str) -> Group {
-        Group { is_share: group_type == "share", ..self }
+    pub fn of_type(self, group_type: &str) -> GroupClient {
+        GroupClient { is_share: group_type == "share", ..self }
     }
 
     /// Its `group.id`.

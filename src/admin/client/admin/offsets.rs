@@ -13,7 +13,7 @@ use super::leaders::Routes;
 use crate::{Result, check};
 
 /// An offset for each of some partitions.
-pub type Offsets = BTreeMap<TopicPartition, i64>;
+pub type OffsetMap = BTreeMap<TopicPartition, i64>;
 
 /// Which offset of a partition is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<Offsets> {
+    ) -> Result<OffsetMap> {
         self.retry(|| self.offsets_once(partitions, spec)).await
     }
 
@@ -44,7 +44,7 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<Offsets> {
+    ) -> Result<OffsetMap> {
         let topics = self.topics_once(&topic_names(partitions), false).await?;
         let routes = Routes::new(&topics, partitions);
         let mut queries = Vec::new();
@@ -60,9 +60,9 @@ impl Admin {
         leader: i32,
         partitions: &[&TopicPartition],
         spec: OffsetSpec,
-    ) -> Result<Offsets> {
+    ) -> Result<OffsetMap> {
         let response: ListOffsetsResponse = self.call(leader, request(partitions, spec)).await?;
-        let mut offsets = Offsets::new();
+        let mut offsets = OffsetMap::new();
         for (topic, result) in response.results() {
             let partition = TopicPartition::new(topic, result.partition_index);
             check(&partition, result.error_code, None)?;

@@ -21,8 +21,8 @@ use protocol::messages::{
 use tokio::time::Instant;
 
 use super::assignor::{Assignor, Subscriptions};
-use super::{DISCOVERY_INTERVAL, Member, millis, pause_after};
-use crate::admin::group::Group;
+use super::{ConsumerClient, DISCOVERY_INTERVAL, millis, pause_after};
+use crate::admin::group::GroupClient;
 use crate::admin::group::commits::Committer;
 use crate::admin::group::description::assigned;
 use crate::admin::offsets::by_topic;
@@ -37,16 +37,16 @@ const EMBEDDED_VERSION: i16 = 3;
 
 /// The client properties of this protocol.
 #[derive(Debug)]
-pub struct Settings {
+pub struct ClassicSettings {
     pub session_timeout: Duration,
     pub heartbeat_interval: Duration,
     pub assignors: Vec<Assignor>,
 }
 
 struct Session<'a> {
-    member: &'a Member,
-    group: &'a Group,
-    settings: &'a Settings,
+    member: &'a ConsumerClient,
+    group: &'a GroupClient,
+    settings: &'a ClassicSettings,
     rebalance_timeout: Duration,
     /// The topics that it joined with.
     topics: Vec<String>,
@@ -57,9 +57,9 @@ struct Session<'a> {
 
 /// Takes part in the group until a non-retriable error.
 pub(super) async fn run(
-    member: &Member,
-    group: &Group,
-    settings: &Settings,
+    member: &ConsumerClient,
+    group: &GroupClient,
+    settings: &ClassicSettings,
     rebalance_timeout: Duration,
 ) -> Result<Infallible> {
     let topics = Vec::new();
@@ -82,7 +82,7 @@ pub(super) async fn run(
 }
 
 /// Leaves the group.
-pub(super) async fn leave(group: &Group, member_id: &str) -> Result<()> {
+pub(super) async fn leave(group: &GroupClient, member_id: &str) -> Result<()> {
     let request = |version| {
         let mut request = LeaveGroupRequest { group_id: group.id().into(), ..Default::default() };
         if version < 3 {

@@ -11,9 +11,9 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
-use super::{Member, millis, pause_after};
+use super::{ConsumerClient, millis, pause_after};
 use crate::admin::RETRY_PAUSE;
-use crate::admin::group::Group;
+use crate::admin::group::GroupClient;
 use crate::admin::group::commits::Committer;
 use crate::{Error, Result};
 
@@ -28,8 +28,8 @@ type Owned = BTreeMap<TopicId, Vec<i32>>;
 
 /// Takes part in the group until a non-retriable error.
 pub async fn run(
-    member: &Member,
-    group: &Group,
+    member: &ConsumerClient,
+    group: &GroupClient,
     assignor: Option<String>,
     rebalance_timeout: Duration,
 ) -> Result<Infallible> {
@@ -73,8 +73,8 @@ pub async fn run(
 /// Sends a heartbeat with all fields, so that a lost one does no harm. Returns the interval, and
 /// the partitions of `target` if they are new and their topics are known.
 async fn heartbeat(
-    member: &Member,
-    group: &Group,
+    member: &ConsumerClient,
+    group: &GroupClient,
     template: &ConsumerGroupHeartbeatRequest,
     owned: &Owned,
     target: &mut Owned,
@@ -110,7 +110,7 @@ async fn heartbeat(
 }
 
 /// Leaves the group.
-pub async fn leave(group: &Group, member_id: &str) -> Result<()> {
+pub async fn leave(group: &GroupClient, member_id: &str) -> Result<()> {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: group.id().to_owned(),
         member_id: member_id.to_owned(),

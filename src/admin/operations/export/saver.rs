@@ -17,20 +17,20 @@ pub type Previews = BTreeMap<String, TopicPreview>;
 
 /// The progress of an export.
 #[derive(Debug)]
-pub enum Event<'a> {
+pub enum ExportEvent<'a> {
     /// The records of this many partitions will be saved.
     Began { partitions: usize },
     /// A partition is being read to find its transactions.
-    Searching(Position<'a>),
+    Searching(ExportPosition<'a>),
     /// A partition's records are being saved. `records` includes those of earlier partitions.
-    Saving { position: Position<'a>, records: u64 },
+    Saving { position: ExportPosition<'a>, records: u64 },
     /// All records are read.
     Ended,
 }
 
 /// Where an export is reading.
 #[derive(Clone, Copy, Debug)]
-pub struct Position<'a> {
+pub struct ExportPosition<'a> {
     pub partitions_done: usize,
     pub topic: &'a str,
     pub partition: i32,
@@ -50,7 +50,7 @@ pub struct Saved {
 pub struct Saver<'a> {
     client: &'a Client,
     sink: Box<dyn Sink>,
-    on_event: &'a dyn Fn(Event<'_>),
+    on_event: &'a dyn Fn(ExportEvent<'_>),
     partitions_done: usize,
     saved: Saved,
 }
@@ -59,19 +59,19 @@ impl<'a> Saver<'a> {
     pub fn new(
         client: &'a Client,
         sink: Box<dyn Sink>,
-        on_event: &'a dyn Fn(Event<'_>),
+        on_event: &'a dyn Fn(ExportEvent<'_>),
     ) -> Saver<'a> {
         Saver { client, sink, on_event, partitions_done: 0, saved: Saved::default() }
     }
 
     /// Saves what these partitions would lose, and finishes the sink.
     pub async fn save_all(mut self, rows: &[PartitionRow], previews: &Previews) -> Result<Saved> {
-        (self.on_event)(Event::Began { partitions: rows.len() });
+        (self.on_event)(ExportEvent::Began { partitions: rows.len() });
         for row in rows {
             Box::pin(self.save_partition(row, previews.get(&row.topic))).await?;
             self.partitions_done += 1;
         }
-        (self.on_event)(Event::Ended);
+        (self.on_event)(ExportEvent::Ended);
         self.sink.finish()?;
         Ok(self.saved)
     }
@@ -88,7 +88,7 @@ impl<'a> Saver<'a> {
         let from = truncation.copied().unwrap_or(row.stop.mirrored_end());
         let end = topic.end(partition, Isolation::Uncommitted).await?;
         let end = end.max(row.destination.end_offset.unwrap_or(0));
-        let start = Position {
+        let start = ExportPosition {
             partitions_done: self.partitions_done,
             topic: &row.topic,
             partition,
@@ -97,7 +97,7 @@ impl<'a> Saver<'a> {
         };
         let search = LostRecords::find(&topic, partition, from..end, |batch| {
             let offset = batch.header.next_offset().0;
-            (self.on_event)(Event::Searching(Position { offset, ..start }));
+            (self.on_event)(ExportEvent::Searching(ExportPosition { offset, ..start }));
         });
         let lost = search.await?;
 
@@ -122,8 +122,8 @@ impl<'a> Saver<'a> {
             if lost.is_open(header) {
                 self.saved.in_open_transactions += count;
             }
-            let position = Position { offset: header.next_offset().0, ..start };
-            (self.on_event)(Event::Saving { position, records: self.saved.records });
+            let position = ExportPosition { offset: header.next_offset().0, ..start };
+            (self.on_event)(ExportEvent::Saving { position, records: self.saved.records });
         }
         Ok(())
     }

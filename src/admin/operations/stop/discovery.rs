@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use client::admin::configs::{MIRROR, Resource};
+use client::admin::configs::{MIRROR, SettingsResource};
 use config::schema::split_list;
 use mirror::patterns::{PatternSet, ends_discovery, is_literal};
 
 use crate::admin::{MirrorAdmin, TopicOutcome};
 use crate::note::Note;
-use crate::outcome::{Change, OperationError, Outcome};
+use crate::outcome::{OperationError, RecordedChange, TopicsOutcome};
 use crate::request::TopicRequest;
 
 /// Short, because a failover must not wait for a note.
@@ -20,7 +20,7 @@ pub const INCLUDE: &str = "mirror.topics.include";
 
 /// The mirror's include patterns; `None` if they cannot be read. Plain names are left out.
 pub async fn included(admin: &MirrorAdmin, mirror: &str) -> Option<Vec<String>> {
-    let resource = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let resource = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
     let settings = admin.admin.with_timeout(TIMEOUT).settings(&resource, &[INCLUDE]).await;
     let list = settings.ok()?.remove(INCLUDE);
     let mut patterns = split_list(&list.unwrap_or_default());
@@ -34,8 +34,8 @@ pub fn outcome(
     request: &TopicRequest<'_>,
     topics: &[TopicOutcome],
     included: Option<Vec<String>>,
-) -> Outcome {
-    let mut outcome = Outcome::of(Change::Stopped, topics);
+) -> TopicsOutcome {
+    let mut outcome = TopicsOutcome::of(RecordedChange::Stopped, topics);
     let mut notes = Vec::new();
     if included.is_none() {
         notes.push(Note::PatternsUnknown { stopped: request.topics.patterns.clone() });
@@ -61,7 +61,7 @@ pub fn outcome(
     if !kept.is_empty() {
         notes.push(Note::PatternsKept(kept));
     }
-    Outcome { notes, ..outcome }
+    TopicsOutcome { notes, ..outcome }
 }
 
 fn matches_none(pattern: &str, topics: &[TopicOutcome]) -> bool {

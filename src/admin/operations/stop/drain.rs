@@ -25,10 +25,10 @@ use super::quiet_periods::QuietPeriods;
 use super::source::{end, ends};
 use crate::admin::MirrorAdmin;
 use crate::note::Note;
-use crate::outcome::{OperationError, Outcome};
+use crate::outcome::{OperationError, TopicsOutcome};
 use crate::request::TopicRequest;
 use crate::rows::PartitionRow;
-use crate::selection::{Scope, select};
+use crate::selection::{PatternScope, select};
 use crate::wait::WaitOptions;
 
 /// Why a drain ends if its source has died, and somebody has failed over meanwhile.
@@ -63,7 +63,7 @@ pub(super) async fn wait(
     quiet_period: Option<Duration>,
     hold_writes: &watch::Sender<bool>,
     options: WaitOptions<DrainProgress>,
-) -> Result<Outcome> {
+) -> Result<TopicsOutcome> {
     let WaitOptions { timeout, on_progress, cancelled } = options;
     let mut active = vec![Activity::FirstResponse];
     let draining = async {
@@ -81,7 +81,7 @@ pub(super) async fn wait(
             return poll(admin, request, quiet_period, hold_writes, on_progress, &mut active)
                 .await;
         }
-        Ok(Outcome { failures, ..Outcome::default() })
+        Ok(TopicsOutcome { failures, ..TopicsOutcome::default() })
     };
     let is_interrupted = tokio::select! {
         biased;
@@ -100,7 +100,7 @@ async fn poll(
     hold_writes: &watch::Sender<bool>,
     mut on_progress: Box<dyn FnMut(DrainProgress) + Send>,
     active: &mut Vec<Activity>,
-) -> Result<Outcome> {
+) -> Result<TopicsOutcome> {
     on_progress(DrainProgress::Began);
     let mut drain = Drain { periods: QuietPeriods::new(quiet_period), ..Drain::default() };
     let mut reported = Vec::new();
@@ -145,7 +145,7 @@ async fn poll(
         }
         if found.is_empty() && copy_offsets {
             let notes = drain.notes(forwards);
-            return Ok(Outcome { notes, ..Outcome::default() });
+            return Ok(TopicsOutcome { notes, ..TopicsOutcome::default() });
         }
         if found.is_empty() {
             copy_offsets = true;
@@ -192,7 +192,7 @@ async fn sample(
     let options =
         DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
     let mut rows = admin.describe_with(Some(request.mirror), options).await?.rows;
-    let names = select(request.topics, Scope::All, &rows)?.names;
+    let names = select(request.topics, PatternScope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
     let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };

@@ -8,15 +8,15 @@ use mirror::problem::Problem;
 use serde_json::{Value, json};
 
 use super::removals::Removals;
-use super::source::{Observation, ends};
+use super::source::{StopObservation, ends};
 use crate::count::Count;
 use crate::description::{Description, OffsetsCopy};
 use crate::rows::{PartitionRow, Retries, known};
 
 /// The summary of a stop or its dry run.
-pub struct Report {
+pub struct StopSummary {
     pub description: Description,
-    pub source: Observation,
+    pub source: StopObservation,
     pub removals: Removals,
     /// Sorted by topic and partition; includes partitions that only the source has.
     pub losses: Vec<Loss>,
@@ -66,9 +66,13 @@ impl Loss {
     }
 }
 
-impl Report {
+impl StopSummary {
     /// `description` has only the topics of the stop.
-    pub fn new(description: Description, source: Observation, removals: Removals) -> Report {
+    pub fn new(
+        description: Description,
+        source: StopObservation,
+        removals: Removals,
+    ) -> StopSummary {
         let mut ends = ends(&source.status);
         let heard_ms = known(source.status.heard_ms);
         let mut losses = Vec::new();
@@ -113,7 +117,7 @@ impl Report {
             });
         }
         losses.sort_by_cached_key(|loss| (loss.topic.clone(), loss.partition));
-        Report { description, source, removals, losses }
+        StopSummary { description, source, removals, losses }
     }
 
     /// Whether it is certain that no record is missing.
@@ -208,7 +212,7 @@ pub fn aborted_producers(row: &PartitionRow) -> &[i64] {
 }
 
 /// How many offsets a log had past its copy when the stop began. The source may have them too.
-pub fn past_copy(row: &PartitionRow, source: &Observation) -> i64 {
+pub fn past_copy(row: &PartitionRow, source: &StopObservation) -> i64 {
     let log_end = source.uncompared_ends.get(&(row.topic.clone(), row.partition));
     log_end.zip(copied_end(row)).map_or(0, |(log_end, copied)| (log_end - copied).max(0))
 }

@@ -27,7 +27,7 @@ const STATES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What was seen at the source.
 #[derive(Clone, Default)]
-pub struct Observation {
+pub struct StopObservation {
     /// The latest response.
     pub status: SourceStatus,
     /// The topics that grew between two responses.
@@ -44,14 +44,14 @@ pub struct Observation {
     pub uncompared_ends: BTreeMap<(String, i32), i64>,
 }
 
-impl Observation {
-    fn of(status: SourceStatus) -> Observation {
+impl StopObservation {
+    fn of(status: SourceStatus) -> StopObservation {
         let below = status
             .partitions
             .iter()
             .filter(|partition| partition.is_below_min_isr || partition.is_min_isr_unknown);
         let below_min_isr = below.map(|partition| partition.topic_name.clone()).collect();
-        Observation { status, below_min_isr, ..Observation::default() }
+        StopObservation { status, below_min_isr, ..StopObservation::default() }
     }
 
     /// Forgets the ends of topics that were stopped earlier, unless they are where the copy ended:
@@ -118,7 +118,7 @@ pub async fn observe(
     request: &TopicRequest<'_>,
     topics: &BTreeSet<&str>,
     window: Duration,
-) -> Observation {
+) -> StopObservation {
     let began = Instant::now();
     let query = async || {
         let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
@@ -137,11 +137,11 @@ pub async fn observe(
     };
     let first = query().await;
     if window.is_zero() {
-        return Observation::of(first);
+        return StopObservation::of(first);
     }
     if first.partitions.is_empty() {
         let is_unconfirmed = first.errors.iter().any(|error| is_timeout(&Problem::decode(error)));
-        return Observation { is_unconfirmed, ..Observation::of(first) };
+        return StopObservation { is_unconfirmed, ..StopObservation::of(first) };
     }
     let earliest = Instant::now() + WINDOW_MIN;
     // A distant source needs as long again for its second response.
@@ -152,13 +152,17 @@ pub async fn observe(
         second = query().await;
     }
     if second.heard_ms < 0 {
-        return Observation { is_unconfirmed: true, ..Observation::of(first) };
+        return StopObservation { is_unconfirmed: true, ..StopObservation::of(first) };
     }
     // An end that only the second response has cannot show growth.
     let before = ends(&first);
     let is_unconfirmed =
         ends(&second).iter().any(|(key, end)| *end >= 0 && before.get(key) == Some(&-1));
-    Observation { growing: growing(&first, &second), is_unconfirmed, ..Observation::of(second) }
+    StopObservation {
+        growing: growing(&first, &second),
+        is_unconfirmed,
+        ..StopObservation::of(second)
+    }
 }
 
 /// Whether an error of a query leaves open that the source works, and is only slow.

@@ -6,7 +6,7 @@ use client::Result;
 use mirror::MirroringState;
 
 use super::removals::Removals;
-use super::report::Report;
+use super::report::StopSummary;
 use super::{Stopped, source};
 use crate::admin::MirrorAdmin;
 use crate::description::Description;
@@ -24,11 +24,11 @@ impl Stopped {
 
 /// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
 /// source and the syncs, whose present state says nothing about the stop.
-pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<Report> {
+pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<StopSummary> {
     let mut rows = admin.describe(Some(mirror)).await?;
     rows.retain(|row| row.is(MirroringState::Stopped));
     let topics = rows.iter().map(|row| row.topic.as_str()).collect();
     let removals = Removals::count(admin, mirror, &topics, &BTreeSet::new()).await;
     let description = Description { rows, ..Description::default() };
-    Ok(Report::new(description, source::Observation::default(), removals))
+    Ok(StopSummary::new(description, source::StopObservation::default(), removals))
 }

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::difference::{Difference, Location, Mismatch};
 use super::error::Error;
 use super::shadowed::Shadowed;
-use super::side::{Rate, Side};
+use super::side::{ComparedSide, Rate};
 
 /// A difference counts once it has been seen this many times in a row.
 const ATTEMPTS: u32 = 3;
@@ -43,7 +43,7 @@ pub struct Pair {
 
 /// What was found out about a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct PartitionFindings {
     /// Offsets that are equal on both sides.
     pub equal: Vec<Range<i64>>,
     /// Offsets below the log start of one side only.
@@ -95,8 +95,8 @@ impl Pair {
         &self,
         partition: i32,
         progress: &mut Reporter<'_>,
-    ) -> Result<Findings, Error> {
-        let mut findings = Findings::default();
+    ) -> Result<PartitionFindings, Error> {
+        let mut findings = PartitionFindings::default();
         let mut next: Option<i64> = None;
         let mut attempts = 0;
         let slot = &self.source.read_slot();
@@ -197,10 +197,18 @@ impl Pair {
         progress: &mut Reporter<'_>,
     ) -> client::Result<Pass> {
         let isolation = self.isolation();
-        let read_source =
-            |range| Side::new(&self.source, &self.source_rate, partition, range, isolation, slot);
+        let read_source = |range| {
+            ComparedSide::new(&self.source, &self.source_rate, partition, range, isolation, slot)
+        };
         let read_at_destination = |range| {
-            Side::new(&self.destination, &self.destination_rate, partition, range, isolation, slot)
+            ComparedSide::new(
+                &self.destination,
+                &self.destination_rate,
+                partition,
+                range,
+                isolation,
+                slot,
+            )
         };
         let source = read_source(range.clone());
         let destination = read_at_destination(range.clone());
@@ -227,7 +235,7 @@ impl Pair {
 
 /// Searches for later records of the keys that one side lacks where only one log continues: a copy
 /// that is behind does not have them yet, but compaction at the source has read them.
-async fn find_later(mut rest: Side, shadowed: &mut Shadowed) -> client::Result<()> {
+async fn find_later(mut rest: ComparedSide, shadowed: &mut Shadowed) -> client::Result<()> {
     while shadowed.is_waiting()
         && let Some(record) = rest.record().await?
     {
@@ -267,8 +275,8 @@ fn finish(
 
 /// Compares batch by batch. `at` is the first offset that has not been compared.
 async fn compare_batches(
-    mut source: Side,
-    mut destination: Side,
+    mut source: ComparedSide,
+    mut destination: ComparedSide,
     at: &mut i64,
     progress: &mut Reporter<'_>,
 ) -> client::Result<Option<Difference>> {
@@ -288,8 +296,8 @@ async fn compare_batches(
 
 /// Compares record by record, and collects those that only one side has.
 async fn compare_records(
-    mut source: Side,
-    mut destination: Side,
+    mut source: ComparedSide,
+    mut destination: ComparedSide,
     at: &mut i64,
     shadowed: &mut Shadowed,
     progress: &mut Reporter<'_>,
@@ -324,7 +332,7 @@ async fn compare_records(
     }
 }
 
-impl Findings {
+impl PartitionFindings {
     /// Records which offsets the source has before and after the copy.
     fn note_uncopied(&mut self, bounds: Bounds) {
         let before = bounds.source_start..bounds.destination_start.min(bounds.source_end);
@@ -371,7 +379,7 @@ mod tests {
 
     #[test]
     fn adjacent_ranges_are_merged() {
-        let mut findings = Findings::default();
+        let mut findings = PartitionFindings::default();
         add(&mut findings.equal, 5..9);
         add(&mut findings.equal, 9..9);
         add(&mut findings.equal, 9..12);

@@ -44,7 +44,7 @@ impl Rate {
 
 /// The batches of a partition, or their records, one by one.
 #[derive(Debug)]
-pub struct Side {
+pub struct ComparedSide {
     reader: PartitionReader,
     range: Range<i64>,
     rate: Rate,
@@ -53,7 +53,7 @@ pub struct Side {
     record: Option<Record>,
 }
 
-impl Side {
+impl ComparedSide {
     /// Reads the offsets in `range`.
     pub fn new(
         topic: &Topic,
@@ -62,9 +62,9 @@ impl Side {
         range: Range<i64>,
         isolation: Isolation,
         slot: &ReadSlot,
-    ) -> Side {
+    ) -> ComparedSide {
         let reader = PartitionReader::new(topic, partition, range.clone(), isolation);
-        Side {
+        ComparedSide {
             reader: reader.with_fetch_bytes(rate.fetch_bytes()).with_slot(slot),
             range,
             rate: rate.clone(),

@@ -10,7 +10,7 @@ use apache_avro::Schema;
 use apache_avro::schema::{EnumSchema, RecordSchema};
 use apache_avro::schema_compatibility::{Compatibility, SchemaCompatibility};
 
-use super::encode::Encoder;
+use super::encode::AvroEncoder;
 use super::{Types, base_type, fixed_size, split_name};
 use crate::Incompatibility;
 
@@ -25,7 +25,7 @@ struct Comparison<'a> {
     pending: VecDeque<(&'a Schema, &'a Schema, Place<'a>)>,
     compared: HashSet<(*const Schema, *const Schema)>,
     /// Tries the reader's defaults, with one budget for all of them.
-    encoder: Encoder<'a>,
+    encoder: AvroEncoder<'a>,
     problems: Vec<Incompatibility>,
     steps: usize,
 }
@@ -39,7 +39,7 @@ pub(super) fn check<'a>(reader: &'a Types<'a>, writer: &'a Types<'a>) -> Vec<Inc
         writer,
         pending: VecDeque::from([(reader.root, writer.root, None)]),
         compared: HashSet::new(),
-        encoder: Encoder::new(reader),
+        encoder: AvroEncoder::new(reader),
         problems: Vec::new(),
         steps: 0,
     };

@@ -11,10 +11,10 @@ use apache_avro::types::Value as Datum;
 use apache_avro::util::{max_allocation_bytes, max_decode_recursion_depth};
 use serde_json::Value;
 
-use super::encode::Encoder;
+use super::encode::AvroEncoder;
 use super::logical::{Temporal, format_decimal};
 use super::{AvroSchema, MAX_DEPTH, MAX_VALUE_BYTES, Types};
-use crate::document::Document;
+use crate::document::SchemaDocument;
 use crate::numbers::floating_point;
 
 /// Roughly the least memory that a JSON object takes.
@@ -23,10 +23,10 @@ const OBJECT_BYTES: usize = 512;
 struct Decoder<'a> {
     types: &'a Types<'a>,
     /// Finds out whether a union's plain value is ambiguous, and counts the memory.
-    encoder: Encoder<'a>,
+    encoder: AvroEncoder<'a>,
 }
 
-pub(super) fn decode(schema: &AvroSchema, mut data: &[u8]) -> Result<Document, String> {
+pub(super) fn decode(schema: &AvroSchema, mut data: &[u8]) -> Result<SchemaDocument, String> {
     // The library has these limits only for the whole process, and keeps the first values.
     max_allocation_bytes(MAX_VALUE_BYTES);
     max_decode_recursion_depth(MAX_DEPTH);
@@ -44,7 +44,7 @@ pub(super) fn decode(schema: &AvroSchema, mut data: &[u8]) -> Result<Document, S
     if !data.is_empty() {
         return Err("it is longer than its schema says".to_owned());
     }
-    let mut decoder = Decoder { types: &types, encoder: Encoder::new(&types) };
+    let mut decoder = Decoder { types: &types, encoder: AvroEncoder::new(&types) };
     decoder.convert(types.root, &datum)
 }
 
@@ -63,7 +63,7 @@ fn explain(error: &Details) -> String {
 }
 
 impl<'a> Decoder<'a> {
-    fn convert(&mut self, schema: &'a Schema, datum: &Datum) -> Result<Document, String> {
+    fn convert(&mut self, schema: &'a Schema, datum: &Datum) -> Result<SchemaDocument, String> {
         let value = match (self.types.resolve(schema), datum) {
             (Schema::Record(record), Datum::Record(data)) => {
                 let members = &self.types.definition(&record.name).members;
@@ -72,18 +72,18 @@ impl<'a> Decoder<'a> {
                     self.encoder.spend(member.name.len())?;
                     object.push((member.name.clone(), self.convert(&field.schema, datum)?));
                 }
-                Document::Object(object)
+                SchemaDocument::Object(object)
             }
             (Schema::Map(map), Datum::Map(data)) => {
                 let mut object = Vec::new();
                 for (key, datum) in data.iter().collect::<BTreeMap<_, _>>() {
                     object.push((key.clone(), self.convert(&map.types, datum)?));
                 }
-                Document::Object(object)
+                SchemaDocument::Object(object)
             }
             (Schema::Array(array), Datum::Array(data)) => {
                 let items = data.iter().map(|datum| self.convert(&array.items, datum));
-                Document::Array(items.collect::<Result<_, _>>()?)
+                SchemaDocument::Array(items.collect::<Result<_, _>>()?)
             }
             (Schema::Union(union), Datum::Union(index, datum)) => {
                 return self.union(union.variants(), *index as usize, datum);
@@ -94,13 +94,13 @@ impl<'a> Decoder<'a> {
             }
             (Schema::Decimal(decimal), Datum::Decimal(unscaled)) => {
                 let text = format_decimal(unscaled, decimal);
-                Document::String(text.ok_or("a decimal has too many digits")?)
+                SchemaDocument::String(text.ok_or("a decimal has too many digits")?)
             }
-            (schema, _) => {
-                Document::scalar(scalar(schema, datum).ok_or("a value has an unexpected type")?)
-            }
+            (schema, _) => SchemaDocument::scalar(
+                scalar(schema, datum).ok_or("a value has an unexpected type")?,
+            ),
         };
-        let is_object = matches!(value, Document::Object(_));
+        let is_object = matches!(value, SchemaDocument::Object(_));
         let overhead = if is_object { OBJECT_BYTES } else { size_of::<Value>() };
         self.encoder.spend(overhead + value.as_str().map_or(0, str::len))?;
         Ok(value)
@@ -113,7 +113,7 @@ impl<'a> Decoder<'a> {
         branches: &'a [Schema],
         index: usize,
         datum: &Datum,
-    ) -> Result<Document, String> {
+    ) -> Result<SchemaDocument, String> {
         self.encoder.spend(branches.len())?;
         let document = self.convert(&branches[index], datum)?;
         let value = document.to_value();
@@ -128,7 +128,7 @@ impl<'a> Decoder<'a> {
         let label = self.types.label(&branches[index]);
         self.encoder.spend(label.len())?;
         Ok(if is_ambiguous {
-            Document::Object(vec![(label.to_owned(), document)])
+            SchemaDocument::Object(vec![(label.to_owned(), document)])
         } else {
             document
         })

@@ -19,7 +19,7 @@ use crate::numbers::{EXACT_DIGITS, significant_digits};
 
 const MAX_LISTED_NAMES: usize = 12;
 
-pub(super) struct Encoder<'a> {
+pub(super) struct AvroEncoder<'a> {
     types: &'a Types<'a>,
     depth: usize,
     /// Includes the union branches that did not fit, so it limits the time as well.
@@ -38,11 +38,12 @@ type Outcome = Result<Datum, Mismatch>;
 
 pub(super) fn encode(types: Types<'_>, value: &Value) -> Result<Vec<u8>, String> {
     let datum =
-        Encoder::new(&types).convert(types.root, value).map_err(|mismatch| {
-            match mismatch.path.trim_start_matches('.') {
-                "" => mismatch.problem,
-                path => format!("field {path}: {}", mismatch.problem),
-            }
+        AvroEncoder::new(&types).convert(types.root, value).map_err(|mismatch| match mismatch
+            .path
+            .trim_start_matches('.')
+        {
+            "" => mismatch.problem,
+            path => format!("field {path}: {}", mismatch.problem),
         })?;
     // Confluent's serializers write a record that consists only of bytes without their length.
     if let (Schema::Bytes, Datum::Bytes(bytes)) = (types.root, &datum) {
@@ -56,7 +57,7 @@ pub(super) fn encode(types: Types<'_>, value: &Value) -> Result<Vec<u8>, String>
         .map_err(|error| error.to_string())
 }
 
-impl<'a> Encoder<'a> {
+impl<'a> AvroEncoder<'a> {
     pub fn new(types: &'a Types<'a>) -> Self {
         Self { types, depth: 0, spent_bytes: 0, is_in_default: false }
     }

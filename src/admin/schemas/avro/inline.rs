@@ -4,26 +4,26 @@ use std::collections::HashMap;
 
 use super::rewrite::{MAX_DEPTH, PRIMITIVES, rewrite};
 use super::split_name;
-use crate::document::Document;
+use crate::document::SchemaDocument;
 use crate::{Dependency, Error};
 
 /// The definitions of named types, by `NAMESPACE.NAME`. The namespace may be empty.
-type Definitions = HashMap<String, Document>;
+type Definitions = HashMap<String, SchemaDocument>;
 
 /// Returns a text that needs no references. The schema must be valid.
 pub(super) fn inline(text: &str, dependencies: &[Dependency]) -> Result<String, Error> {
     let mut definitions = Definitions::new();
     for dependency in dependencies {
-        extract(&mut Document::parse(&dependency.text)?, "", &mut definitions);
+        extract(&mut SchemaDocument::parse(&dependency.text)?, "", &mut definitions);
     }
-    let mut root = Document::parse(text)?;
+    let mut root = SchemaDocument::parse(text)?;
     extract(&mut root, "", &mut definitions);
     insert(&mut root, &mut definitions, 0)?;
     Ok(rewrite(&root.to_string(), &[], false)?.document.to_string())
 }
 
 /// Moves every named type into `definitions`, and leaves its key wherever the type is used.
-fn extract(node: &mut Document, enclosing: &str, definitions: &mut Definitions) {
+fn extract(node: &mut SchemaDocument, enclosing: &str, definitions: &mut Definitions) {
     match (node.as_str().or(node.get_str("type")), node.get_str("name")) {
         (Some(kind), _) if PRIMITIVES.contains(&kind) => {}
         (Some("record" | "error" | "enum" | "fixed"), Some(name)) => {
@@ -44,13 +44,17 @@ fn extract(node: &mut Document, enclosing: &str, definitions: &mut Definitions) 
         }
         (Some(name), _) => {
             let key = Some(qualify(name, enclosing)).filter(|key| definitions.contains_key(key));
-            *node = Document::String(key.unwrap_or_else(|| qualify(name, "")));
+            *node = SchemaDocument::String(key.unwrap_or_else(|| qualify(name, "")));
         }
     }
 }
 
 /// Moves each definition to the first place that uses it.
-fn insert(node: &mut Document, definitions: &mut Definitions, depth: usize) -> Result<(), Error> {
+fn insert(
+    node: &mut SchemaDocument,
+    definitions: &mut Definitions,
+    depth: usize,
+) -> Result<(), Error> {
     if depth == MAX_DEPTH {
         return Err(Error::schema(format!("types are nested more than {MAX_DEPTH} levels deep")));
     }
@@ -60,23 +64,25 @@ fn insert(node: &mut Document, definitions: &mut Definitions, depth: usize) -> R
     inner_types(node).into_iter().try_for_each(|inner| insert(inner, definitions, depth + 1))
 }
 
-fn inner_types(node: &mut Document) -> Vec<&mut Document> {
-    if let Document::Array(branches) = node {
+fn inner_types(node: &mut SchemaDocument) -> Vec<&mut SchemaDocument> {
+    if let SchemaDocument::Array(branches) = node {
         return branches.iter_mut().collect();
     }
     match node.get_str("type") {
         Some("array") => get_mut(node, "items").into_iter().collect(),
         Some("map") => get_mut(node, "values").into_iter().collect(),
         Some("record" | "error") => {
-            let Some(Document::Array(fields)) = get_mut(node, "fields") else { return Vec::new() };
+            let Some(SchemaDocument::Array(fields)) = get_mut(node, "fields") else {
+                return Vec::new();
+            };
             fields.iter_mut().filter_map(|field| get_mut(field, "type")).collect()
         }
         _ => Vec::new(),
     }
 }
 
-fn get_mut<'a>(node: &'a mut Document, key: &str) -> Option<&'a mut Document> {
-    let Document::Object(entries) = node else { return None };
+fn get_mut<'a>(node: &'a mut SchemaDocument, key: &str) -> Option<&'a mut SchemaDocument> {
+    let SchemaDocument::Object(entries) = node else { return None };
     entries.iter_mut().find(|(name, _)| name == key).map(|(_, value)| value)
 }
 

@@ -5,7 +5,7 @@ use apache_avro::{BigDecimal, Decimal, Schema};
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 use serde_json::Value;
 
-use crate::document::Document;
+use crate::document::SchemaDocument;
 
 const ATTRIBUTES: [&str; 3] = ["logicalType", "precision", "scale"];
 /// Limits decimals, because converting their digits takes quadratic time.
@@ -85,7 +85,7 @@ impl Temporal {
 }
 
 /// Copies a logical type to the layout.
-pub(super) fn annotate(mut layout: Value, source: &Document) -> Value {
+pub(super) fn annotate(mut layout: Value, source: &SchemaDocument) -> Value {
     let is_copied = match source.get_str("logicalType") {
         None => false,
         // Java writes any string as a UUID, and the library would refuse such a record.

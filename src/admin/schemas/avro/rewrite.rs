@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::{Value, json};
 
 use super::{Definition, Member, logical, split_name};
-use crate::document::{Document, shorten};
+use crate::document::{SchemaDocument, shorten};
 use crate::{Dependency, Error};
 
 pub(super) const MAX_DEPTH: usize = 64;
@@ -29,14 +29,14 @@ const TYPE_ATTRIBUTES: &[&str] = &[
 const FIELD_ATTRIBUTES: &[&str] = &["name", "type", "doc", "default", "order", "aliases"];
 
 pub(super) struct Rewritten {
-    pub document: Document,
+    pub document: SchemaDocument,
     /// A record with a field for each dependency, and a last one for the schema itself.
     pub layouts: Value,
     pub definitions: HashMap<String, Definition>,
 }
 
 /// A type's text and its layout, or what is wrong with it.
-type Outcome = Result<(Document, Value), String>;
+type Outcome = Result<(SchemaDocument, Value), String>;
 
 #[derive(Default)]
 struct Rewriter {
@@ -56,7 +56,7 @@ struct Rewriter {
 
 /// The attributes of a type or field, in the order of printing.
 #[derive(Default)]
-struct Attributes(Vec<(String, Document)>);
+struct Attributes(Vec<(String, SchemaDocument)>);
 
 pub(super) fn rewrite(
     text: &str,
@@ -78,9 +78,9 @@ pub(super) fn rewrite(
 }
 
 impl Rewriter {
-    fn document(&mut self, text: &str) -> Result<(Document, Value), Error> {
+    fn document(&mut self, text: &str) -> Result<(SchemaDocument, Value), Error> {
         self.defined_here.clear();
-        self.any_type(&Document::parse(text)?, "").map_err(|problem| {
+        self.any_type(&SchemaDocument::parse(text)?, "").map_err(|problem| {
             if self.path.is_empty() {
                 Error::schema(problem)
             } else {
@@ -89,18 +89,18 @@ impl Rewriter {
         })
     }
 
-    fn any_type(&mut self, source: &Document, namespace: &str) -> Outcome {
+    fn any_type(&mut self, source: &SchemaDocument, namespace: &str) -> Outcome {
         if self.depth == MAX_DEPTH {
             return Err(format!("types are nested more than {MAX_DEPTH} levels deep"));
         }
         self.depth += 1;
         let outcome = match (source, source.as_str().or(source.get_str("type"))) {
-            (Document::Array(branches), _) => self.union(branches, namespace),
+            (SchemaDocument::Array(branches), _) => self.union(branches, namespace),
             (_, Some(kind)) if PRIMITIVES.contains(&kind) => Ok(primitive(source, kind)),
-            (Document::Object(_), Some(kind @ ("record" | "error" | "enum" | "fixed"))) => {
+            (SchemaDocument::Object(_), Some(kind @ ("record" | "error" | "enum" | "fixed"))) => {
                 self.named(source, kind, namespace)
             }
-            (Document::Object(_), Some(kind @ ("array" | "map"))) => {
+            (SchemaDocument::Object(_), Some(kind @ ("array" | "map"))) => {
                 self.collection(source, kind, namespace)
             }
             (_, Some(name)) => self.reference(name, namespace),
@@ -118,7 +118,7 @@ impl Rewriter {
         let full_name = self.qualify(name, namespace)?;
         if let Some(generated) = self.generated.get(&full_name) {
             let text = relative_name(&full_name, namespace);
-            return Ok((Document::String(text), json!(generated)));
+            return Ok((SchemaDocument::String(text), json!(generated)));
         }
         // Java falls back to a type that has no namespace.
         if let Some(generated) = self.generated.get(name) {
@@ -136,7 +136,7 @@ impl Rewriter {
         })
     }
 
-    fn union(&mut self, branches: &[Document], namespace: &str) -> Outcome {
+    fn union(&mut self, branches: &[SchemaDocument], namespace: &str) -> Outcome {
         let mut texts = Vec::new();
         let mut layouts = Vec::new();
         let mut seen = HashSet::new();
@@ -152,10 +152,10 @@ impl Rewriter {
             texts.push(text);
             layouts.push(layout);
         }
-        Ok((Document::Array(texts), layouts.into()))
+        Ok((SchemaDocument::Array(texts), layouts.into()))
     }
 
-    fn collection(&mut self, source: &Document, kind: &str, namespace: &str) -> Outcome {
+    fn collection(&mut self, source: &SchemaDocument, kind: &str, namespace: &str) -> Outcome {
         let key = if kind == "array" { "items" } else { "values" };
         let element = source.get(key).ok_or_else(|| format!("the {kind} needs \"{key}\""))?;
         let (element_text, element_layout) = self.any_type(element, namespace)?;
@@ -165,10 +165,10 @@ impl Rewriter {
         text.copy_properties(source, TYPE_ATTRIBUTES);
         let mut layout = json!({"type": kind});
         layout[key] = element_layout;
-        Ok((Document::Object(text.0), layout))
+        Ok((SchemaDocument::Object(text.0), layout))
     }
 
-    fn named(&mut self, source: &Document, kind: &str, enclosing: &str) -> Outcome {
+    fn named(&mut self, source: &SchemaDocument, kind: &str, enclosing: &str) -> Outcome {
         let name = source.get_str("name").ok_or_else(|| format!("the {kind} needs a \"name\""))?;
         let full_name = self.qualify(name, source.get_str("namespace").unwrap_or(enclosing))?;
         if PRIMITIVES.contains(&&*full_name) || !self.defined_here.insert(full_name.clone()) {
@@ -193,7 +193,7 @@ impl Rewriter {
         layout["name"] = json!(generated);
         text.copy_properties(source, TYPE_ATTRIBUTES);
         definition.aliases = self.aliases(source, namespace, &mut text)?;
-        Ok((Document::Object(text.0), self.define(generated, definition, layout)?))
+        Ok((SchemaDocument::Object(text.0), self.define(generated, definition, layout)?))
     }
 
     /// Several documents may each bring a copy of a type. Later copies become references.
@@ -218,7 +218,7 @@ impl Rewriter {
 
     fn symbols(
         &mut self,
-        source: &Document,
+        source: &SchemaDocument,
         text: &mut Attributes,
         definition: &mut Definition,
     ) -> Result<Value, String> {
@@ -229,7 +229,10 @@ impl Rewriter {
             symbols.push(format!("s{}", symbols.len()));
             definition.add(Member { name: name.to_owned(), ..Member::default() })?;
         }
-        text.add("symbols", Document::Array(names.into_iter().map(Document::from).collect()));
+        text.add(
+            "symbols",
+            SchemaDocument::Array(names.into_iter().map(SchemaDocument::from).collect()),
+        );
         text.copy_string(source, "default");
         let mut layout = json!({"type": "enum", "symbols": symbols});
         if let Some(default) = source.get_str("default") {
@@ -243,11 +246,11 @@ impl Rewriter {
 
     fn fields(
         &mut self,
-        source: &Document,
+        source: &SchemaDocument,
         text: &mut Attributes,
         record: &mut Definition,
     ) -> Result<Value, String> {
-        let Some(Document::Array(fields)) = source.get("fields") else {
+        let Some(SchemaDocument::Array(fields)) = source.get("fields") else {
             return Err(format!("the record {} needs a list of \"fields\"", record.full_name));
         };
         let mut texts = Vec::new();
@@ -257,13 +260,13 @@ impl Rewriter {
             texts.push(text);
             layouts.push(field_layout(layouts.len(), layout));
         }
-        text.add("fields", Document::Array(texts));
+        text.add("fields", SchemaDocument::Array(texts));
         let mut layout = json!({"type": "record"});
         layout["fields"] = layouts.into();
         Ok(layout)
     }
 
-    fn field(&mut self, source: &Document, record: &mut Definition) -> Outcome {
+    fn field(&mut self, source: &SchemaDocument, record: &mut Definition) -> Outcome {
         let name = source
             .get_str("name")
             .ok_or_else(|| format!("each field of {} needs a \"name\"", record.full_name))?;
@@ -289,14 +292,14 @@ impl Rewriter {
         record.add(Member {
             name: name.to_owned(),
             aliases,
-            default: source.get("default").map(Document::to_value),
+            default: source.get("default").map(SchemaDocument::to_value),
         })?;
-        Ok((Document::Object(text.0), layout))
+        Ok((SchemaDocument::Object(text.0), layout))
     }
 
     fn aliases(
         &mut self,
-        source: &Document,
+        source: &SchemaDocument,
         namespace: &str,
         text: &mut Attributes,
     ) -> Result<Vec<String>, String> {
@@ -311,7 +314,10 @@ impl Rewriter {
         }
         if !aliases.is_empty() {
             let names = aliases.iter().map(|alias| relative_name(alias, namespace));
-            text.add("aliases", Document::Array(names.map(Document::String).collect()));
+            text.add(
+                "aliases",
+                SchemaDocument::Array(names.map(SchemaDocument::String).collect()),
+            );
         }
         Ok(aliases)
     }
@@ -352,17 +358,17 @@ impl Definition {
 }
 
 impl Attributes {
-    fn add(&mut self, key: &str, value: Document) {
+    fn add(&mut self, key: &str, value: SchemaDocument) {
         self.0.push((key.to_owned(), value));
     }
 
-    fn copy_string(&mut self, source: &Document, key: &str) {
+    fn copy_string(&mut self, source: &SchemaDocument, key: &str) {
         if let Some(value) = source.get_str(key) {
             self.add(key, value.into());
         }
     }
 
-    fn copy_properties(&mut self, source: &Document, reserved: &[&str]) {
+    fn copy_properties(&mut self, source: &SchemaDocument, reserved: &[&str]) {
         let is_enum = source.get_str("type") == Some("enum");
         for (key, value) in source.entries() {
             let is_reserved = reserved.contains(&key.as_str()) || (is_enum && key == "default");
@@ -373,23 +379,23 @@ impl Attributes {
     }
 }
 
-fn primitive(source: &Document, kind: &str) -> (Document, Value) {
+fn primitive(source: &SchemaDocument, kind: &str) -> (SchemaDocument, Value) {
     let mut text = Attributes::default();
     text.add("type", kind.into());
     text.copy_properties(source, TYPE_ATTRIBUTES);
     let layout = logical::annotate(json!({"type": kind}), source);
     match text.0.len() {
         1 => (kind.into(), layout),
-        _ => (Document::Object(text.0), layout),
+        _ => (SchemaDocument::Object(text.0), layout),
     }
 }
 
-fn fixed(source: &Document, text: &mut Attributes) -> Result<Value, String> {
+fn fixed(source: &SchemaDocument, text: &mut Attributes) -> Result<Value, String> {
     let size = source
         .get("size")
         .and_then(|size| i32::try_from(size.to_value().as_u64()?).ok())
         .ok_or_else(|| format!("a fixed type needs a \"size\" from 0 to {}", i32::MAX))?;
-    text.add("size", Document::Literal(size.to_string()));
+    text.add("size", SchemaDocument::Literal(size.to_string()));
     Ok(logical::annotate(json!({"type": "fixed", "size": size}), source))
 }
 
@@ -412,9 +418,9 @@ fn outline(layout: &Value, is_outermost: bool) -> Value {
     }
 }
 
-fn strings<'a>(source: &'a Document, key: &str) -> Result<Vec<&'a str>, String> {
-    if let Some(Document::Array(items)) = source.get(key)
-        && let Some(strings) = items.iter().map(Document::as_str).collect()
+fn strings<'a>(source: &'a SchemaDocument, key: &str) -> Result<Vec<&'a str>, String> {
+    if let Some(SchemaDocument::Array(items)) = source.get(key)
+        && let Some(strings) = items.iter().map(SchemaDocument::as_str).collect()
     {
         return Ok(strings);
     }

@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 use std::{mem, ptr};
 
-use super::graph::{ANYTHING, Graph, IN_PLACE, NOTHING, Node};
+use super::graph::{ANYTHING, Graph, IN_PLACE, NOTHING, SchemaNode};
 use super::validate::STEP_BYTES;
 use crate::document::shorten;
 use crate::{Incompatibility, Policy};
@@ -16,11 +16,11 @@ use crate::{Incompatibility, Policy};
 const MAX_DEPTH: usize = 200;
 const MAX_STEPS: usize = 500_000;
 
-pub(super) type Verdict = Result<(), Incompatibility>;
+pub(super) type SchemaVerdict = Result<(), Incompatibility>;
 /// A reader's node, a writer's node, a type of value, and whether the comparison is exact.
-type Question = (*const Node, *const Node, &'static str, bool);
+type Question = (*const SchemaNode, *const SchemaNode, &'static str, bool);
 
-pub(super) struct Comparison<'a> {
+pub(super) struct SchemaComparison<'a> {
     pub reader: &'a Graph,
     pub writer: &'a Graph,
     pub policy: Policy,
@@ -32,7 +32,7 @@ pub(super) struct Comparison<'a> {
     trail: Vec<Question>,
     refuted: HashMap<Question, Incompatibility>,
     /// The verdicts on the forms of a reader's and a writer's node.
-    pub forms: HashMap<(usize, usize), Verdict>,
+    pub forms: HashMap<(usize, usize), SchemaVerdict>,
     pub path: Vec<String>,
     pub depth: usize,
     steps: usize,
@@ -46,8 +46,8 @@ enum Condition {
     Choice(&'static str),
 }
 
-pub(super) fn check(reader: &Graph, writer: &Graph, policy: Policy) -> Verdict {
-    let mut comparison = Comparison {
+pub(super) fn check(reader: &Graph, writer: &Graph, policy: Policy) -> SchemaVerdict {
+    let mut comparison = SchemaComparison {
         reader,
         writer,
         policy,
@@ -67,8 +67,8 @@ pub(super) fn check(reader: &Graph, writer: &Graph, policy: Policy) -> Verdict {
     comparison.spend(0).and(verdict)
 }
 
-impl<'a> Comparison<'a> {
-    pub fn reads(&mut self, read: usize, written: usize) -> Verdict {
+impl<'a> SchemaComparison<'a> {
+    pub fn reads(&mut self, read: usize, written: usize) -> SchemaVerdict {
         if read == ANYTHING || written == NOTHING || self.is_unchanged(read, written)? {
             return Ok(());
         }
@@ -87,7 +87,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Compares the subschemas for a property or an item.
-    pub fn reads_part(&mut self, name: &str, read: usize, written: usize) -> Verdict {
+    pub fn reads_part(&mut self, name: &str, read: usize, written: usize) -> SchemaVerdict {
         self.path.push(shorten(name));
         let verdict = self.reads(read, written);
         self.path.pop();
@@ -104,7 +104,12 @@ impl<'a> Comparison<'a> {
         is_read
     }
 
-    pub fn reads_type(&mut self, read: usize, written: usize, kind: &'static str) -> Verdict {
+    pub fn reads_type(
+        &mut self,
+        read: usize,
+        written: usize,
+        kind: &'static str,
+    ) -> SchemaVerdict {
         self.spend(1)?;
         let reader = &self.reader.nodes[read];
         let writer = &self.writer.nodes[written];
@@ -139,7 +144,7 @@ impl<'a> Comparison<'a> {
         verdict
     }
 
-    fn meets_all(&mut self, read: usize, written: usize, kind: &'static str) -> Verdict {
+    fn meets_all(&mut self, read: usize, written: usize, kind: &'static str) -> SchemaVerdict {
         let reader = &self.reader.nodes[read];
         self.meets(Condition::Keywords, read, written, kind)?;
         for member in reader.members("allOf") {
@@ -161,7 +166,7 @@ impl<'a> Comparison<'a> {
         read: usize,
         written: usize,
         kind: &'static str,
-    ) -> Verdict {
+    ) -> SchemaVerdict {
         self.spend(1)?;
         let writer = &self.writer.nodes[written];
         if !writer.types.contains(&kind) {
@@ -193,7 +198,7 @@ impl<'a> Comparison<'a> {
         read: usize,
         written: usize,
         kind: &'static str,
-    ) -> Verdict {
+    ) -> SchemaVerdict {
         let mut problems = Vec::new();
         for member in self.reader.nodes[read].members(keyword) {
             self.spend(1)?;
@@ -244,7 +249,7 @@ impl<'a> Comparison<'a> {
         &mut self,
         read: usize,
         written: usize,
-    ) -> Result<(&'a Node, &'a Node), Incompatibility> {
+    ) -> Result<(&'a SchemaNode, &'a SchemaNode), Incompatibility> {
         let reader = &self.reader.nodes[read];
         let writer = &self.writer.nodes[written];
         self.spend(1 + (reader.bytes + writer.bytes) / STEP_BYTES)?;
@@ -252,7 +257,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Once this has failed, it always fails.
-    pub fn spend(&mut self, steps: usize) -> Verdict {
+    pub fn spend(&mut self, steps: usize) -> SchemaVerdict {
         self.steps += if self.depth > MAX_DEPTH { MAX_STEPS } else { steps };
         if self.steps >= MAX_STEPS {
             return Err(Incompatibility::too_complex());

@@ -8,8 +8,8 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::compatibility::{Comparison, Verdict};
-use super::graph::{ANYTHING, Graph, NOTHING, Node};
+use super::compatibility::{SchemaComparison, SchemaVerdict};
+use super::graph::{ANYTHING, Graph, NOTHING, SchemaNode};
 use crate::document::shorten;
 
 /// Sorting this many members counts as one step.
@@ -29,7 +29,7 @@ enum Form<'a> {
     Subschema(usize),
     Anything,
     Nothing,
-    Type(&'a str, &'a Node),
+    Type(&'a str, &'a SchemaNode),
     /// `enum`, `const`, `not` or `if`.
     Keyword(&'static str),
     /// `allOf`, `anyOf` or `oneOf`, with its members.
@@ -88,8 +88,8 @@ impl<'a> Form<'a> {
     }
 }
 
-impl<'a> Comparison<'a> {
-    pub fn keeps_form(&mut self, read: usize, written: usize) -> Verdict {
+impl<'a> SchemaComparison<'a> {
+    pub fn keeps_form(&mut self, read: usize, written: usize) -> SchemaVerdict {
         if let Some(verdict) = self.forms.get(&(read, written)) {
             return verdict.clone();
         }
@@ -103,7 +103,7 @@ impl<'a> Comparison<'a> {
         verdict
     }
 
-    fn follows(&mut self, read: &Form<'a>, written: &Form<'a>) -> Verdict {
+    fn follows(&mut self, read: &Form<'a>, written: &Form<'a>) -> SchemaVerdict {
         self.spend(1)?;
         self.depth += 1;
         let verdict = self.compare_forms(read, written);
@@ -111,7 +111,7 @@ impl<'a> Comparison<'a> {
         verdict
     }
 
-    fn compare_forms(&mut self, read: &Form<'a>, written: &Form<'a>) -> Verdict {
+    fn compare_forms(&mut self, read: &Form<'a>, written: &Form<'a>) -> SchemaVerdict {
         let is_allowed = match (read, written) {
             (Form::Anything, _) | (_, Form::Nothing) => true,
             // The members of combinations must also be compatible in pairs.
@@ -201,7 +201,7 @@ impl<'a> Comparison<'a> {
         found.inspect(|position| partners[*position] = Some(written)).is_some()
     }
 
-    fn parts(&mut self, kind: &str, reader: &Node, writer: &Node) -> Verdict {
+    fn parts(&mut self, kind: &str, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         for (_, keyword) in PARTS.into_iter().filter(|part| part.0 == kind) {
             for (position, read) in reader.children(keyword).iter().enumerate() {
                 let written = match read.name.as_str() {
@@ -226,7 +226,7 @@ impl<'a> Comparison<'a> {
 }
 
 /// A repeated member of a combination counts once.
-fn are_equal_leaves(one: &Node, other: &Node) -> bool {
+fn are_equal_leaves(one: &SchemaNode, other: &SchemaNode) -> bool {
     one.children.is_empty()
         && other.children.is_empty()
         && (&one.types, &one.assertions) == (&other.types, &other.assertions)

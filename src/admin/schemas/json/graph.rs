@@ -68,7 +68,7 @@ pub(super) const IN_PLACE: &[&str] =
     &["allOf", "anyOf", "oneOf", "not", "if", "then", "else", "dependentSchemas"];
 
 pub(super) struct Graph {
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<SchemaNode>,
     pub root: usize,
     pub draft: Draft,
     /// Whether the source has keywords that restrict no value in its draft.
@@ -77,7 +77,7 @@ pub(super) struct Graph {
 }
 
 #[derive(Default)]
-pub(super) struct Node {
+pub(super) struct SchemaNode {
     pub assertions: Map<String, Value>,
     /// The size of the assertions and of `children`, as a measure of the work that they cause.
     pub bytes: usize,
@@ -129,7 +129,7 @@ impl Graph {
         };
         let schema = &documents[0].1;
         let mut graph = Self {
-            nodes: vec![Node::default(), Node::default()],
+            nodes: vec![SchemaNode::default(), SchemaNode::default()],
             root: builder.enqueue(schema, "#")?,
             draft: builder.references.draft(schema),
             has_foreign_keywords: false,
@@ -207,13 +207,13 @@ impl Graph {
     }
 
     /// The work of [`Self::property_schemas`].
-    pub fn property_steps(&self, node: &Node, name: &str) -> usize {
+    pub fn property_steps(&self, node: &SchemaNode, name: &str) -> usize {
         let patterns = node.children("patternProperties").iter();
         patterns.map(|pattern| self.match_steps(&pattern.name, name)).sum()
     }
 
     /// The subschemas that a property must match. There is at least one.
-    pub fn property_schemas(&self, node: &Node, name: &str) -> Result<Vec<usize>, String> {
+    pub fn property_schemas(&self, node: &SchemaNode, name: &str) -> Result<Vec<usize>, String> {
         let mut schemas: Vec<_> = node.named("properties", name).into_iter().collect();
         for child in node.children("patternProperties") {
             if self.regex(&child.name)?.is_match(name) {
@@ -227,7 +227,7 @@ impl Graph {
     }
 }
 
-impl Node {
+impl SchemaNode {
     /// Null if the keyword is absent.
     pub fn assertion(&self, keyword: &str) -> &Value {
         self.assertions.get(keyword).unwrap_or(&Value::Null)
@@ -347,11 +347,12 @@ impl<'a> Builder<'a> {
         }))
     }
 
-    fn node(&mut self, source: &'a Value, path: &str) -> Result<Node, String> {
+    fn node(&mut self, source: &'a Value, path: &str) -> Result<SchemaNode, String> {
         let keywords = source.as_object().ok_or_else(|| {
             format!("a schema must be an object or a boolean, not {}", describe(source))
         })?;
-        let mut node = Node { has_default: keywords.contains_key("default"), ..Node::default() };
+        let mut node =
+            SchemaNode { has_default: keywords.contains_key("default"), ..SchemaNode::default() };
         let draft = self.references.draft(source);
         let ignores_siblings = keywords.contains_key("$ref") && draft <= Draft::V7;
         let is_old_tuple = source["items"].is_array();
@@ -387,7 +388,7 @@ impl<'a> Builder<'a> {
 
     fn keyword(
         &mut self,
-        node: &mut Node,
+        node: &mut SchemaNode,
         keyword: &str,
         value: &'a Value,
         path: &str,

@@ -5,14 +5,14 @@ use std::collections::{BTreeSet, HashSet};
 use apache_avro::BigDecimal;
 use serde_json::Value;
 
-use super::compatibility::{Comparison, Verdict};
-use super::graph::{ANYTHING, NOTHING, Node, type_of};
+use super::compatibility::{SchemaComparison, SchemaVerdict};
+use super::graph::{ANYTHING, NOTHING, SchemaNode, type_of};
 use crate::document::{describe, shorten};
 use crate::{Incompatibility, Policy};
 
-impl Comparison<'_> {
+impl SchemaComparison<'_> {
     /// Checks that the writer's own keywords imply the reader's, for values of one type.
-    pub fn keywords(&mut self, read: usize, written: usize, kind: &'static str) -> Verdict {
+    pub fn keywords(&mut self, read: usize, written: usize, kind: &'static str) -> SchemaVerdict {
         let (reader, writer) = self.visit(read, written)?;
         self.allowed_values(reader, writer, kind)?;
         match kind {
@@ -58,7 +58,12 @@ impl Comparison<'_> {
     }
 
     /// For keywords that may be removed, but for whose other changes we have no rule.
-    fn unchanged(&mut self, reader: &Node, writer: &Node, group: &[&str]) -> Verdict {
+    fn unchanged(
+        &mut self,
+        reader: &SchemaNode,
+        writer: &SchemaNode,
+        group: &[&str],
+    ) -> SchemaVerdict {
         for keyword in group.iter().filter(|keyword| reader.has(keyword)) {
             if !writer.has(keyword)
                 || reader.assertion(keyword) != writer.assertion(keyword)
@@ -76,7 +81,12 @@ impl Comparison<'_> {
         ))
     }
 
-    fn allowed_values(&self, reader: &Node, writer: &Node, kind: &str) -> Verdict {
+    fn allowed_values(
+        &self,
+        reader: &SchemaNode,
+        writer: &SchemaNode,
+        kind: &str,
+    ) -> SchemaVerdict {
         let Some(allowed) = reader.assertion("enum").as_array().filter(|_| kind != "null") else {
             return Ok(());
         };
@@ -93,7 +103,12 @@ impl Comparison<'_> {
         }
     }
 
-    fn limits(&self, reader: &Node, writer: &Node, keywords: &[&str]) -> Verdict {
+    fn limits(
+        &self,
+        reader: &SchemaNode,
+        writer: &SchemaNode,
+        keywords: &[&str],
+    ) -> SchemaVerdict {
         for keyword in keywords {
             if let Some(limit) = limit(reader, keyword)
                 && !guarantees(writer, keyword, &limit)
@@ -107,7 +122,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn items(&mut self, reader: &Node, writer: &Node) -> Verdict {
+    fn items(&mut self, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         let read_count = reader.children("prefixItems").len();
         let written_count = writer.children("prefixItems").len();
         // Confluent's registry and Karapace both refuse this, whatever the items are.
@@ -121,12 +136,12 @@ impl Comparison<'_> {
     }
 
     /// Whether the policy lets the reader restrict the properties that the writer leaves open.
-    fn may_restrict(&self, writer: &Node) -> bool {
+    fn may_restrict(&self, writer: &SchemaNode) -> bool {
         self.policy == Policy::Lenient && writer.single("additionalProperties") == ANYTHING
     }
 
     /// As in Confluent's registry, a default makes up for a required property that is missing.
-    fn required(&self, reader: &Node, writer: &Node) -> Verdict {
+    fn required(&self, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         let present = names(writer.assertion("required"));
         for name in names(reader.assertion("required")).difference(&present) {
             let property = reader.named("properties", name).unwrap_or(ANYTHING);
@@ -143,7 +158,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn declared_properties(&mut self, reader: &Node, writer: &Node) -> Verdict {
+    fn declared_properties(&mut self, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         let declared = reader.children("properties").iter().chain(writer.children("properties"));
         for name in declared.map(|child| &*child.name).collect::<BTreeSet<_>>() {
             self.spend(self.reader.property_steps(reader, name))?;
@@ -174,7 +189,7 @@ impl Comparison<'_> {
     }
 
     /// Compares the properties that neither schema declares by name.
-    fn other_properties(&mut self, reader: &Node, writer: &Node) -> Verdict {
+    fn other_properties(&mut self, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         const PATTERNS: &str = "patternProperties";
         let read_rest = reader.single("additionalProperties");
         let written_rest = writer.single("additionalProperties");
@@ -208,7 +223,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn dependencies(&mut self, reader: &Node, writer: &Node) -> Verdict {
+    fn dependencies(&mut self, reader: &SchemaNode, writer: &SchemaNode) -> SchemaVerdict {
         let lists = reader.assertion("dependentRequired").as_object();
         for (name, required) in lists.into_iter().flatten() {
             let present = names(&writer.assertion("dependentRequired")[name]);
@@ -229,7 +244,7 @@ impl Comparison<'_> {
 }
 
 /// A keyword's exact number, with 1 for `true`, or nothing if the keyword restricts nothing.
-fn limit(node: &Node, keyword: &str) -> Option<BigDecimal> {
+fn limit(node: &SchemaNode, keyword: &str) -> Option<BigDecimal> {
     match (keyword, node.assertion(keyword)) {
         ("minLength" | "minItems" | "minProperties", value) if value == 0 => None,
         (_, Value::Number(number)) => number.to_string().parse().ok(),
@@ -240,7 +255,7 @@ fn limit(node: &Node, keyword: &str) -> Option<BigDecimal> {
 }
 
 /// True if the writer's values stay within a limit of the reader.
-fn guarantees(writer: &Node, keyword: &str, wanted: &BigDecimal) -> bool {
+fn guarantees(writer: &SchemaNode, keyword: &str, wanted: &BigDecimal) -> bool {
     let is = |keyword, relation: fn(&BigDecimal, &BigDecimal) -> bool| {
         limit(writer, keyword).is_some_and(|given| relation(&given, wanted))
     };

@@ -41,7 +41,7 @@ const SERVICE_METHODS: i32 = 2;
 pub(super) type UndeclaredOptions = BTreeMap<Vec<i32>, Vec<UninterpretedOption>>;
 
 /// What is wrong with the declaration at a path.
-pub(super) struct Fault {
+pub(super) struct DeclarationFault {
     pub path: Vec<i32>,
     pub message: String,
 }
@@ -52,7 +52,7 @@ pub(super) fn prepare(
     file: &mut FileDescriptorProto,
     pool: &DescriptorPool,
     resolves: fn(&str) -> bool,
-) -> Result<(UndeclaredOptions, Wording), Fault> {
+) -> Result<(UndeclaredOptions, Wording), DeclarationFault> {
     let imports: BTreeSet<&str> = file.dependency.iter().map(String::as_str).collect();
     let imported =
         pool.all_extensions().filter(|extension| imports.contains(extension.parent_file().name()));
@@ -97,14 +97,14 @@ pub(super) fn all_messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
 
 /// Java clients spell a map out as a message with the option `map_entry`. The library panics if
 /// such a message is malformed.
-pub(super) fn check_maps(file: &FileDescriptor) -> Result<(), Fault> {
+pub(super) fn check_maps(file: &FileDescriptor) -> Result<(), DeclarationFault> {
     for entry in all_messages(file).iter().filter(|message| message.is_map_entry()) {
         let has_pair = entry.fields().map(|field| field.number()).eq([1, 2])
             && entry.fields().all(|field| !field.is_list() && !field.is_map());
         if !has_pair || entry.map_entry_key_field().kind().default_value().into_map_key().is_none()
         {
             let message = format!("{} is not a valid map: use map<KEY, VALUE>", entry.full_name());
-            return Err(Fault { path: entry.path().to_vec(), message });
+            return Err(DeclarationFault { path: entry.path().to_vec(), message });
         }
     }
     Ok(())
@@ -119,7 +119,7 @@ struct Place {
 }
 
 impl Place {
-    fn child(&self, steps: &[i32], name: &str) -> Result<Place, Fault> {
+    fn child(&self, steps: &[i32], name: &str) -> Result<Place, DeclarationFault> {
         let full_name = format!("{}.{name}", self.full_name);
         let child = Place { path: [&self.path, steps].concat(), full_name };
         if child.full_name.len() > FULL_NAME_BYTES_MAX {
@@ -136,7 +136,7 @@ impl Place {
     }
 
     /// Each range has its first and its last number.
-    fn check_ranges(&self, mut ranges: Vec<(i32, i32)>) -> Result<(), Fault> {
+    fn check_ranges(&self, mut ranges: Vec<(i32, i32)>) -> Result<(), DeclarationFault> {
         if ranges.len() > RANGES_MAX {
             return Err(self.fault(format!("over {RANGES_MAX} ranges of numbers are reserved")));
         }
@@ -147,8 +147,8 @@ impl Place {
         }
     }
 
-    fn fault(&self, message: String) -> Fault {
-        Fault { path: self.path.clone(), message }
+    fn fault(&self, message: String) -> DeclarationFault {
+        DeclarationFault { path: self.path.clone(), message }
     }
 }
 
@@ -170,7 +170,7 @@ macro_rules! collect_options {
 }
 
 impl<'a> Walk<'a> {
-    fn file(&mut self, file: &'a mut FileDescriptorProto) -> Result<(), Fault> {
+    fn file(&mut self, file: &'a mut FileDescriptorProto) -> Result<(), DeclarationFault> {
         let mut place = Place { path: Vec::new(), full_name: String::new() };
         for part in file.package().split_terminator('.') {
             place = place.child(&[], part)?;
@@ -196,7 +196,7 @@ impl<'a> Walk<'a> {
         parent: &Place,
         step: i32,
         messages: &'a mut [DescriptorProto],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DeclarationFault> {
         for (index, message) in (0..).zip(messages) {
             let place = parent.child(&[step, index], message.name())?;
             place.check_ranges([reserved_ranges(message), extension_ranges(message)].concat())?;
@@ -222,7 +222,7 @@ impl<'a> Walk<'a> {
         parent: &Place,
         step: i32,
         fields: &'a mut [FieldDescriptorProto],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DeclarationFault> {
         for (index, field) in (0..).zip(fields) {
             let place = parent.child(&[step, index], field.name())?;
             let type_name = field.type_name().rsplit('.').next().unwrap_or_default();
@@ -249,7 +249,7 @@ impl<'a> Walk<'a> {
         parent: &Place,
         step: i32,
         enums: &'a mut [EnumDescriptorProto],
-    ) -> Result<(), Fault> {
+    ) -> Result<(), DeclarationFault> {
         for (index, declared) in (0..).zip(enums) {
             let place = parent.child(&[step, index], declared.name())?;
             let reserved =

@@ -12,7 +12,7 @@ use prost_reflect::{
 
 use super::records::{Inspector, packed_name};
 use crate::ANY_MESSAGE;
-use crate::document::Document;
+use crate::document::SchemaDocument;
 use crate::numbers::floating_point;
 
 /// Limits the searches of the registry for one record.
@@ -33,14 +33,18 @@ pub(super) fn convert(
     descriptor: MessageDescriptor,
     bytes: &[u8],
     find: FindMessage<'_>,
-) -> Result<Document, String> {
+) -> Result<SchemaDocument, String> {
     let mut inspector = Inspector::default();
     let message = inspector.decode(descriptor, bytes, 0)?;
     Converter { inspector, find, found: BTreeMap::new() }.message(&message, 0)
 }
 
 impl Converter<'_> {
-    fn message(&mut self, message: &DynamicMessage, depth: usize) -> Result<Document, String> {
+    fn message(
+        &mut self,
+        message: &DynamicMessage,
+        depth: usize,
+    ) -> Result<SchemaDocument, String> {
         let descriptor = message.descriptor();
         if descriptor.full_name() == ANY_MESSAGE {
             return self.any(message, depth);
@@ -48,7 +52,8 @@ impl Converter<'_> {
         if has_own_form(&descriptor) {
             let json = serde_json::to_string(message)
                 .map_err(|error| format!("the record cannot be shown as JSON: {error}"))?;
-            let mut document = Document::parse_value(&json).map_err(|error| error.to_string())?;
+            let mut document =
+                SchemaDocument::parse_value(&json).map_err(|error| error.to_string())?;
             // The library has the keys of a `Struct` in random order.
             document.sort_keys();
             return Ok(document);
@@ -65,10 +70,10 @@ impl Converter<'_> {
             let value = self.value(value, &extension.kind(), depth)?;
             entries.push((extension.json_name().to_owned(), value));
         }
-        Ok(Document::Object(entries))
+        Ok(SchemaDocument::Object(entries))
     }
 
-    fn any(&mut self, message: &DynamicMessage, depth: usize) -> Result<Document, String> {
+    fn any(&mut self, message: &DynamicMessage, depth: usize) -> Result<SchemaDocument, String> {
         let any: Any = message.transcode_to().map_err(|error| error.to_string())?;
         let name = packed_name(&any);
         let payload = match message.descriptor().parent_pool().get_message_by_name(name) {
@@ -81,16 +86,19 @@ impl Converter<'_> {
         };
         let mut entries = vec![("@type".to_owned(), any.type_url.as_str().into())];
         let Some(payload) = payload else {
-            entries.push(("@base64".into(), Document::String(BASE64_STANDARD.encode(any.value))));
-            return Ok(Document::Object(entries));
+            entries.push((
+                "@base64".into(),
+                SchemaDocument::String(BASE64_STANDARD.encode(any.value)),
+            ));
+            return Ok(SchemaDocument::Object(entries));
         };
         let content = self.message(&payload, depth + 1)?;
         if has_own_form(&payload.descriptor()) {
             entries.push(("value".to_owned(), content));
-        } else if let Document::Object(fields) = content {
+        } else if let SchemaDocument::Object(fields) = content {
             entries.extend(fields);
         }
-        Ok(Document::Object(entries))
+        Ok(SchemaDocument::Object(entries))
     }
 
     fn search(&mut self, name: &str) -> Option<MessageDescriptor> {
@@ -101,12 +109,17 @@ impl Converter<'_> {
         self.found.get(name)?.clone()
     }
 
-    fn value(&mut self, value: &Value, kind: &Kind, depth: usize) -> Result<Document, String> {
+    fn value(
+        &mut self,
+        value: &Value,
+        kind: &Kind,
+        depth: usize,
+    ) -> Result<SchemaDocument, String> {
         let scalar: serde_json::Value = match value {
             Value::Message(message) => return self.message(message, depth + 1),
             Value::List(items) => {
                 let items = items.iter().map(|item| self.value(item, kind, depth));
-                return items.collect::<Result<_, _>>().map(Document::Array);
+                return items.collect::<Result<_, _>>().map(SchemaDocument::Array);
             }
             Value::Map(map) => {
                 let entry = kind.as_message().ok_or("a map has no type for its entries")?;
@@ -115,7 +128,7 @@ impl Converter<'_> {
                 for (key, value) in map.iter().collect::<BTreeMap<_, _>>() {
                     entries.push((key_text(key), self.value(value, &kind, depth)?));
                 }
-                return Ok(Document::Object(entries));
+                return Ok(SchemaDocument::Object(entries));
             }
             Value::Bool(value) => (*value).into(),
             Value::I32(number) => (*number).into(),
@@ -135,7 +148,7 @@ impl Converter<'_> {
                 None => (*number).into(),
             },
         };
-        Ok(Document::scalar(scalar))
+        Ok(SchemaDocument::scalar(scalar))
     }
 }
 

@@ -9,7 +9,7 @@ use prost_reflect::prost::{DecodeError, Message};
 use prost_reflect::prost_types::{FileDescriptorProto, SourceCodeInfo};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, ReflectMessage};
 
-use super::declarations::{self, Fault, UndeclaredOptions};
+use super::declarations::{self, DeclarationFault, UndeclaredOptions};
 use super::wording::Wording;
 use super::{built_in, options};
 use crate::{Dependency, Error};
@@ -120,21 +120,23 @@ impl Linker<'_> {
         mut file: FileDescriptorProto,
         bytes: Option<&[u8]>,
         filter: fn(&str) -> bool,
-    ) -> Result<(UndeclaredOptions, Wording), Fault> {
+    ) -> Result<(UndeclaredOptions, Wording), DeclarationFault> {
         let prepared = declarations::prepare(&mut file, &self.pool, filter)?;
         let added = match bytes {
             Some(bytes) => {
                 let FileDescriptorProto { name, dependency, .. } = file;
                 let visible = FileDescriptorProto { name, dependency, ..Default::default() };
-                let bytes = with_header(bytes, &visible)
-                    .map_err(|error| Fault { path: Vec::new(), message: error.to_string() })?;
+                let bytes = with_header(bytes, &visible).map_err(|error| DeclarationFault {
+                    path: Vec::new(),
+                    message: error.to_string(),
+                })?;
                 self.pool.decode_file_descriptor_proto(bytes.as_slice())
             }
             None => self.pool.add_file_descriptor_proto(file),
         };
         added.map(|()| prepared).map_err(|error| {
             let path = error.path().unwrap_or_default().to_vec();
-            Fault { path, message: error.to_string().replace('\'', "\"") }
+            DeclarationFault { path, message: error.to_string().replace('\'', "\"") }
         })
     }
 
@@ -150,7 +152,10 @@ impl Linker<'_> {
         let mut seen = BTreeSet::new();
         let mut missing = Vec::new();
         let error = |index, message| {
-            locate(Fault { path: vec![declarations::FILE_IMPORTS, index], message }, locations)
+            locate(
+                DeclarationFault { path: vec![declarations::FILE_IMPORTS, index], message },
+                locations,
+            )
         };
         for (index, name) in (0..).zip(&header.dependency) {
             if !seen.insert(name) {
@@ -268,7 +273,7 @@ fn with_header(bytes: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, De
 }
 
 /// Adds the line of the innermost declaration that contains the fault.
-fn locate(fault: Fault, locations: &SourceCodeInfo) -> Error {
+fn locate(fault: DeclarationFault, locations: &SourceCodeInfo) -> Error {
     let around =
         locations.location.iter().filter(|location| fault.path.starts_with(&location.path));
     let innermost = around

@@ -18,12 +18,12 @@ use super::options::{self, quote};
 
 /// The order of imports, fields, enum values and reservations.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Order {
+pub(super) enum PrintOrder {
     Declared,
     Sorted,
 }
 
-pub(super) fn print(file: &LinkedFile, order: Order) -> String {
+pub(super) fn print(file: &LinkedFile, order: PrintOrder) -> String {
     let printer = Printer { file, order };
     let descriptor = &file.descriptor;
     let syntax = if descriptor.syntax() == Syntax::Proto3 { "proto3" } else { "proto2" };
@@ -44,7 +44,7 @@ pub(super) fn print(file: &LinkedFile, order: Order) -> String {
 
 struct Printer<'a> {
     file: &'a LinkedFile,
-    order: Order,
+    order: PrintOrder,
 }
 
 /// A printed field, oneof or extension.
@@ -106,7 +106,7 @@ impl Printer<'_> {
         let plain = message.fields().filter(|field| declared_oneof(field).is_none());
         let mut members = self.fields(plain.collect());
         let mut oneofs: Vec<_> = message.oneofs().filter(|oneof| !oneof.is_synthetic()).collect();
-        if self.order == Order::Sorted {
+        if self.order == PrintOrder::Sorted {
             oneofs.sort_unstable_by_key(|oneof| oneof.fields().map(|field| field.number()).min());
         }
         // Oneofs follow the other fields, as in the text that Java clients register.
@@ -126,8 +126,8 @@ impl Printer<'_> {
 
     fn fields(&self, mut fields: Vec<FieldDescriptor>) -> Vec<Member> {
         fields.sort_unstable_by(|left, right| match self.order {
-            Order::Declared => left.path().cmp(right.path()),
-            Order::Sorted => left.number().cmp(&right.number()),
+            PrintOrder::Declared => left.path().cmp(right.path()),
+            PrintOrder::Sorted => left.number().cmp(&right.number()),
         });
         let members = fields.iter().map(|field| {
             self.field(&Field {
@@ -212,7 +212,7 @@ impl Printer<'_> {
         values.sort_unstable_by_key(|value| {
             // The first value is the default, so it stays first.
             let position = value.path().last().copied();
-            let is_sorted = self.order == Order::Sorted && position != Some(0);
+            let is_sorted = self.order == PrintOrder::Sorted && position != Some(0);
             (is_sorted.then(|| value.number()), position)
         });
         for value in values {
@@ -250,7 +250,7 @@ impl Printer<'_> {
     }
 
     fn ordered<T: Ord>(&self, mut items: Vec<T>) -> Vec<T> {
-        if self.order == Order::Sorted {
+        if self.order == PrintOrder::Sorted {
             items.sort_unstable();
         }
         items

@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 use super::declarations::all_messages;
 use super::display::{self, FindMessage};
 use crate::ANY_MESSAGE;
-use crate::document::Document;
+use crate::document::SchemaDocument;
 
 /// The library recurses for each level, and does not count the levels inside an `Any`.
 const DEPTH_MAX: usize = 64;
@@ -55,7 +55,7 @@ pub(super) fn decode(
     file: &FileDescriptor,
     mut bytes: &[u8],
     find: FindMessage<'_>,
-) -> Result<Document, String> {
+) -> Result<SchemaDocument, String> {
     let descriptor = read_indexes(file, &mut bytes)
         .ok_or("the record's message indexes match no message of its schema")?;
     display::convert(descriptor, bytes, find)

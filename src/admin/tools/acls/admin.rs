@@ -13,11 +13,11 @@ use protocol::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
 };
 
-use super::binding::{Acls, Entry, Resource, ResourceType};
+use super::binding::{AclEntry, AclResource, Acls, ResourceType};
 use crate::cluster::{call, wait_for};
 
 /// The ACLs of the resources that match the filter.
-pub async fn describe(admin: &Admin, filter: &Resource) -> Result<Acls> {
+pub async fn describe(admin: &Admin, filter: &AclResource) -> Result<Acls> {
     find(admin, filter.resource_type, Some(filter.name.clone()), filter.pattern_type).await
 }
 
@@ -41,14 +41,18 @@ async fn find(
     for acl in wait_for(admin.acls(resource_type, name, pattern_type)).await? {
         let Acl { resource_type, name, pattern_type, principal, host, operation, permission } =
             acl;
-        let entries = acls.entry(Resource { resource_type, name, pattern_type }).or_default();
-        entries.insert(Entry { principal, host, operation, permission });
+        let entries = acls.entry(AclResource { resource_type, name, pattern_type }).or_default();
+        entries.insert(AclEntry { principal, host, operation, permission });
     }
     Ok(acls)
 }
 
 /// Adds entries to a resource.
-pub async fn create(admin: &Admin, resource: &Resource, entries: &BTreeSet<Entry>) -> Result<()> {
+pub async fn create(
+    admin: &Admin,
+    resource: &AclResource,
+    entries: &BTreeSet<AclEntry>,
+) -> Result<()> {
     let creations = entries.iter().map(|entry| AclCreation {
         resource_type: resource.resource_type,
         resource_name: resource.name.clone(),
@@ -66,7 +70,11 @@ pub async fn create(admin: &Admin, resource: &Resource, entries: &BTreeSet<Entry
 }
 
 /// Removes these entries, or all if there are none, and returns how many were removed.
-pub async fn delete(admin: &Admin, filter: &Resource, entries: &BTreeSet<Entry>) -> Result<usize> {
+pub async fn delete(
+    admin: &Admin,
+    filter: &AclResource,
+    entries: &BTreeSet<AclEntry>,
+) -> Result<usize> {
     let entries = entries.iter().map(Some).chain(entries.is_empty().then_some(None));
     let filters = entries.map(|entry| DeleteAclsFilter {
         resource_type_filter: filter.resource_type,

@@ -10,11 +10,11 @@ use client::upper_snake_case;
 use wording::text::printable;
 
 /// The entries of each resource.
-pub type Acls = BTreeMap<Resource, BTreeSet<Entry>>;
+pub type Acls = BTreeMap<AclResource, BTreeSet<AclEntry>>;
 
 /// A resource pattern, or a filter for patterns.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Resource {
+pub struct AclResource {
     pub resource_type: i8,
     pub name: String,
     pub pattern_type: i8,
@@ -22,7 +22,7 @@ pub struct Resource {
 
 /// Who may or may not do what, and from where.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entry {
+pub struct AclEntry {
     pub principal: String,
     pub host: String,
     pub operation: i8,
@@ -120,7 +120,7 @@ fn name_among<T: Debug + Copy>(variants: &[T], code: i8, code_of: fn(T) -> i8) -
     known.map_or_else(|| "UNKNOWN".to_owned(), |known| upper_snake_case(&format!("{known:?}")))
 }
 
-impl fmt::Display for Resource {
+impl fmt::Display for AclResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -132,7 +132,7 @@ impl fmt::Display for Resource {
     }
 }
 
-impl fmt::Display for Entry {
+impl fmt::Display for AclEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -7,20 +7,20 @@ use anyhow::{Result, bail, ensure};
 use client::admin::acls::Operation;
 
 use super::Arguments;
-use super::binding::{Acls, Entry, PatternType, Permission, Resource, ResourceType};
+use super::binding::{AclEntry, AclResource, Acls, PatternType, Permission, ResourceType};
 
 /// What to do.
 #[derive(Debug)]
-pub enum Action {
+pub enum AclsAction {
     Add(Acls),
     /// A resource without entries loses all that it has.
     Remove(Acls),
     /// Without filters, everything is listed.
-    List(Vec<Resource>),
+    List(Vec<AclResource>),
 }
 
 /// Checks the arguments.
-pub fn action(arguments: &Arguments) -> Result<Action> {
+pub fn action(arguments: &Arguments) -> Result<AclsAction> {
     let allows = !arguments.allow_principal.is_empty();
     let denies = !arguments.deny_principal.is_empty();
     ensure!(allows || arguments.allow_host.is_empty(), "--allow-host needs --allow-principal");
@@ -28,7 +28,7 @@ pub fn action(arguments: &Arguments) -> Result<Action> {
     ensure!(arguments.producer || !arguments.idempotent, "--idempotent needs --producer");
     let resources = resources(arguments);
     if arguments.list {
-        return Ok(Action::List(resources.into_iter().map(|(_, filter)| filter).collect()));
+        return Ok(AclsAction::List(resources.into_iter().map(|(_, filter)| filter).collect()));
     }
     ensure!(!resources.is_empty(), "name a resource, such as --topic NAME or --cluster");
     let names_permissions =
@@ -45,13 +45,13 @@ pub fn action(arguments: &Arguments) -> Result<Action> {
     for (kind, resource) in resources {
         acls.insert(resource, entries(arguments, &operations(arguments, kind)?));
     }
-    Ok(if arguments.add { Action::Add(acls) } else { Action::Remove(acls) })
+    Ok(if arguments.add { AclsAction::Add(acls) } else { AclsAction::Remove(acls) })
 }
 
-fn resources(arguments: &Arguments) -> Vec<(ResourceType, Resource)> {
+fn resources(arguments: &Arguments) -> Vec<(ResourceType, AclResource)> {
     let resource = |kind: ResourceType, name: &str, pattern_type: PatternType| {
         let name = name.trim().to_owned();
-        (kind, Resource { resource_type: kind as i8, name, pattern_type: pattern_type as i8 })
+        (kind, AclResource { resource_type: kind as i8, name, pattern_type: pattern_type as i8 })
     };
     let named = [
         (ResourceType::Topic, &arguments.topic),
@@ -94,7 +94,7 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
 }
 
 /// Every combination of principal, host and operation.
-fn entries(arguments: &Arguments, operations: &[Operation]) -> BTreeSet<Entry> {
+fn entries(arguments: &Arguments, operations: &[Operation]) -> BTreeSet<AclEntry> {
     let mut entries = BTreeSet::new();
     let any_host = vec!["*".to_owned()];
     for (permission, principals, hosts) in [
@@ -104,7 +104,7 @@ fn entries(arguments: &Arguments, operations: &[Operation]) -> BTreeSet<Entry> {
         let hosts = if hosts.is_empty() { &any_host } else { hosts };
         for principal in principals {
             for host in hosts {
-                entries.extend(operations.iter().map(|operation| Entry {
+                entries.extend(operations.iter().map(|operation| AclEntry {
                     principal: principal.clone(),
                     host: host.trim().to_owned(),
                     operation: *operation as i8,

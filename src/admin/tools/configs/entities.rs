@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow};
-use client::admin::configs::Resource;
+use client::admin::configs::SettingsResource;
 use client::admin::{Admin, CONNECT_TIMEOUT};
 use client::{Error, check_code};
 use net::{Dialect, EndpointType};
@@ -89,6 +89,6 @@ async fn is_heliograph_mirror(admin: &Admin, entity: &Entity) -> Result<bool> {
         && admin.client().dialect(CONNECT_TIMEOUT).await? == Dialect::Heliograph)
 }
 
-fn resource(entity: &Entity) -> Resource {
-    Resource { kind: entity.kind.code(), name: entity.name.clone() }
+fn resource(entity: &Entity) -> SettingsResource {
+    SettingsResource { kind: entity.kind.code(), name: entity.name.clone() }
 }

@@ -10,21 +10,21 @@ use config::ScramMechanism;
 use config::schema::split_list;
 
 use super::Arguments;
-use super::quotas::{Part, QUOTA_TYPES, USERS};
+use super::quotas::{EntityPart, QUOTA_TYPES, USERS};
 
 /// The actions and their arguments.
 #[derive(Debug, PartialEq)]
-pub enum Action {
+pub enum ConfigsAction {
     /// Changes settings of one entity.
     Alter { entity: Entity, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Shows the settings of one entity or, without a name, of all.
     Describe { kind: EntityType, name: Option<String>, all: bool },
     /// Changes quotas of one entity, which has at least one part.
-    AlterQuotas { parts: Vec<Part>, add: BTreeMap<String, String>, delete: Vec<String> },
+    AlterQuotas { parts: Vec<EntityPart>, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Changes a user's SCRAM credentials.
     AlterCredentials { user: String, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Shows quotas and, for users, credentials.
-    DescribeQuotas { parts: Vec<Part> },
+    DescribeQuotas { parts: Vec<EntityPart> },
 }
 
 /// What has settings.
@@ -108,7 +108,7 @@ impl EntityType {
 }
 
 /// Checks the arguments, and reads the file of `--add-config-file`.
-pub fn action(arguments: &Arguments) -> Result<Action> {
+pub fn action(arguments: &Arguments) -> Result<ConfigsAction> {
     if arguments.alter == arguments.describe {
         bail!("Command must include exactly one action: --describe, --alter (see --help)");
     }
@@ -129,7 +129,7 @@ pub fn action(arguments: &Arguments) -> Result<Action> {
     let parts = named.iter().map(|(plural, name)| {
         Some((QUOTA_TYPES.into_iter().find(|kind| kind.plural == *plural)?, name.clone()))
     });
-    match (parts.collect::<Option<Vec<Part>>>(), named.as_slice()) {
+    match (parts.collect::<Option<Vec<EntityPart>>>(), named.as_slice()) {
         (_, []) => bail!("--entity-type must be specified: {TYPES}"),
         (Some(parts), [_] | [("users", _), ("clients", _)] | [("clients", _), ("users", _)]) => {
             quota_action(arguments, parts)
@@ -172,17 +172,17 @@ fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> 
     Ok(named)
 }
 
-fn quota_action(arguments: &Arguments, parts: Vec<Part>) -> Result<Action> {
+fn quota_action(arguments: &Arguments, parts: Vec<EntityPart>) -> Result<ConfigsAction> {
     if arguments.describe {
-        return Ok(Action::DescribeQuotas { parts });
+        return Ok(ConfigsAction::DescribeQuotas { parts });
     }
     let (add, delete) = changes(arguments)?;
     if add.keys().chain(&delete).all(|key| ScramMechanism::from_name(key).is_none()) {
-        return Ok(Action::AlterQuotas { parts, add, delete });
+        return Ok(ConfigsAction::AlterQuotas { parts, add, delete });
     }
     match parts.as_slice() {
         [(USERS, Some(user))] if !user.is_empty() => {
-            Ok(Action::AlterCredentials { user: user.clone(), add, delete })
+            Ok(ConfigsAction::AlterCredentials { user: user.clone(), add, delete })
         }
         _ => bail!("SCRAM credentials belong to one user: name only that, with --user"),
     }
@@ -192,7 +192,7 @@ fn settings_action(
     arguments: &Arguments,
     kind: EntityType,
     name: Option<String>,
-) -> Result<Action> {
+) -> Result<ConfigsAction> {
     let is_default = name.as_ref().is_some_and(String::is_empty);
     if is_default && kind != EntityType::Brokers {
         bail!("There is no default for {}: name one instead", kind.plural());
@@ -204,9 +204,9 @@ fn settings_action(
     match name {
         Some(name) if arguments.alter => {
             let (add, delete) = changes(arguments)?;
-            Ok(Action::Alter { entity: Entity { kind, name }, add, delete })
+            Ok(ConfigsAction::Alter { entity: Entity { kind, name }, add, delete })
         }
-        name => Ok(Action::Describe { kind, name, all: arguments.all }),
+        name => Ok(ConfigsAction::Describe { kind, name, all: arguments.all }),
     }
 }
 
@@ -293,7 +293,7 @@ fn split_at_commas(text: &str) -> Result<Vec<&str>> {
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Action> {
+    fn parse(line: &str) -> Result<ConfigsAction> {
         use clap::{Args, FromArgMatches};
         let command = Arguments::augment_args(clap::Command::new("t").no_binary_name(true));
         let line = format!("--bootstrap-server a:1 {line}");
@@ -342,7 +342,7 @@ mod tests {
             let line = format!("--describe --entity-type users --entity-type clients {names}");
             let names = [user, client].map(|name| name.map(str::to_owned));
             let parts = QUOTA_TYPES.into_iter().zip(names).collect();
-            assert_eq!(parse(&line).unwrap(), Action::DescribeQuotas { parts });
+            assert_eq!(parse(&line).unwrap(), ConfigsAction::DescribeQuotas { parts });
         }
     }
 
@@ -350,7 +350,7 @@ mod tests {
     fn entity_options_are_parsed_and_conflicts_are_refused() {
         let describe = |line: &str| {
             let action = parse(&format!("--describe {line}")).unwrap();
-            let Action::Describe { kind, name, .. } = action else { panic!("{action:?}") };
+            let ConfigsAction::Describe { kind, name, .. } = action else { panic!("{action:?}") };
             (kind.plural(), name)
         };
         let named = |name: &str| Some(name.to_owned());

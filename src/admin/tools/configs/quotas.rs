@@ -36,10 +36,10 @@ pub const IPS: QuotaType = QuotaType { plural: "ips", on_wire: "ip", in_output: 
 pub const QUOTA_TYPES: [QuotaType; 3] = [USERS, CLIENTS, IPS];
 
 /// One part of an entity. The name is empty for the default, and `None` for all.
-pub type Part = (QuotaType, Option<String>);
+pub type EntityPart = (QuotaType, Option<String>);
 
 /// A line for each entity that matches and has quotas. Without `parts`, all match.
-pub async fn describe(admin: &Admin, parts: &[Part]) -> Result<String> {
+pub async fn describe(admin: &Admin, parts: &[EntityPart]) -> Result<String> {
     let entries = entries(admin, parts).await?;
     let mut lines: Vec<_> =
         entries.iter().map(|(entity, quotas)| line(entity, quotas) + "\n").collect();
@@ -50,7 +50,7 @@ pub async fn describe(admin: &Admin, parts: &[Part]) -> Result<String> {
 /// Sets and removes quotas of one entity: all of them, or none if one is refused.
 pub async fn alter(
     admin: &Admin,
-    parts: &[Part],
+    parts: &[EntityPart],
     add: BTreeMap<String, String>,
     delete: Vec<String>,
 ) -> Result<()> {
@@ -79,7 +79,7 @@ pub async fn alter(
         .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
 }
 
-async fn entries(admin: &Admin, parts: &[Part]) -> Result<BTreeMap<Entity, Quotas>> {
+async fn entries(admin: &Admin, parts: &[EntityPart]) -> Result<BTreeMap<Entity, Quotas>> {
     let components = parts.iter().map(|(kind, name)| {
         let (match_type, r#match) = match name.as_deref() {
             None => (ANY, None),

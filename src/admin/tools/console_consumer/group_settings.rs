@@ -18,7 +18,7 @@ pub fn take(id: String, properties: &mut Properties) -> Result<GroupSettings> {
     } else {
         let session = properties.take_millis("session.timeout.ms")?;
         let heartbeat = properties.take_millis("heartbeat.interval.ms")?;
-        Protocol::Classic(classic::Settings {
+        Protocol::Classic(classic::ClassicSettings {
             session_timeout: session.unwrap_or(Duration::from_secs(45)),
             heartbeat_interval: heartbeat.unwrap_or(Duration::from_secs(1)),
             assignors: assignors(properties.take_text("partition.assignment.strategy"))?,

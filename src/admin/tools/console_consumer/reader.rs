@@ -6,13 +6,13 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use client::admin::fetch::{self, FetchOptions, Fetched, Position};
-use client::admin::group::Group;
-use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use client::admin::fetch::{self, FetchOptions, Fetched, ReadPosition};
+use client::admin::group::GroupClient;
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::offsets::{OffsetMap, OffsetSpec, topic_names};
 use client::admin::topics::{TopicDescription, find};
 use client::admin::{Admin, RETRY_PAUSE};
-use client::member::{Assignment, Member};
+use client::member::{Assignment, ConsumerClient};
 use client::notice::RetryNotice;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -48,9 +48,9 @@ pub struct ReaderSettings {
 }
 
 /// Reads and prints.
-pub struct Reader {
+pub struct ConsoleReader {
     admin: Admin,
-    group: Option<Group>,
+    group: Option<GroupClient>,
     committer: watch::Receiver<Committer>,
     settings: ReaderSettings,
     formatter: Formatter,
@@ -75,7 +75,7 @@ pub struct Reader {
 enum Cursor {
     /// The offset is still being requested from the leader.
     Seeking(OffsetSpec),
-    At(Commit),
+    At(GroupCommit),
 }
 
 /// Whether the known leaders can be relied on.
@@ -88,8 +88,8 @@ enum Metadata {
 
 enum Reply {
     Topics(client::Result<Vec<TopicDescription>>),
-    Offsets(i32, OffsetSpec, client::Result<Offsets>),
-    Records(i32, client::Result<Vec<(Position, client::Result<Fetched>)>>),
+    Offsets(i32, OffsetSpec, client::Result<OffsetMap>),
+    Records(i32, client::Result<Vec<(ReadPosition, client::Result<Fetched>)>>),
     /// The pause after a broker's failure is over.
     Rested(i32),
 }
@@ -98,18 +98,18 @@ enum Reply {
 #[derive(Default)]
 struct Page {
     text: Vec<u8>,
-    ends: Vec<(usize, Commit)>,
+    ends: Vec<(usize, GroupCommit)>,
 }
 
-impl Reader {
+impl ConsoleReader {
     /// A reader without partitions.
     pub fn new(
         admin: Admin,
-        member: &Member,
+        member: &ConsumerClient,
         settings: ReaderSettings,
         formatter: Formatter,
-    ) -> Reader {
-        Reader {
+    ) -> ConsoleReader {
+        ConsoleReader {
             notice: admin.retry_notice(),
             admin,
             group: member.group().cloned(),
@@ -192,7 +192,7 @@ impl Reader {
                 continue;
             }
             let given =
-                self.settings.first_offset.map(|offset| Commit { offset, leader_epoch: -1 });
+                self.settings.first_offset.map(|offset| GroupCommit { offset, leader_epoch: -1 });
             let cursor = match (self.committed.get(&partition).copied().or(given), reset) {
                 (Some(commit), _) => Cursor::At(commit),
                 (None, Some(spec)) => Cursor::Seeking(spec),
@@ -217,14 +217,14 @@ impl Reader {
 
     /// Gives each idle leader a request for its partitions.
     fn send_requests(&mut self) {
-        let mut led: BTreeMap<i32, Vec<(Position, Cursor)>> = BTreeMap::new();
+        let mut led: BTreeMap<i32, Vec<(ReadPosition, Cursor)>> = BTreeMap::new();
         for (partition, &cursor) in &self.cursors {
             let topic = find(&self.topics, &partition.topic);
             match topic.and_then(|topic| Some((topic.id, topic.leader(partition.partition.0)?))) {
                 Some((_, leader)) if self.busy.contains(&leader) => {}
                 Some((topic_id, leader)) => {
                     let offset = if let Cursor::At(at) = cursor { at.offset } else { -1 };
-                    let position = Position { partition: partition.clone(), topic_id, offset };
+                    let position = ReadPosition { partition: partition.clone(), topic_id, offset };
                     led.entry(leader).or_default().push((position, cursor));
                 }
                 None if self.metadata == Metadata::Current => {
@@ -248,7 +248,7 @@ impl Reader {
     fn request(
         &mut self,
         leader: i32,
-        mut partitions: Vec<(Position, Cursor)>,
+        mut partitions: Vec<(ReadPosition, Cursor)>,
     ) -> LocalBoxFuture<'static, Reply> {
         let admin = self.admin.clone();
         let options = self.settings.fetch;
@@ -261,7 +261,7 @@ impl Reader {
                 Reply::Offsets(leader, spec, admin.offsets_at(leader, &partitions, spec).await)
             });
         }
-        let mut positions: Vec<Position> =
+        let mut positions: Vec<ReadPosition> =
             partitions.into_iter().map(|(position, _)| position).collect();
         let first = self.fetches % positions.len();
         positions.rotate_left(first);
@@ -283,8 +283,10 @@ impl Reader {
                 self.busy.remove(&leader);
                 for (partition, offset) in offsets {
                     if self.cursors.get(&partition) == Some(&Cursor::Seeking(spec)) {
-                        self.cursors
-                            .insert(partition, Cursor::At(Commit { offset, leader_epoch: -1 }));
+                        self.cursors.insert(
+                            partition,
+                            Cursor::At(GroupCommit { offset, leader_epoch: -1 }),
+                        );
                     }
                 }
             }
@@ -316,7 +318,7 @@ impl Reader {
     async fn on_records(
         &mut self,
         leader: i32,
-        results: Vec<(Position, client::Result<Fetched>)>,
+        results: Vec<(ReadPosition, client::Result<Fetched>)>,
     ) -> Result<()> {
         let mut failure = None;
         for (position, result) in results {
@@ -346,7 +348,10 @@ impl Reader {
         Ok(())
     }
 
-    fn on_out_of_range(&mut self, Position { partition, offset, .. }: Position) -> Result<()> {
+    fn on_out_of_range(
+        &mut self,
+        ReadPosition { partition, offset, .. }: ReadPosition,
+    ) -> Result<()> {
         let problem = format!("Offset {offset} is outside the log of {partition}");
         let Some(spec) = self.settings.reset else { bail!(problem) };
         let place = if spec == OffsetSpec::Earliest { "start" } else { "end" };
@@ -355,7 +360,7 @@ impl Reader {
         Ok(())
     }
 
-    async fn print(&mut self, position: &Position, fetched: Fetched) -> Result<()> {
+    async fn print(&mut self, position: &ReadPosition, fetched: Fetched) -> Result<()> {
         let mut page = Page::default();
         let outcome = self.fill(&mut page, position, &fetched).await;
         // What precedes an unreadable record is still printed.
@@ -374,7 +379,7 @@ impl Reader {
     async fn fill(
         &mut self,
         page: &mut Page,
-        position: &Position,
+        position: &ReadPosition,
         fetched: &Fetched,
     ) -> Result<()> {
         let partition = &position.partition;
@@ -403,7 +408,7 @@ impl Reader {
                 let leader_epoch = batch.header.leader_epoch.0;
                 page.ends.push((
                     page.text.len(),
-                    Commit { offset: record.offset.next().0, leader_epoch },
+                    GroupCommit { offset: record.offset.next().0, leader_epoch },
                 ));
                 if page.text.len() >= WRITE_BYTES {
                     self.write(partition, std::mem::take(page)).await?;

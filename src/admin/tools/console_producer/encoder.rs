@@ -55,7 +55,7 @@ impl SchemaChoices {
         registry: &SchemaRegistry,
         topic: &str,
         has_keys: bool,
-    ) -> Result<Encoder> {
+    ) -> Result<RecordEncoder> {
         let SchemaChoices { key, value, may_register } = self;
         ensure!(
             has_keys || !key.is_explicit(),
@@ -69,7 +69,7 @@ impl SchemaChoices {
              value.schema.file=FILE"
         );
         let key = if has_keys { key.resolve(registry, topic, may_register).await? } else { None };
-        Ok(Encoder { key, value })
+        Ok(RecordEncoder { key, value })
     }
 }
 
@@ -144,7 +144,7 @@ fn guess_format(text: &str) -> Format {
 
 /// The default leaves records as they are.
 #[derive(Debug, Default)]
-pub struct Encoder {
+pub struct RecordEncoder {
     key: Option<PartEncoder>,
     value: Option<PartEncoder>,
 }
@@ -157,7 +157,7 @@ struct PartEncoder {
     message: Option<String>,
 }
 
-impl Encoder {
+impl RecordEncoder {
     /// A null key or value stays null.
     pub fn encode(&self, record: &mut ProducerRecord) -> Result<()> {
         for pair in [(&self.key, &mut record.key), (&self.value, &mut record.value)] {

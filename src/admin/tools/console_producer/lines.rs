@@ -9,7 +9,7 @@ use protocol::ids::TimestampMs;
 use protocol::record::RecordHeader;
 use tokio::sync::mpsc;
 
-use super::encoder::Encoder;
+use super::encoder::RecordEncoder;
 use crate::properties::Properties;
 use crate::say;
 
@@ -32,7 +32,7 @@ pub struct LineFormat {
     headers_key_separator: String,
     null_marker: Option<String>,
     ignore_error: bool,
-    pub encoder: Encoder,
+    pub encoder: RecordEncoder,
 }
 
 impl LineFormat {
@@ -62,7 +62,7 @@ impl LineFormat {
             headers_separator: between,
             headers_key_separator: within,
             null_marker,
-            encoder: Encoder::default(),
+            encoder: RecordEncoder::default(),
         };
         properties.finish("line reader");
         Ok(format)

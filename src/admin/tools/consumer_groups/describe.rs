@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Error, Result};
 use client::admin::Admin;
-use client::admin::group::description::{GroupDescription, Member, PartitionLag};
+use client::admin::group::description::{GroupDescription, MemberDescription, PartitionLag};
 use client::admin::offsets::by_topic;
 use protocol::ids::TopicPartition;
 use wording::table::{MISSING, Table, or_missing};
@@ -15,7 +15,7 @@ use crate::say;
 
 /// What is shown of a group.
 #[derive(Clone, Copy, Debug)]
-pub enum View {
+pub enum GroupView {
     Offsets,
     Members,
     State,
@@ -25,7 +25,7 @@ pub enum View {
 pub async fn print(
     admin: &Admin,
     groups: &BTreeSet<String>,
-    view: View,
+    view: GroupView,
     verbose: bool,
 ) -> Vec<Error> {
     let mut failures = Vec::new();
@@ -40,7 +40,7 @@ pub async fn print(
 }
 
 /// `None` if there are no offsets to show.
-async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Option<String>> {
+async fn table(admin: &Admin, id: &str, view: GroupView, verbose: bool) -> Result<Option<String>> {
     let group = admin.group(id);
     let described =
         group.describe().await?.filter(|description| description.group_type != "share");
@@ -51,12 +51,12 @@ async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Opt
         _ => warn(&format!("\nWarning: Consumer group '{id}' is rebalancing.")),
     }
     Ok(match view {
-        View::Offsets => {
+        GroupView::Offsets => {
             let lags = group.lag(&described).await?;
             (!lags.is_empty()).then(|| offsets(id, &described, &lags, verbose))
         }
-        View::Members => Some(members(id, &described, verbose)),
-        View::State => {
+        GroupView::Members => Some(members(id, &described, verbose)),
+        GroupView::State => {
             let broker = admin.client().view().brokers.remove(&described.coordinator);
             let address =
                 or_missing(broker.map(|broker| format!("{}:{}", broker.host, broker.port)));
@@ -101,7 +101,7 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
     let members = &group.members;
     let has_instances = members.iter().any(|member| member.instance_id.is_some());
     let has = |upgraded| members.iter().any(|member| member.is_upgraded == Some(upgraded));
-    let target = |member: &Member| {
+    let target = |member: &MemberDescription| {
         or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
     };
     Table::new(members)

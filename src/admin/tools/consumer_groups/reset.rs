@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Error, Result, bail};
 use client::admin::Admin;
 use client::admin::fetch::Isolation;
-use client::admin::group::commits::{Commit, Commits, Committer};
-use client::admin::offsets::{OffsetSpec, Offsets};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::offsets::{OffsetMap, OffsetSpec};
 use protocol::ids::TopicPartition;
 use wording::table::Table;
 
@@ -78,7 +78,7 @@ enum Scenario {
     Shift(i64),
     Timestamp(i64),
     /// Offsets by group.
-    File(BTreeMap<String, Offsets>),
+    File(BTreeMap<String, OffsetMap>),
 }
 
 impl Options {
@@ -165,13 +165,13 @@ impl Reset<'_> {
         let partitions = self.partitions(admin, id, &current).await?;
         let starts = admin.offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = admin.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
-        let mut by_time = Offsets::new();
+        let mut by_time = OffsetMap::new();
         if let Scenario::Timestamp(at) = self.scenario {
             by_time = admin.offsets(&partitions, OffsetSpec::Timestamp(at)).await?;
         }
         let mut commits = Commits::new();
         for partition in partitions {
-            let known = |offsets: &Offsets| {
+            let known = |offsets: &OffsetMap| {
                 let found = offsets.get(&partition).copied();
                 found.with_context(|| format!("{partition} does not exist, or has no leader."))
             };
@@ -199,7 +199,7 @@ impl Reset<'_> {
                 }
                 Scenario::File(groups) => within_log(known(&groups[id])?),
             };
-            commits.insert(partition, Commit { offset, leader_epoch: -1 });
+            commits.insert(partition, GroupCommit { offset, leader_epoch: -1 });
         }
         if self.options.execute {
             group.commit(&Committer::OUTSIDER, &commits).await?;
@@ -232,8 +232,8 @@ impl Reset<'_> {
 }
 
 /// Reads lines of `[GROUP,]TOPIC,PARTITION,OFFSET`. Only the group may need quotes.
-fn parse_csv(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, Offsets>> {
-    let mut groups: BTreeMap<String, Offsets> = BTreeMap::new();
+fn parse_csv(text: &str, only_group: Option<&str>) -> Result<BTreeMap<String, OffsetMap>> {
+    let mut groups: BTreeMap<String, OffsetMap> = BTreeMap::new();
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let mut fields = line.rsplitn(4, ',').map(unquoted);
         let mut parse = || {
@@ -272,7 +272,7 @@ mod tests {
         let groups =
             parse_csv(&format!("t,0,5\n\n{},\"u\",1,6\r\n", csv_field(hostile)), Some("g"));
         let offsets =
-            |topic, index, offset| Offsets::from([(TopicPartition::new(topic, index), offset)]);
+            |topic, index, offset| OffsetMap::from([(TopicPartition::new(topic, index), offset)]);
         let expected =
             [("g".to_owned(), offsets("t", 0, 5)), (hostile.to_owned(), offsets("u", 1, 6))];
         assert_eq!(groups.unwrap(), BTreeMap::from(expected));

@@ -8,13 +8,13 @@ use protocol::inspect::Inspect;
 use protocol::messages::consumer_group_member_metadata_value::ClassicMemberMetadata;
 use protocol::messages::{self, ConsumerGroupMemberMetadataValue, Message};
 
-use super::json::{Decoded, Object, array, object};
+use super::json::{DecodedRecord, Object, array, object};
 
 /// Decodes a record of `__consumer_offsets`; `None` if it is of another type.
 pub(super) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Option<Result<Decoded, UnreadableRecord>> {
+) -> Option<Result<DecodedRecord, UnreadableRecord>> {
     let record_type = record_form::split(key).0;
     let print_value = match record_type {
         5 => |record_type, value: &Bytes| record_form::read_value(record_type, value).map(member),

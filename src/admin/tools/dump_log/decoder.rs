@@ -21,12 +21,12 @@ use protocol::messages::{
 };
 use protocol::record::Record;
 
-use super::json::{Decoded, Object, array, object};
+use super::json::{DecodedRecord, Object, array, object};
 use super::{consumer_groups, transactions};
 
 /// How keys and values are printed.
 #[derive(Clone, Copy)]
-pub(super) enum Decoder {
+pub(super) enum DumpDecoder {
     /// As UTF-8.
     Text,
     /// As records of `__consumer_offsets`.
@@ -48,7 +48,7 @@ const CONSUMER: &str = "consumer";
 /// The value of `PreviousState` that stands for none.
 const NO_STATE: i8 = 16;
 
-impl Decoder {
+impl DumpDecoder {
     /// The key and the value of a record, where there is something to print.
     pub(super) fn decode(self, record: &Record) -> (Option<String>, Option<String>) {
         let value = record.value.as_ref();
@@ -58,18 +58,18 @@ impl Decoder {
             (Some(format!("Error at offset {offset}, skipping. {reason}")), None::<String>)
         };
         let decoded = match (self, &record.key) {
-            (Decoder::Text, key) => {
+            (DumpDecoder::Text, key) => {
                 let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
                 return (key.as_ref().map(text), value.map(text));
             }
             (_, None) => return skipped(&"the record has no key"),
-            (Decoder::Offsets, Some(key)) => {
+            (DumpDecoder::Offsets, Some(key)) => {
                 let other = || GroupRecord::parse(key, value).map(|record| group(record, version));
                 consumer_groups::decode(key, value).unwrap_or_else(other)
             }
-            (Decoder::Transactions, Some(key)) => transactions::decode(key, value),
-            (Decoder::ShareStates, Some(key)) => share_state(key, value),
-            (Decoder::MirrorStates, Some(key)) => {
+            (DumpDecoder::Transactions, Some(key)) => transactions::decode(key, value),
+            (DumpDecoder::ShareStates, Some(key)) => share_state(key, value),
+            (DumpDecoder::MirrorStates, Some(key)) => {
                 MirrorStateRecord::parse(key, value).map(mirror_state)
             }
         };
@@ -91,7 +91,7 @@ fn version_of(value: &Bytes) -> i16 {
 }
 
 /// Type 0 is a snapshot and type 1 an update; their keys have the same layout.
-fn share_state(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
+fn share_state(key: &Bytes, value: Option<&Bytes>) -> Result<DecodedRecord, UnreadableRecord> {
     match record_form::split(key).0 {
         0 => share_record::<ShareSnapshotValue>(0, key, value),
         1 => share_record::<ShareUpdateValue>(1, key, value),
@@ -103,12 +103,12 @@ fn share_record<V: Message + Inspect>(
     record_type: i16,
     key: &Bytes,
     value: Option<&Bytes>,
-) -> Result<Decoded, UnreadableRecord> {
+) -> Result<DecodedRecord, UnreadableRecord> {
     let (key, value) = record_form::read_record::<ShareSnapshotKey, V>(0, key, value)?;
     Ok((record_type, object(record_type, &key), value.map(|value| object(record_type, &value))))
 }
 
-fn mirror_state(record: MirrorStateRecord) -> Decoded {
+fn mirror_state(record: MirrorStateRecord) -> DecodedRecord {
     let key = |version, mirror: &str, topic_id: TopicId, partition: i32| {
         let has_partition = version > 0;
         Object::new()
@@ -159,7 +159,7 @@ fn state(value: MirrorPartitionStateValue) -> Object {
         .field_if(value.has_diverged, "hasDiverged", value.has_diverged)
 }
 
-fn group(record: GroupRecord, version: i16) -> Decoded {
+fn group(record: GroupRecord, version: i16) -> DecodedRecord {
     match record {
         GroupRecord::Offset { record_type, key, value } => {
             (record_type, object(record_type, &key), value.map(|value| offset(value, version)))

@@ -16,7 +16,7 @@ use super::segment::{Batches, optional_long};
 
 /// How far to check an index.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Check {
+pub(super) enum IndexCheck {
     /// Only whether it is well-formed.
     Form,
     /// Also whether its entries match the log.
@@ -52,7 +52,11 @@ fn without_padding(bytes: &[u8], entry_bytes: usize) -> &[u8] {
 }
 
 /// Prints and checks the offset index of a segment.
-pub(super) fn dump_offsets(path: &Path, check: Check, output: &mut Output<'_>) -> io::Result<()> {
+pub(super) fn dump_offsets(
+    path: &Path,
+    check: IndexCheck,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     let Some((base, bytes)) = read(path, output)? else { return Ok(()) };
     let bytes = without_padding(&bytes, offset_index::ENTRY_BYTES);
     let Some(index) = OffsetIndex::parse(base, bytes, u64::MAX) else {
@@ -61,7 +65,7 @@ pub(super) fn dump_offsets(path: &Path, check: Check, output: &mut Output<'_>) -
     if index.is_empty() {
         return writeln!(output.text, "{} is empty.", path.display());
     }
-    if check == Check::Form {
+    if check == IndexCheck::Form {
         return writeln!(output.text, "{} passed sanity check.", path.display());
     }
     let Some(mut batches) = open_log(path, output)? else { return Ok(()) };
@@ -82,7 +86,7 @@ pub(super) fn dump_offsets(path: &Path, check: Check, output: &mut Output<'_>) -
             }
             Err(error) => output.fault(path, &format!("offset {offset}: the log is {error}"))?,
         }
-        if check == Check::LogAndPrint {
+        if check == IndexCheck::LogAndPrint {
             writeln!(output.text, "offset: {offset} position: {position}")?;
         }
     }
@@ -90,13 +94,17 @@ pub(super) fn dump_offsets(path: &Path, check: Check, output: &mut Output<'_>) -
 }
 
 /// Prints and checks the time index of a segment.
-pub(super) fn dump_times(path: &Path, check: Check, output: &mut Output<'_>) -> io::Result<()> {
+pub(super) fn dump_times(
+    path: &Path,
+    check: IndexCheck,
+    output: &mut Output<'_>,
+) -> io::Result<()> {
     let Some((base, bytes)) = read(path, output)? else { return Ok(()) };
     let bytes = without_padding(&bytes, time_index::ENTRY_BYTES);
     let Some(index) = TimeIndex::parse(base, bytes) else {
         return output.fault(path, "damaged: its entries are incomplete or out of order");
     };
-    if check == Check::Form {
+    if check == IndexCheck::Form {
         return writeln!(output.text, "{} passed sanity check.", path.display());
     }
     let Some(mut batches) = open_log(path, output)? else { return Ok(()) };
@@ -117,7 +125,7 @@ pub(super) fn dump_times(path: &Path, check: Check, output: &mut Output<'_>) -> 
             let fault = format!("no batch ends at offset {offset} with timestamp {timestamp}");
             output.fault(path, &fault)?;
         }
-        if check == Check::LogAndPrint {
+        if check == IndexCheck::LogAndPrint {
             writeln!(output.text, "timestamp: {timestamp} offset: {offset}")?;
         }
     }

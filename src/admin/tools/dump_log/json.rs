@@ -50,7 +50,7 @@ pub(super) fn array(items: impl Iterator<Item = impl fmt::Display>) -> String {
 }
 
 /// A record's type, key and value.
-pub(super) type Decoded = (i16, Object, Option<Object>);
+pub(super) type DecodedRecord = (i16, Object, Option<Object>);
 
 /// Kafka's JSON lacks a tagged field that has its default, and the fields that only we have.
 fn is_left_out(record_type: i16, name: &str, json: &str) -> bool {

@@ -15,7 +15,7 @@ use protocol::ids::{Offset, Sequence};
 use protocol::record::Record;
 
 use super::Output;
-use super::decoder::Decoder;
+use super::decoder::DumpDecoder;
 use super::json::Object;
 
 /// A running node may be writing the last batch: how many times to read it again, and at what
@@ -28,7 +28,7 @@ pub(super) struct SegmentOptions {
     /// A line for each record.
     pub(super) records: bool,
     /// How to print keys and values; `None` for not at all.
-    pub(super) decoder: Option<Decoder>,
+    pub(super) decoder: Option<DumpDecoder>,
     /// Offset, timestamp and sizes of each record.
     pub(super) metadata: bool,
 }

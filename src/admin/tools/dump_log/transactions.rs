@@ -5,7 +5,7 @@ use bytes::Bytes;
 use coordinator::{UnreadableRecord, record_form};
 use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
-use super::json::{Decoded, Object, array, object};
+use super::json::{DecodedRecord, Object, array, object};
 
 /// Kafka's names of the states, by their numbers in the log.
 const STATES: [&str; 8] = [
@@ -20,7 +20,10 @@ const STATES: [&str; 8] = [
 ];
 
 /// Decodes a record.
-pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
+pub(super) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<DecodedRecord, UnreadableRecord> {
     let (record_type, _fields) = record_form::split(key);
     if record_type != 0 {
         return Err(UnreadableRecord::UnknownType { record_type });

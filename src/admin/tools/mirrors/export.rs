@@ -6,12 +6,12 @@ use std::path::Path;
 use anyhow::Result;
 use operations::admin::MirrorAdmin;
 use operations::export::file::ExportFile;
-use operations::export::{self, Event};
+use operations::export::{self, ExportEvent};
 use operations::request::TopicRequest;
 use wording::importance::Verbosity;
 
 use super::printout::Printout;
-use crate::export::{View, explain, failures, notes, saved_line};
+use crate::export::{ExportView, explain, failures, notes, saved_line};
 use crate::interrupt::Interrupt;
 
 /// Saves the records to a new file, and starts the topics.
@@ -23,8 +23,8 @@ pub(super) async fn start(
     verbosity: Verbosity,
 ) -> Result<Printout> {
     let file = ExportFile::create(path)?;
-    let view = RefCell::new(View::new(verbosity));
-    let on_event = |event: Event<'_>| view.borrow_mut().show(event);
+    let view = RefCell::new(ExportView::new(verbosity));
+    let on_event = |event: ExportEvent<'_>| view.borrow_mut().show(event);
     let started = export::start(admin, request, file, interrupt.received(), &on_event);
     let report = Box::pin(started).await.map_err(explain)?;
     let mut printout = Printout::new(request.mirror, report.outcome);

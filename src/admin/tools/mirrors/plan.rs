@@ -21,17 +21,17 @@ const RATE_MB: u32 = 20;
 
 /// A validated action on one cluster.
 #[derive(Debug, PartialEq)]
-pub struct Plan {
+pub struct MirrorsPlan {
     /// The destination's servers.
     pub bootstrap: Vec<String>,
     /// What to do there.
-    pub action: Action,
+    pub action: MirrorsAction,
 }
 
 /// The actions, with the arguments that need parsing or a check. Plain flags such as `--json` are
 /// read from [`Arguments`].
 #[derive(Debug, PartialEq)]
-pub enum Action {
+pub enum MirrorsAction {
     Create { mirror: String, config: PathBuf },
     Start { mirror: String, topics: TopicSelector, exclude: Vec<String>, mode: StartMode },
     Stop { mirror: String, topics: TopicSelector, mode: StopMode },
@@ -84,7 +84,7 @@ fn refuse<T>(message: impl Into<String>) -> Result<T, UsageError> {
 }
 
 /// Checks the arguments in the order of KIP-1279's tool.
-pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
+pub fn plan(arguments: &Arguments) -> Result<MirrorsPlan, UsageError> {
     let chosen = chosen_actions(arguments);
     if chosen.is_empty() && arguments.export.is_some() {
         return refuse(
@@ -111,7 +111,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     }
     check_unused(name, arguments)?;
     match cluster::bootstrap_servers(servers) {
-        Ok(bootstrap) => Ok(Plan { bootstrap, action }),
+        Ok(bootstrap) => Ok(MirrorsPlan { bootstrap, action }),
         Err(message) => refuse(message),
     }
 }
@@ -232,43 +232,44 @@ fn chosen_actions(arguments: &Arguments) -> Vec<ActionName> {
     chosen.map(|(name, _)| *name).collect()
 }
 
-fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError> {
+fn action(name: ActionName, arguments: &Arguments) -> Result<MirrorsAction, UsageError> {
     // The mirror is checked first, whatever else is missing.
     let mirror = || match arguments.mirror.clone() {
         Some(mirror) => Ok(mirror),
         None => refuse("--mirror must be specified"),
     };
     Ok(match name {
-        ActionName::Create => {
-            Action::Create { mirror: mirror()?, config: mirror_config(arguments, "creating")? }
-        }
-        ActionName::Start => Action::Start {
+        ActionName::Create => MirrorsAction::Create {
+            mirror: mirror()?,
+            config: mirror_config(arguments, "creating")?,
+        },
+        ActionName::Start => MirrorsAction::Start {
             mirror: mirror()?,
             topics: topics(arguments, "starting")?,
             exclude: arguments.exclude.as_deref().map(split_list).unwrap_or_default(),
             mode: start_mode(arguments),
         },
-        ActionName::Stop => Action::Stop {
+        ActionName::Stop => MirrorsAction::Stop {
             mirror: mirror()?,
             topics: topics(arguments, "stopping")?,
             mode: stop_mode(arguments),
         },
         ActionName::Pause => {
-            Action::Pause { mirror: mirror()?, topics: topics(arguments, "pausing")? }
+            MirrorsAction::Pause { mirror: mirror()?, topics: topics(arguments, "pausing")? }
         }
         ActionName::Resume => {
-            Action::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
+            MirrorsAction::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
         }
         ActionName::Recover => {
-            Action::Recover { mirror: mirror()?, topics: optional_topics(arguments)? }
+            MirrorsAction::Recover { mirror: mirror()?, topics: optional_topics(arguments)? }
         }
-        ActionName::Delete => Action::Delete { mirror: mirror()? },
-        ActionName::List => Action::List,
-        ActionName::Describe => Action::Describe {
+        ActionName::Delete => MirrorsAction::Delete { mirror: mirror()? },
+        ActionName::List => MirrorsAction::List,
+        ActionName::Describe => MirrorsAction::Describe {
             mirror: arguments.mirror.clone(),
             topics: optional_topics(arguments)?,
         },
-        ActionName::Verify => Action::Verify {
+        ActionName::Verify => MirrorsAction::Verify {
             mirror: mirror()?,
             config: mirror_config(arguments, "verifying")?,
             topics: TopicSelector::parse(arguments.topics.as_deref().unwrap_or(ALL_TOPICS)),
@@ -387,7 +388,7 @@ mod tests {
         let mirror = "m".to_owned();
         let exclude = Vec::new();
         let mode = StartMode::Keep;
-        let start = Action::Start { mirror, topics, exclude, mode };
+        let start = MirrorsAction::Start { mirror, topics, exclude, mode };
         assert_eq!(plan.action, start);
     }
 
@@ -397,7 +398,7 @@ mod tests {
             |rest: &str| format!("--bootstrap-server a:1 --start --mirror m --topics t{rest}");
         let mode = |rest: &str| {
             let action = plan(&parse(&start(rest))).unwrap().action;
-            let Action::Start { mode, .. } = action else { panic!("{action:?}") };
+            let MirrorsAction::Start { mode, .. } = action else { panic!("{action:?}") };
             mode
         };
         assert_eq!(mode(""), StartMode::Keep);
@@ -415,7 +416,7 @@ mod tests {
     fn verify_requires_the_source_config() {
         let verify = "--bootstrap-server a:1 --verify --mirror m";
         assert!(refusal(verify).contains("--mirror-config must be specified"));
-        let Action::Verify { topics, rate_mb, .. } =
+        let MirrorsAction::Verify { topics, rate_mb, .. } =
             plan(&parse(&format!("{verify} --mirror-config f"))).unwrap().action
         else {
             panic!("another action");

@@ -4,7 +4,7 @@ use std::ops::Deref;
 
 use mirror::problem::{Clusters, Problem};
 use operations::notice::Notice;
-use operations::outcome::{Change, Outcome};
+use operations::outcome::{RecordedChange, TopicsOutcome};
 use serde_json::{Value, json};
 use wording::importance::{Importance, Remark, Verbosity, of_notice};
 use wording::notes::{self, Mode};
@@ -24,12 +24,15 @@ pub(super) struct Printout {
 }
 
 impl Printout {
-    pub fn new(mirror: &str, outcome: Outcome) -> Printout {
+    pub fn new(mirror: &str, outcome: TopicsOutcome) -> Printout {
         let output = wording::outcome::text(&outcome, mirror);
         let failures = Messages::of(wording::outcome::failures(&outcome.failures, mirror));
         let notes = Messages::of(notes::notices(&outcome.notes, Mode::Real));
-        let started =
-            if let Some(Change::Started(topics)) = outcome.change { topics } else { Vec::new() };
+        let started = if let Some(RecordedChange::Started(topics)) = outcome.change {
+            topics
+        } else {
+            Vec::new()
+        };
         Printout { started, output, notes, failures, ..Printout::default() }
     }
 
@@ -134,7 +137,8 @@ mod tests {
     fn details_are_in_the_json_but_printed_only_if_verbose() {
         let notes =
             vec![Note::PatternsKept(vec!["a.*".into()]), Note::SourceAhead(vec!["a".into()])];
-        let printout = Printout::new("m", Outcome { notes, ..Outcome::default() }).into_json();
+        let printout =
+            Printout::new("m", TopicsOutcome { notes, ..TopicsOutcome::default() }).into_json();
         assert_eq!(printout.json["notes"].as_array().unwrap().len(), 2);
         assert_eq!(printout.notes.shown(Verbosity::Verbose).len(), 2);
         let [warning] = printout.notes.shown(Verbosity::Normal) else { panic!("not one") };
@@ -146,7 +150,7 @@ mod tests {
         let waiting_for = vec![Activity::NewTopics(vec!["b".to_owned()])];
         let failure = OperationError::DrainAbandoned { is_interrupted: false, waiting_for };
         let notes = vec![Note::AlreadyStopped(vec!["a".to_owned()])];
-        let printout = Printout::new("m", Outcome { notes, ..failure.into() }).into_json();
+        let printout = Printout::new("m", TopicsOutcome { notes, ..failure.into() }).into_json();
         assert_eq!(printout.failures.len(), 2, "a heading and an item");
         assert_eq!(printout.json["notes"][0]["code"], "already-stopped");
         let [error] = &printout.json["errors"].as_array().unwrap()[..] else { panic!("not one") };

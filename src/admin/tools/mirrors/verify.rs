@@ -14,7 +14,7 @@ use operations::notice::Notice;
 use operations::request::TopicSelector;
 use operations::rows::PartitionRow;
 use operations::source;
-use operations::verify::{self, Findings, PartitionReport, Verifier};
+use operations::verify::{self, PartitionFindings, PartitionReport, Verifier};
 use serde_json::{Value, json};
 use wording::difference;
 use wording::importance::Verbosity;
@@ -23,7 +23,7 @@ use super::printout::{Messages, Printout};
 use super::source::{other_cluster_text, source_client};
 use crate::comparison::show_on;
 use crate::layout::{columns, paragraph};
-use crate::progress::{LINE_PERIOD, Progress};
+use crate::progress::{LINE_PERIOD, StepProgress};
 use crate::terminal_width;
 
 /// Compares the mirror's topics with the cluster that `config` describes.
@@ -37,7 +37,7 @@ pub(super) async fn run(
     verbosity: Verbosity,
 ) -> Result<Printout> {
     let source = &source_client(config, "verify")?;
-    let mut bar = Progress::on_stderr("compared", LINE_PERIOD, verbosity);
+    let mut bar = StepProgress::on_stderr("compared", LINE_PERIOD, verbosity);
     let result = {
         let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(&mut bar) };
         Box::pin(verifier.compare_mirror(mirror, topics)).await
@@ -124,7 +124,7 @@ fn report(
 }
 
 /// Known only if the comparison reached the end of the copy.
-fn offsets_behind(findings: &Result<Findings, verify::Error>) -> Count {
+fn offsets_behind(findings: &Result<PartitionFindings, verify::Error>) -> Count {
     match findings {
         Ok(found) if found.difference.is_none() || found.not_copied.is_some() => {
             Count::Exact(found.behind)
@@ -148,7 +148,7 @@ fn late_start(row: &PartitionRow, missing: &Range<i64>) -> Notice {
 fn partition_json(
     row: &PartitionRow,
     result: &str,
-    findings: &Result<Findings, verify::Error>,
+    findings: &Result<PartitionFindings, verify::Error>,
     compacted: Count,
 ) -> Value {
     let found = findings.as_ref().ok().cloned().unwrap_or_default();
@@ -191,7 +191,7 @@ mod tests {
         let equal = std::iter::once(140..200).collect();
         let not_copied = Some(100..140);
         let findings =
-            Ok(Findings { equal, not_copied, starts_later: true, ..Default::default() });
+            Ok(PartitionFindings { equal, not_copied, starts_later: true, ..Default::default() });
         let outcome =
             report(&[PartitionReport { row: row("orders", 0, 0), findings }], Vec::new(), None);
         assert_eq!(outcome.json["partitions"][0]["result"], "PARTIAL");
@@ -202,14 +202,17 @@ mod tests {
     fn the_report_has_a_row_per_partition() {
         let difference = Difference::new(90, Mismatch::Fields(vec!["value"]));
         let one = |range: Range<i64>| std::iter::once(range).collect();
-        let equal = Findings {
+        let equal = PartitionFindings {
             equal: one(40..100),
             expired: one(0..40),
             behind: 7,
-            ..Findings::default()
+            ..PartitionFindings::default()
         };
-        let different =
-            Findings { equal: one(0..90), difference: Some(difference), ..Findings::default() };
+        let different = PartitionFindings {
+            equal: one(0..90),
+            difference: Some(difference),
+            ..PartitionFindings::default()
+        };
         let mut stopped = row("orders", 1, 0);
         stopped.state = MirroringState::Stopped.into();
         stopped.stop.last_mirrored_offset = Some(89);

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail};
 use client::admin::Admin;
-use client::admin::configs::{Change, Resource};
+use client::admin::configs::{SettingChange, SettingsResource};
 use client::admin::offsets::by_topic;
 use client::admin::replicas::Reassignment;
 use client::text::plural;
@@ -24,7 +24,7 @@ const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 const TOPICS_PER_REQUEST: usize = 500;
 
 /// The throttle of one rebalance.
-pub struct Throttle<'a> {
+pub struct RebalanceThrottle<'a> {
     admin: &'a Admin,
     /// `None` sets no throttle.
     bytes_per_second: Option<i64>,
@@ -42,10 +42,10 @@ struct ThrottledTopics {
     permanent: Option<String>,
 }
 
-impl Throttle<'_> {
+impl RebalanceThrottle<'_> {
     /// Changes nothing in the cluster until [`Self::apply`] is called.
-    pub fn new(admin: &Admin, bytes_per_second: Option<i64>) -> Throttle<'_> {
-        Throttle { admin, bytes_per_second, throttled_brokers: BTreeSet::new() }
+    pub fn new(admin: &Admin, bytes_per_second: Option<i64>) -> RebalanceThrottle<'_> {
+        RebalanceThrottle { admin, bytes_per_second, throttled_brokers: BTreeSet::new() }
     }
 
     /// Throttles the reassignments that add a replica. The others copy no records.
@@ -56,7 +56,9 @@ impl Throttle<'_> {
             .filter(|reassignment| reassignment.adding().next().is_some())
             .map(|reassignment| (&reassignment.partition, reassignment));
         let topic_changes: Vec<_> = by_topic(copying)
-            .map(|(topic, reassignments)| (Resource::topic(topic), set_replicas(&reassignments)))
+            .map(|(topic, reassignments)| {
+                (SettingsResource::topic(topic), set_replicas(&reassignments))
+            })
             .collect();
         if topic_changes.is_empty() {
             return Ok(());
@@ -66,7 +68,7 @@ impl Throttle<'_> {
         }
         for broker in self.admin.retry(|| self.admin.brokers()).await? {
             if self.throttled_brokers.insert(broker) {
-                let changes = [(Resource::broker(broker), set_rates(bytes_per_second))];
+                let changes = [(SettingsResource::broker(broker), set_rates(bytes_per_second))];
                 self.admin.ensure_configs(&changes).await.context("cannot set the throttle")?;
             }
         }
@@ -88,14 +90,17 @@ impl Throttle<'_> {
         // remaining throttles only through the topics' settings.
         if permanent.is_none() {
             for broker in self.admin.retry(|| self.admin.brokers()).await? {
-                let changes = [(Resource::broker(broker), delete(&[LEADER_RATE, FOLLOWER_RATE]))];
+                let changes =
+                    [(SettingsResource::broker(broker), delete(&[LEADER_RATE, FOLLOWER_RATE]))];
                 self.admin.ensure_configs(&changes).await.context("cannot remove the throttle")?;
             }
         }
         let deletions = delete(&[LEADER_REPLICAS, FOLLOWER_REPLICAS]);
         for topics in temporary.chunks(TOPICS_PER_REQUEST) {
-            let changes: Vec<_> =
-                topics.iter().map(|topic| (Resource::topic(topic), deletions.clone())).collect();
+            let changes: Vec<_> = topics
+                .iter()
+                .map(|topic| (SettingsResource::topic(topic), deletions.clone()))
+                .collect();
             self.admin.ensure_configs(&changes).await.context("cannot remove the throttle")?;
         }
         let brokers = if permanent.is_none() { "the running brokers and of " } else { "" };
@@ -141,14 +146,14 @@ impl Throttle<'_> {
 }
 
 /// The changes that limit what a broker sends and receives for throttled replicas.
-fn set_rates(bytes_per_second: i64) -> Vec<Change> {
+fn set_rates(bytes_per_second: i64) -> Vec<SettingChange> {
     let rate = bytes_per_second.to_string();
     vec![set(LEADER_RATE, &rate), set(FOLLOWER_RATE, &rate)]
 }
 
 /// The changes that throttle the reassignments of one topic. Every old replica counts as a leader,
 /// because the leadership can move while the new replicas are copying.
-fn set_replicas(reassignments: &[&Reassignment]) -> Vec<Change> {
+fn set_replicas(reassignments: &[&Reassignment]) -> Vec<SettingChange> {
     let mut leaders = Vec::new();
     let mut followers = Vec::new();
     for reassignment in reassignments {
@@ -159,10 +164,10 @@ fn set_replicas(reassignments: &[&Reassignment]) -> Vec<Change> {
     vec![set(LEADER_REPLICAS, &leaders.join(",")), set(FOLLOWER_REPLICAS, &followers.join(","))]
 }
 
-fn set(key: &str, value: &str) -> Change {
+fn set(key: &str, value: &str) -> SettingChange {
     (key.to_owned(), Some(value.to_owned()))
 }
 
-fn delete(keys: &[&str]) -> Vec<Change> {
+fn delete(keys: &[&str]) -> Vec<SettingChange> {
     keys.iter().map(|&key| (key.to_owned(), None)).collect()
 }

@@ -13,7 +13,7 @@ use protocol::ids::TopicPartition;
 
 use super::report::{bytes, bytes_to_copy, list};
 use crate::cluster::warn;
-use crate::progress::Progress;
+use crate::progress::StepProgress;
 use crate::say;
 
 /// The longest pause between two polls.
@@ -29,7 +29,7 @@ const METADATA_LAG_MAX: Duration = Duration::from_secs(30);
 pub struct Watch<'a> {
     admin: &'a Admin,
     sizes: &'a Sizes,
-    progress: Progress,
+    progress: StepProgress,
     total: Amount,
     /// What is in the batches that have not been waited for.
     queued: Amount,
@@ -62,7 +62,7 @@ impl<'a> Watch<'a> {
         moves: impl IntoIterator<Item = &'b Reassignment>,
     ) -> Watch<'a> {
         let total = Amount::of(moves, sizes);
-        let progress = Progress::new("moving", LINE_PERIOD, say);
+        let progress = StepProgress::new("moving", LINE_PERIOD, say);
         Watch { admin, sizes, progress, total, queued: total }
     }
 

@@ -19,7 +19,7 @@ use wording::text::printable;
 /// What `--describe` shows.
 #[derive(clap::Args, Debug, Default)]
 #[group(multiple = true, conflicts_with_all = ["create", "list", "alter", "delete"])]
-pub struct Report {
+pub struct TopicsReport {
     /// Describe only partitions with replicas that are not in sync
     #[arg(long)]
     under_replicated_partitions: bool,
@@ -60,7 +60,7 @@ type AllDetails = BTreeMap<String, BTreeMap<i32, Details>>;
 pub async fn describe(
     admin: &Admin,
     topics: &[TopicDescription],
-    report: &Report,
+    report: &TopicsReport,
 ) -> Result<String> {
     let names = super::names(topics);
     let settings = admin.topic_settings(&names).await?;
@@ -144,7 +144,7 @@ async fn add_reassignments(admin: &Admin, details: &mut AllDetails) -> client::R
     Ok(())
 }
 
-impl Report {
+impl TopicsReport {
     fn render(
         &self,
         topic: &TopicDescription,
@@ -262,8 +262,8 @@ mod tests {
         };
         let setting = Setting { value: Some("2".into()), is_default: false, is_explicit: true };
         let settings = BTreeMap::from([("min.insync.replicas".to_owned(), setting)]);
-        let render = |set: fn(&mut Report)| {
-            let mut report = Report::default();
+        let render = |set: fn(&mut TopicsReport)| {
+            let mut report = TopicsReport::default();
             set(&mut report);
             report.render(&topic, &settings, &BTreeMap::new())
         };

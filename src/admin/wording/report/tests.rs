@@ -3,7 +3,7 @@
 use mirror::problem::Clusters;
 use operations::description::Description;
 use operations::rows::{Retries, row};
-use operations::stop::source::{Observation, mirroring};
+use operations::stop::source::{StopObservation, mirroring};
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
@@ -20,7 +20,7 @@ fn stopped(lag: i64) -> PartitionRow {
     })
 }
 
-fn source(ends: &[i64]) -> Observation {
+fn source(ends: &[i64]) -> StopObservation {
     let partitions = ends.iter().zip(0..).map(|(end, partition_index)| SourcePartitionStatus {
         topic_name: "a".to_owned(),
         partition_index,
@@ -31,11 +31,15 @@ fn source(ends: &[i64]) -> Observation {
     });
     let status =
         SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };
-    Observation { status, compared: mirroring(&[row("a", 0, 0)]), ..Observation::default() }
+    StopObservation {
+        status,
+        compared: mirroring(&[row("a", 0, 0)]),
+        ..StopObservation::default()
+    }
 }
 
 /// The topic's loss, and all sentences.
-fn report(row: PartitionRow, source: &Observation) -> (String, String) {
+fn report(row: PartitionRow, source: &StopObservation) -> (String, String) {
     report_with(row, source, counted(PartitionRemoval::default()))
 }
 
@@ -44,10 +48,14 @@ fn counted(partition: PartitionRemoval) -> StopRemovals {
     StopRemovals { partitions, ..StopRemovals::default() }
 }
 
-fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> (String, String) {
+fn report_with(
+    row: PartitionRow,
+    source: &StopObservation,
+    found: StopRemovals,
+) -> (String, String) {
     let removals = Removals::from(found);
     let description = Description { rows: vec![row], ..Description::default() };
-    let report = Report::new(description, source.clone(), removals);
+    let report = StopSummary::new(description, source.clone(), removals);
     let lost = report.topics().next().unwrap().1.to_string();
     let notices = [details(&report), loss_warnings(&report), warnings(&report)].concat();
     let for_standby = printed(&notices, Clusters::STANDBY).concat();
@@ -60,7 +68,7 @@ fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> 
 
 #[test]
 fn loss_without_the_source_is_a_timestamped_lower_bound() {
-    let (lost, text) = report(stopped(0), &Observation::default());
+    let (lost, text) = report(stopped(0), &StopObservation::default());
     assert_eq!(lost, "at least 0");
     assert!(text.contains("responded at 2026-12-23T21:04:05Z"), "{text}");
     assert_eq!(report(stopped(7), &source(&[-1])).0, "at least 7");
@@ -69,9 +77,9 @@ fn loss_without_the_source_is_a_timestamped_lower_bound() {
 #[test]
 fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
     assert_eq!(report(stopped(0), &source(&[600])).0, "500");
-    let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+    let growing = StopObservation { growing: ["a".to_owned()].into(), ..source(&[600]) };
     assert_eq!(report(stopped(0), &growing).0, "at least 500");
-    let unconfirmed = Observation { is_unconfirmed: true, ..source(&[600]) };
+    let unconfirmed = StopObservation { is_unconfirmed: true, ..source(&[600]) };
     assert_eq!(report(stopped(0), &unconfirmed).0, "at least 500");
     assert_eq!(report(stopped(0), &source(&[40])).0, "?", "the source has lost records");
 }
@@ -80,7 +88,7 @@ fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
 fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
     for state in ["PAUSED", "FAILED"] {
         let before = [PartitionRow { state: state.into(), ..row("a", 0, 0) }];
-        let seen = Observation { compared: mirroring(&before), ..source(&[100]) };
+        let seen = StopObservation { compared: mirroring(&before), ..source(&[100]) };
         assert_eq!(report(before[0].clone(), &seen).0, "at least 0");
         assert_eq!(report(stopped(0), &seen).0, "at least 0");
     }
@@ -88,7 +96,7 @@ fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
 
 #[test]
 fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
-    let lost = |state: &str, log_end: i64, mut seen: Observation| {
+    let lost = |state: &str, log_end: i64, mut seen: StopObservation| {
         let before = row("a", 0, 0).with(|row| {
             row.state = state.into();
             row.destination.end_offset = Some(log_end);
@@ -101,7 +109,7 @@ fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
         seen.note_logs(&[before], std::slice::from_ref(&after), &["a"].into());
         report(after, &seen)
     };
-    for seen in [source(&[212]), Observation::default()] {
+    for seen in [source(&[212]), StopObservation::default()] {
         let (count, text) = lost("PREPARING", 202, seen.clone());
         assert!(count == "at least 10" && text.contains("102 offsets after"), "{count}: {text}");
         let (count, text) = lost("PAUSED", 100, seen);
@@ -113,7 +121,7 @@ fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
 fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
     let rewind = |row, source| {
         let description = Description { rows: vec![row], ..Description::default() };
-        let report = Report::new(description, source, StopRemovals::default().into());
+        let report = StopSummary::new(description, source, StopRemovals::default().into());
         let offset = report.json()["partitions"][0]["rewindOffset"].as_i64();
         let text = printed(&details(&report), Clusters::MIRROR).concat();
         assert!(offset.is_none_or(|to| text.contains(&format!("rewind a-0 to {to} "))), "{text}");
@@ -122,7 +130,7 @@ fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
     };
     assert_eq!(rewind(stopped(0), source(&[100])), None);
     assert_eq!(rewind(stopped(7), source(&[100])), Some(93));
-    assert_eq!(rewind(stopped(0), Observation::default()), Some(100));
+    assert_eq!(rewind(stopped(0), StopObservation::default()), Some(100));
     let empty = stopped(100).with(|row| {
         row.stop.last_mirror_epoch = None;
         row.destination.start_offset = Some(80);
@@ -145,7 +153,7 @@ fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
         row.lag = None;
         row.stop.last_mirror_epoch = None;
     });
-    let (lost, text) = report(unfetched.clone(), &Observation::default());
+    let (lost, text) = report(unfetched.clone(), &StopObservation::default());
     assert!(lost == "?" && text.contains("is empty on the destination"), "{text}");
     let (_, text) =
         report(stopped(7).with(|row| row.destination.copy_incomplete = true), &source(&[100]));
@@ -227,7 +235,7 @@ fn expired_records_and_torn_transactions_are_warnings() {
 
 #[test]
 fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
-    let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+    let growing = StopObservation { growing: ["a".to_owned()].into(), ..source(&[600]) };
     let mut row = row("a", 0, 0);
     assert!(report(row.clone(), &growing).1.contains("Move its producers"));
     row.forwarding.get_or_insert_default().is_enabled = true;
@@ -244,8 +252,8 @@ fn aborted_producers_are_named() {
 fn source_without_a_response_is_reported_once_as_either_slow_or_failed() {
     let codes = |error: Problem, is_unconfirmed| {
         let status = SourceStatus { errors: vec![error.encode()], ..Default::default() };
-        let source = Observation { status, is_unconfirmed, ..Observation::default() };
-        let report = Report::new(Description::default(), source, Removals::default());
+        let source = StopObservation { status, is_unconfirmed, ..StopObservation::default() };
+        let report = StopSummary::new(Description::default(), source, Removals::default());
         details(&report).iter().map(|detail| detail.code().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(codes(Problem::SourceTimedOut, true), ["source-too-slow"]);

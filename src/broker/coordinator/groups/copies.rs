@@ -3,9 +3,9 @@
 use protocol::ids::TimestampMs;
 use protocol::messages::OffsetCommitRequest;
 
-use super::offsets::{self, Sender};
+use super::offsets::{self, CommitSender};
 use super::{GroupMachine, GroupResponse, standby};
-use crate::machine::{Effect, Effects, RequestId};
+use crate::machine::{CoordinatorEffect, Effects, RequestId};
 
 impl GroupMachine {
     /// Checks the copies like a commit, and leaves out those that a standby knows to be outdated.
@@ -17,11 +17,16 @@ impl GroupMachine {
     ) -> Effects<Self> {
         let outdated = match standby::outdated_copies(self, &request) {
             Ok(outdated) => outdated,
-            Err(why) => return vec![Effect::Reply { to, response: GroupResponse::Standby(why) }],
+            Err(why) => {
+                return vec![CoordinatorEffect::Reply {
+                    to,
+                    response: GroupResponse::Standby(why),
+                }];
+            }
         };
         let group_id = request.group_id.clone();
         let (groups, mut cx) = self.split(now);
-        let mut commit = offsets::check(groups, &mut cx, request, i16::MAX, Sender::Mirror);
+        let mut commit = offsets::check(groups, &mut cx, request, i16::MAX, CommitSender::Mirror);
         let mut out = cx.out;
 
         commit.offsets.retain(|(place, _)| !outdated.contains(place));

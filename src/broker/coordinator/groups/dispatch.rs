@@ -6,9 +6,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
 use super::join::{self, Join};
-use super::offsets::{self, Sender};
+use super::offsets::{self, CommitSender};
 use super::{GroupCommand, GroupMachine, GroupResponse, Pending, disruption, removal, standby};
-use crate::machine::{Effect, Effects, RequestId, Token};
+use crate::machine::{CoordinatorEffect, EffectToken, Effects, RequestId};
 
 impl GroupMachine {
     /// Handles a request without a mirror's source.
@@ -18,7 +18,7 @@ impl GroupMachine {
         request: RequestId,
         command: GroupCommand,
     ) -> Effects<Self> {
-        let reply = |response| vec![Effect::Reply { to: request, response }];
+        let reply = |response| vec![CoordinatorEffect::Reply { to: request, response }];
         match command {
             _ if standby::names_sealed_topic(self, &command) => {
                 reply(GroupResponse::Standby(standby::OffsetRefusal::Sealed))
@@ -43,11 +43,11 @@ impl GroupMachine {
             GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
             GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
             GroupCommand::CommitOffsets { request: body, api_version } => {
-                self.on_commit(now, request, body, api_version, Sender::Client)
+                self.on_commit(now, request, body, api_version, CommitSender::Client)
             }
             GroupCommand::CopyOffsets(body) => self.on_copy(now, request, body),
             GroupCommand::CommitInTransaction { request: body, producer } => {
-                self.on_commit(now, request, body, i16::MAX, Sender::Transaction(producer))
+                self.on_commit(now, request, body, i16::MAX, CommitSender::Transaction(producer))
             }
             GroupCommand::EndTransaction { marker, guard } => {
                 self.on_end_transaction(now, request, marker, guard)
@@ -82,7 +82,7 @@ impl GroupMachine {
     pub(super) fn complete(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         pending: Pending,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {

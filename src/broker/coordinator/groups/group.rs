@@ -54,7 +54,7 @@ pub(super) enum Waiting {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Member {
+pub(super) struct ClassicMember {
     pub id: String,
     pub instance_id: Option<String>,
     pub client_id: String,
@@ -76,7 +76,7 @@ pub(super) struct Group {
     pub generation: i32,
     pub protocol: Option<String>,
     pub leader: Option<String>,
-    pub members: BTreeMap<String, Member>,
+    pub members: BTreeMap<String, ClassicMember>,
     /// Member ids of static members, by instance id.
     pub static_members: BTreeMap<String, String>,
     /// Ids that were given to new members who have not joined with them yet.
@@ -85,7 +85,7 @@ pub(super) struct Group {
     pub state_since: TimestampMs,
 }
 
-impl Member {
+impl ClassicMember {
     pub(super) fn metadata(&self, protocol: &str) -> Bytes {
         self.protocols
             .iter()
@@ -255,7 +255,7 @@ impl Group {
         if generation == self.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
-    pub(super) fn add_member(&mut self, member: Member, protocol_type: &str) {
+    pub(super) fn add_member(&mut self, member: ClassicMember, protocol_type: &str) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
         }

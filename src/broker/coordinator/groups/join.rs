@@ -13,7 +13,7 @@ use protocol::ids::TimestampMs;
 use protocol::messages::JoinGroupRequest;
 use uuid::Uuid;
 
-use super::group::{Group, GroupState, Member, Waiting};
+use super::group::{ClassicMember, Group, GroupState, Waiting};
 use super::refusals::join_refusal;
 use super::{ClientIdentity, Context, GroupMachine, GroupResponse, JoinReply, Pending, records};
 use crate::machine::{Effects, RequestId, client_code};
@@ -52,10 +52,10 @@ impl Join {
         }
     }
 
-    pub(super) fn member(&self, id: String) -> Member {
+    pub(super) fn member(&self, id: String) -> ClassicMember {
         // A member outlives its request: a slice of that would keep the whole frame in memory.
         let copied = |(name, metadata): (String, Bytes)| (name, Bytes::copy_from_slice(&metadata));
-        Member {
+        ClassicMember {
             id,
             instance_id: self.request.group_instance_id.clone(),
             client_id: self.client.id.clone(),
@@ -157,7 +157,7 @@ impl Group {
         match self.state {
             GroupState::Empty => true,
             GroupState::PreparingRebalance { .. } => {
-                self.members.get(member_id).is_some_and(Member::is_joining)
+                self.members.get(member_id).is_some_and(ClassicMember::is_joining)
                     || self.members.values().filter(|member| member.is_joining()).count() < max
             }
             GroupState::CompletingRebalance { .. } | GroupState::Stable { .. } => {
@@ -238,7 +238,12 @@ impl Group {
             let assignment = member.assignment.clone();
             let is_new = member.is_new;
             let instance_id = member.instance_id.clone();
-            *member = Member { assignment, is_new, instance_id, ..join.member(member.id.clone()) };
+            *member = ClassicMember {
+                assignment,
+                is_new,
+                instance_id,
+                ..join.member(member.id.clone())
+            };
         }
     }
 
@@ -266,11 +271,11 @@ impl Group {
         join: &Join,
         old_id: &str,
         new_id: &str,
-    ) -> Option<Member> {
+    ) -> Option<ClassicMember> {
         let mut old = self.members.remove(old_id)?;
         old.fail_waiting(cx, ErrorCode::FencedInstanceId);
         cx.cancel_timer(self.member_timer(old_id));
-        let new = Member {
+        let new = ClassicMember {
             assignment: old.assignment.clone(),
             is_new: false,
             ..join.member(new_id.to_owned())
@@ -281,7 +286,7 @@ impl Group {
     }
 
     /// Replaces a static member with itself under another id.
-    fn rename_member(&mut self, old_id: &str, member: Member) {
+    fn rename_member(&mut self, old_id: &str, member: ClassicMember) {
         let new_id = member.id.clone();
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
@@ -303,7 +308,7 @@ impl Group {
         &mut self,
         cx: &mut Context<'_>,
         join: &Join,
-        old: Member,
+        old: ClassicMember,
         new_id: String,
         old_leader: Option<String>,
     ) {
@@ -333,7 +338,7 @@ impl Group {
 pub(super) fn on_static_member_appended(
     group: Option<&mut Group>,
     cx: &mut Context<'_>,
-    old: Member,
+    old: ClassicMember,
     new_id: &str,
     reply: JoinReply,
     result: Result<(), ErrorCode>,

@@ -28,8 +28,8 @@ use super::{Context, GroupTiming, Groups};
 use crate::events::MemberAssignment;
 use crate::machine::UnreadableRecord;
 pub use kinds::GroupKind;
-use member::{Member, Progress};
-use records::{EncodedValue, Key};
+use member::{MemberProgress, ModernMember};
+use records::{EncodedValue, GroupRecordKey};
 
 /// What differs between the kinds of group. A value holds the state that only its kind has.
 pub(super) trait Protocol: Debug + Default {
@@ -72,26 +72,26 @@ pub(super) trait Protocol: Debug + Default {
     fn on_member_removed(group: &mut ModernGroup<Self>);
 
     /// The records that only this kind has.
-    fn keys(&self) -> Vec<Key> {
-        vec![Key::Topics]
+    fn keys(&self) -> Vec<GroupRecordKey> {
+        vec![GroupRecordKey::Topics]
     }
 
     /// The current value of a record whose layout depends on the kind.
-    fn encode(group: &ModernGroup<Self>, key: &Key) -> Option<Bytes>;
+    fn encode(group: &ModernGroup<Self>, key: &GroupRecordKey) -> Option<Bytes>;
 
     /// The reverse of [`Protocol::encode`].
     fn replay(
         group: &mut ModernGroup<Self>,
-        key: Key,
+        key: GroupRecordKey,
         value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord>;
 
     /// Replays a tombstone. Only records that can be deleted while their member or group remains
     /// need this.
-    fn replay_tombstone(&mut self, _key: &Key) {}
+    fn replay_tombstone(&mut self, _key: &GroupRecordKey) {}
 }
 
-pub(super) type MemberOf<P> = Member<<P as Protocol>::Profile, <P as Protocol>::Item>;
+pub(super) type MemberOf<P> = ModernMember<<P as Protocol>::Profile, <P as Protocol>::Item>;
 
 /// Why a request is refused, with a message for the APIs that carry one.
 #[derive(Debug)]
@@ -121,7 +121,7 @@ pub(super) struct ModernGroup<P: Protocol> {
     pub(super) protocol: P,
     pub(super) duties: BTreeMap<String, Duty>,
     /// The records that are out of date, until the journal takes them.
-    pub(super) changed: BTreeSet<Key>,
+    pub(super) changed: BTreeSet<GroupRecordKey>,
     members: BTreeMap<String, MemberOf<P>>,
     /// Member ids by instance id.
     static_members: BTreeMap<String, String>,
@@ -144,7 +144,7 @@ impl<P: Protocol> ModernGroup<P> {
             assigned_at: TimestampMs(0),
             protocol: P::default(),
             duties: BTreeMap::new(),
-            changed: BTreeSet::from([Key::Epoch, Key::AssignmentEpoch]),
+            changed: BTreeSet::from([GroupRecordKey::Epoch, GroupRecordKey::AssignmentEpoch]),
             members: BTreeMap::new(),
             static_members: BTreeMap::new(),
             holders: BTreeMap::new(),
@@ -191,7 +191,7 @@ impl<P: Protocol> ModernGroup<P> {
     /// The member with this id, which is added if it is new.
     fn entry(&mut self, id: &str) -> &mut MemberOf<P> {
         if !self.members.contains_key(id) {
-            self.changed.extend(Key::of_member(id));
+            self.changed.extend(GroupRecordKey::of_member(id));
         }
         self.members.entry(id.to_owned()).or_default()
     }
@@ -200,7 +200,7 @@ impl<P: Protocol> ModernGroup<P> {
         let instance_id = P::instance_id(&profile).cloned();
         let old = std::mem::replace(&mut self.entry(id).profile, profile);
         if old != self.members[id].profile {
-            self.changed.insert(Key::Profile(id.to_owned()));
+            self.changed.insert(GroupRecordKey::Profile(id.to_owned()));
         }
         self.release_instance_id(id, &old);
         if let Some(instance_id) = instance_id {
@@ -220,11 +220,11 @@ impl<P: Protocol> ModernGroup<P> {
         let member = self.entry(id);
         if member.target != target {
             member.target = target;
-            self.changed.insert(Key::Target(id.to_owned()));
+            self.changed.insert(GroupRecordKey::Target(id.to_owned()));
         }
     }
 
-    pub(super) fn set_progress(&mut self, id: &str, progress: Progress<P::Item>) {
+    pub(super) fn set_progress(&mut self, id: &str, progress: MemberProgress<P::Item>) {
         if self.entry(id).progress == progress {
             return;
         }
@@ -233,10 +233,10 @@ impl<P: Protocol> ModernGroup<P> {
         }
         let old = std::mem::replace(&mut self.entry(id).progress, progress);
         self.release(&old);
-        self.changed.insert(Key::Progress(id.to_owned()));
+        self.changed.insert(GroupRecordKey::Progress(id.to_owned()));
     }
 
-    fn release(&mut self, progress: &Progress<P::Item>) {
+    fn release(&mut self, progress: &MemberProgress<P::Item>) {
         for partition in progress.held() {
             if let Some(count) = self.holders.remove(partition).filter(|count| *count > 1) {
                 self.holders.insert(partition.clone(), count - 1);
@@ -248,13 +248,13 @@ impl<P: Protocol> ModernGroup<P> {
         let member = self.members.remove(id)?;
         self.release(&member.progress);
         self.release_instance_id(id, &member.profile);
-        self.changed.extend(Key::of_member(id));
+        self.changed.extend(GroupRecordKey::of_member(id));
         Some(member)
     }
 
     pub(super) fn raise_epoch(&mut self) {
         self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        self.changed.insert(Key::Epoch);
+        self.changed.insert(GroupRecordKey::Epoch);
     }
 
     pub(super) fn timing(&self, cx: &Context<'_>) -> GroupTiming {
@@ -286,7 +286,7 @@ impl<P: Protocol> ModernGroup<P> {
         self.assignment_epoch = self.epoch;
         self.assigned_at = at;
         self.is_revoking_all = false;
-        self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
+        self.changed.extend([GroupRecordKey::Epoch, GroupRecordKey::AssignmentEpoch]);
     }
 
     /// Gives all members an empty target, which is outdated at once.

@@ -7,9 +7,9 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::ConsumerProtocolAssignment;
 
 use super::consumer_protocol::{PROTOCOL_TYPE, parse};
-use super::group::{Group, Member};
+use super::group::{ClassicMember, Group};
 use super::{Context, GroupResponse};
-use crate::events::{Event, Events, MemberAssignment};
+use crate::events::{CoordinatorEvent, Events, MemberAssignment};
 use crate::machine::RequestId;
 
 /// Of one classic member, whose assignment no broker checks.
@@ -44,7 +44,8 @@ impl Context<'_> {
     pub(super) fn report_cause(&mut self, group_id: &str, cause: impl FnOnce() -> String) {
         if !std::mem::replace(&mut self.has_reported_cause, true) {
             let group_id = || group_id.to_owned();
-            let event = || Event::RebalanceCause { group_id: group_id(), cause: cause() };
+            let event =
+                || CoordinatorEvent::RebalanceCause { group_id: group_id(), cause: cause() };
             self.observers.events.add(event);
         }
     }
@@ -75,7 +76,8 @@ impl Context<'_> {
             self.reply(to, response);
         }
         let group_id = || group_id.to_owned();
-        let event = || Event::RebalanceResult { group_id: group_id(), generation, members };
+        let event =
+            || CoordinatorEvent::RebalanceResult { group_id: group_id(), generation, members };
         self.observers.events.add(event);
     }
 }
@@ -86,7 +88,7 @@ pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
         return;
     }
     let has_consumers = group.protocol_type.as_deref() == Some(PROTOCOL_TYPE);
-    let describe = |member: &Member| {
+    let describe = |member: &ClassicMember| {
         let assignment = parse::<ConsumerProtocolAssignment>(&member.assignment);
         let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
         // The name of an unknown topic can have any length.

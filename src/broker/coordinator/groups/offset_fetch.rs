@@ -17,7 +17,7 @@ use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
 use super::mirrored::partition_id;
-use super::offset_store::{CommittedOffset, Place};
+use super::offset_store::{CommittedOffset, OffsetPlace};
 use super::{GroupMachine, GroupResponse, Pending};
 
 /// The first version with several groups.
@@ -105,7 +105,7 @@ pub fn refused(
 /// The partitions that a request names, each with the offset that `find` has for it.
 fn with_offsets(
     request: &OffsetFetchRequestGroup,
-    find: impl Fn(Uuid, &Place) -> Option<CommittedOffset>,
+    find: impl Fn(Uuid, &OffsetPlace) -> Option<CommittedOffset>,
 ) -> Vec<OffsetFetchResponseTopics> {
     let topics = request.topics.iter().flatten().map(|topic| {
         let mut place = (topic.name.clone(), 0);

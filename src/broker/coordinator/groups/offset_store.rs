@@ -12,7 +12,7 @@ use super::OffsetName;
 use super::transactional_offsets::TransactionalOffsets;
 
 /// A topic's name and a partition of it.
-pub(super) type Place = (String, i32);
+pub(super) type OffsetPlace = (String, i32);
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CommittedOffset {
@@ -37,12 +37,12 @@ impl CommittedOffset {
 /// Holds no group without offsets.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct OffsetStore {
-    groups: BTreeMap<String, BTreeMap<Place, CommittedOffset>>,
+    groups: BTreeMap<String, BTreeMap<OffsetPlace, CommittedOffset>>,
     /// Not committed yet, and so not part of what the methods below return.
     pub transactional: TransactionalOffsets,
 }
 
-pub(super) fn name_of(group_id: &str, (topic, partition): &Place) -> OffsetName {
+pub(super) fn name_of(group_id: &str, (topic, partition): &OffsetPlace) -> OffsetName {
     (group_id.to_owned(), topic.clone(), *partition)
 }
 
@@ -64,23 +64,31 @@ impl OffsetStore {
     pub(super) fn finder<'a>(
         &'a self,
         group_id: &str,
-    ) -> impl Fn(&Place) -> Option<&'a CommittedOffset> + use<'a> {
+    ) -> impl Fn(&OffsetPlace) -> Option<&'a CommittedOffset> + use<'a> {
         let offsets = self.groups.get(group_id);
         move |place| offsets?.get(place)
     }
 
-    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
+    pub(super) fn of(
+        &self,
+        group_id: &str,
+    ) -> impl Iterator<Item = (&OffsetPlace, &CommittedOffset)> {
         self.groups.get(group_id).into_iter().flatten()
     }
 
     /// Every offset, with its group.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Place, &CommittedOffset)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &OffsetPlace, &CommittedOffset)> {
         self.groups.iter().flat_map(|(group_id, offsets)| {
             offsets.iter().map(move |(place, committed)| (group_id, place, committed))
         })
     }
 
-    pub(super) fn insert(&mut self, group_id: &str, place: Place, committed: CommittedOffset) {
+    pub(super) fn insert(
+        &mut self,
+        group_id: &str,
+        place: OffsetPlace,
+        committed: CommittedOffset,
+    ) {
         if !self.transactional.is_empty() {
             self.transactional.supersede(&name_of(group_id, &place));
         }
@@ -96,7 +104,7 @@ impl OffsetStore {
     }
 
     /// Applies a tombstone, which also deletes what open transactions have written before it.
-    pub(super) fn remove(&mut self, group_id: &str, place: &Place) {
+    pub(super) fn remove(&mut self, group_id: &str, place: &OffsetPlace) {
         self.transactional.remove(&name_of(group_id, place));
         if let Some(offsets) = self.groups.get_mut(group_id) {
             offsets.remove(place);

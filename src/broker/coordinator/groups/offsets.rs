@@ -17,43 +17,43 @@ use protocol::transaction::TransactionGuard;
 
 use super::commands::Committer;
 use super::mirrored::partition_id;
-use super::offset_store::{CommittedOffset, Place, name_of};
+use super::offset_store::{CommittedOffset, OffsetPlace, name_of};
 use super::standby::NewOffset;
 use super::{Context, GroupMachine, GroupResponse, Groups, OffsetName, Pending, records};
 use crate::machine::{
-    Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
+    CoordinatorEffect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
 };
 use crate::record_form::{KEY_STRING_BYTES_MAX, repeats_too_much};
 
 /// Who sends a commit.
 #[derive(Clone, Copy)]
-pub(super) enum Sender {
+pub(super) enum CommitSender {
     Client,
     Transaction(TransactionalProducer),
     Mirror,
 }
 
-impl Sender {
+impl CommitSender {
     fn producer(self) -> Option<TransactionalProducer> {
         match self {
-            Sender::Transaction(producer) => Some(producer),
-            Sender::Client | Sender::Mirror => None,
+            CommitSender::Transaction(producer) => Some(producer),
+            CommitSender::Client | CommitSender::Mirror => None,
         }
     }
 }
 
 /// A commit that is being appended.
 #[derive(Debug)]
-pub(super) struct Commit {
+pub(super) struct PendingCommit {
     response: OffsetCommitResponse,
-    pub offsets: Vec<(Place, CommittedOffset)>,
+    pub offsets: Vec<(OffsetPlace, CommittedOffset)>,
     /// The producer in whose transaction it is.
     pub producer_id: Option<ProducerId>,
 }
 
-impl Commit {
+impl PendingCommit {
     /// The partitions that it has offsets for.
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+    pub(super) fn places(&self) -> impl Iterator<Item = &OffsetPlace> {
         self.offsets.iter().map(|(place, _)| place)
     }
 
@@ -97,7 +97,7 @@ impl GroupMachine {
         to: RequestId,
         request: OffsetCommitRequest,
         api_version: i16,
-        sender: Sender,
+        sender: CommitSender,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let group_id = request.group_id.clone();
@@ -117,7 +117,7 @@ impl GroupMachine {
         let EndTransactionMarker { producer_id, end, .. } = marker;
         let token = cx.begin_append(Pending::Marker { to, producer_id, end });
         let append = TransactionalAppend::Marker(marker, guard);
-        vec![Effect::AppendTransactional { append, token }]
+        vec![CoordinatorEffect::AppendTransactional { append, token }]
     }
 }
 
@@ -127,8 +127,8 @@ pub(super) fn check(
     cx: &mut Context<'_>,
     request: OffsetCommitRequest,
     api_version: i16,
-    sender: Sender,
-) -> Commit {
+    sender: CommitSender,
+) -> PendingCommit {
     let group_id = &request.group_id;
     let committer = Committer {
         group_id,
@@ -141,7 +141,7 @@ pub(super) fn check(
     let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
     });
-    let is_copy = matches!(sender, Sender::Mirror);
+    let is_copy = matches!(sender, CommitSender::Mirror);
     let is_from_owner = is_copy
         && request
             .topics
@@ -153,8 +153,11 @@ pub(super) fn check(
         checked => checked,
     };
     if let Err(code) = checked.and_then(|()| check_size(&request)) {
-        let mut commit =
-            Commit { response: accept_all(&request), offsets: Vec::new(), producer_id: None };
+        let mut commit = PendingCommit {
+            response: accept_all(&request),
+            offsets: Vec::new(),
+            producer_id: None,
+        };
         commit.refuse(|_| Some(code));
         commit
     } else if is_copy && request.missing_ms >= 0 {
@@ -169,7 +172,7 @@ pub(super) fn store(
     cx: &mut Context<'_>,
     group_id: &str,
     to: RequestId,
-    commit: Commit,
+    commit: PendingCommit,
     producer: Option<TransactionalProducer>,
 ) {
     if commit.offsets.is_empty() {
@@ -182,10 +185,10 @@ pub(super) fn store(
         .collect();
     let token = cx.begin_append(Pending::Offsets { group_id: group_id.to_owned(), to, commit });
     cx.out.push(match producer {
-        None => Effect::Append { records, token },
+        None => CoordinatorEffect::Append { records, token },
         Some(producer) => {
             let append = TransactionalAppend::Records(producer, records);
-            Effect::AppendTransactional { append, token }
+            CoordinatorEffect::AppendTransactional { append, token }
         }
     });
 }
@@ -218,14 +221,14 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 
 /// Selects the offsets to store. Metadata that is too long is refused for its partition only. A
 /// copy is skipped without an error if it would undo a transaction's offset, pending or committed.
-fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
+fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: CommitSender) -> PendingCommit {
     let mut response = accept_all(&request);
     let stored = cx.offsets.finder(&request.group_id);
     let mut offsets = Vec::new();
-    let is_outsider = matches!(sender, Sender::Client) && request.member_id.is_empty();
+    let is_outsider = matches!(sender, CommitSender::Client) && request.member_id.is_empty();
     let held = match sender {
-        Sender::Mirror => places_in_transactions(cx, &request.group_id),
-        Sender::Client | Sender::Transaction(_) => BTreeSet::new(),
+        CommitSender::Mirror => places_in_transactions(cx, &request.group_id),
+        CommitSender::Client | CommitSender::Transaction(_) => BTreeSet::new(),
     };
     for (topic, result) in request.topics.into_iter().zip(&mut response.topics) {
         for (partition, result) in topic.partitions.into_iter().zip(&mut result.partitions) {
@@ -252,7 +255,7 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
                     && has_new_metadata(&metadata, previous);
                 let mut truncation = cx.mirrored.last_truncation(id);
                 let epoch = LeaderEpoch(partition.committed_leader_epoch);
-                if matches!(sender, Sender::Mirror) {
+                if matches!(sender, CommitSender::Mirror) {
                     origin.may_be_raised = partition.is_raised;
                     origin.metadata_end = partition.metadata_end;
                 } else if let Some(number) = cx.mirrored.truncation_of_epoch(id, epoch, cx.now) {
@@ -278,7 +281,7 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commi
             }
         }
     }
-    Commit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
+    PendingCommit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
 }
 
 /// Whether a client's metadata may list records that it has finished since the mirror's last copy.
@@ -288,7 +291,7 @@ fn has_new_metadata(metadata: &str, previous: Option<&CommittedOffset>) -> bool 
 }
 
 /// The partitions for which a transaction has an offset of this group, or is appending one.
-pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<Place> {
+pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<OffsetPlace> {
     let mut places: BTreeSet<_> =
         cx.offsets.transactional.of(group).map(|(place, _)| place).collect();
     for pending in cx.pending.values() {
@@ -305,14 +308,14 @@ pub(super) fn places_in_transactions(cx: &Context<'_>, group: &str) -> BTreeSet<
 /// The origin of an offset that replaces `previous`; `None` for a copy that must be skipped.
 fn next_origin(
     cx: &Context<'_>,
-    sender: Sender,
+    sender: CommitSender,
     group_id: &str,
     id: TopicIdPartition,
     offset: i64,
     previous: Option<&CommittedOffset>,
 ) -> Option<OffsetOrigin> {
     let previous_origin = previous.map(|stored| stored.origin).unwrap_or_default();
-    let origin = if matches!(sender, Sender::Mirror) {
+    let origin = if matches!(sender, CommitSender::Mirror) {
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
     } else {
         cx.mirrored.origin_after_commit(id, previous_origin)
@@ -321,15 +324,15 @@ fn next_origin(
     // A standby adjusts the origin while its source owns the partition.
     let new = NewOffset { id, offset, origin, previous };
     match sender {
-        Sender::Mirror => new.origin_as_copy(cx.mirrored),
-        Sender::Client => Some(new.origin_as_commit(cx.mirrored, group_id)),
-        Sender::Transaction(_) => Some(new.origin_in_transaction(cx.mirrored, group_id)),
+        CommitSender::Mirror => new.origin_as_copy(cx.mirrored),
+        CommitSender::Client => Some(new.origin_as_commit(cx.mirrored, group_id)),
+        CommitSender::Transaction(_) => Some(new.origin_in_transaction(cx.mirrored, group_id)),
     }
 }
 
 /// Stores copied offsets again, with the time for which their source has lacked them. Skips those
 /// that were replaced or removed after the mirror read them, or are about to be.
-fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Commit {
+fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> PendingCommit {
     let group_id = &request.group_id;
     let stored = cx.offsets.finder(group_id);
     let pending = cx.pending_places(group_id);
@@ -350,14 +353,14 @@ fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Commit 
             }
         }
     }
-    Commit { response: accept_all(request), offsets, producer_id: None }
+    PendingCommit { response: accept_all(request), offsets, producer_id: None }
 }
 
 pub(super) fn on_appended(
     cx: &mut Context<'_>,
     group_id: &str,
     to: RequestId,
-    mut commit: Commit,
+    mut commit: PendingCommit,
     result: Result<(), ErrorCode>,
 ) {
     let code = result.err().map_or(ErrorCode::None, commit_code);

@@ -70,7 +70,7 @@ impl Group {
 
     fn all_joined(&self) -> bool {
         self.pending_members.is_empty()
-            && self.members.values().all(super::group::Member::is_joining)
+            && self.members.values().all(super::group::ClassicMember::is_joining)
     }
 
     pub(super) fn complete_join_if_all(&mut self, cx: &mut Context<'_>) {
@@ -135,7 +135,7 @@ impl Group {
     /// Keeps the leader if it joined, or takes the first member that did; false if none did.
     fn elect_joined_leader(&mut self) -> bool {
         let joined = self.leader.as_ref().and_then(|id| self.members.get(id));
-        if joined.is_some_and(super::group::Member::is_joining) {
+        if joined.is_some_and(super::group::ClassicMember::is_joining) {
             return true;
         }
         let Some(first) = self.members.values().find(|member| member.is_joining()) else {

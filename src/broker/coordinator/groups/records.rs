@@ -15,7 +15,7 @@ use protocol::messages::{
 use protocol::offset_origin::OffsetOrigin;
 
 use super::Groups;
-use super::group::{Group, GroupState, Member, Waiting};
+use super::group::{ClassicMember, Group, GroupState, Waiting};
 use super::offset_store::{CommittedOffset, OffsetStore};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::record_form;
@@ -238,13 +238,13 @@ fn replay_group(
     }
 }
 
-fn loaded(member: MemberMetadata, protocol: Option<&String>) -> Member {
+fn loaded(member: MemberMetadata, protocol: Option<&String>) -> ClassicMember {
     let rebalance_timeout_ms = if member.rebalance_timeout < 0 {
         member.session_timeout
     } else {
         member.rebalance_timeout
     };
-    Member {
+    ClassicMember {
         id: member.member_id,
         instance_id: member.group_instance_id,
         client_id: member.client_id,

@@ -13,7 +13,7 @@ use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::mirrored::partition_id;
 use super::offset_access::Retention;
-use super::offset_store::{CommittedOffset, Place, first_name_of, name_of};
+use super::offset_store::{CommittedOffset, OffsetPlace, first_name_of, name_of};
 use super::{
     Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
     standby,
@@ -123,7 +123,7 @@ impl Context<'_> {
     }
 
     /// The partitions of one group among [`Context::pending_offsets`].
-    pub(super) fn pending_places(&self, of: &str) -> BTreeSet<Place> {
+    pub(super) fn pending_places(&self, of: &str) -> BTreeSet<OffsetPlace> {
         let open = self.offsets.transactional.of(of).filter(|(_, can_commit)| *can_commit);
         let mut places: BTreeSet<_> = open.map(|(place, _)| place).collect();
         for pending in self.pending.values() {
@@ -148,7 +148,7 @@ impl Context<'_> {
         &self,
         groups: &Groups,
         group_id: &str,
-        pending: &BTreeSet<Place>,
+        pending: &BTreeSet<OffsetPlace>,
     ) -> bool {
         groups.contains(group_id) || self.offsets.has_group(group_id) || !pending.is_empty()
     }
@@ -164,7 +164,7 @@ impl Context<'_> {
         retention_ms: i64,
         pending: &BTreeSet<OffsetName>,
     ) -> Vec<OffsetName> {
-        let is_expired = |place: &Place, committed: &CommittedOffset| {
+        let is_expired = |place: &OffsetPlace, committed: &CommittedOffset| {
             let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
             let id = partition_id(committed.topic_id, place.1);
             let mirrored = self.mirrored.last_mirrored(id, self.now);
@@ -223,7 +223,7 @@ impl GroupMachine {
         now: TimestampMs,
         to: RequestId,
         request: OffsetDeleteRequest,
-        at_source: &BTreeMap<Place, ErrorCode>,
+        at_source: &BTreeMap<OffsetPlace, ErrorCode>,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let group_id = &request.group_id;

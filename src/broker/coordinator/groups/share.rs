@@ -19,10 +19,10 @@ use protocol::messages::{
 };
 use uuid::Uuid;
 
-use super::modern::member::{JOIN_EPOCH, Partition, Partitions, by_topic, sorted};
-use super::modern::records::{EncodedValue, Key, check_size};
-use super::modern::sessions::{Sender, invalid_if};
-use super::modern::topics::{Topics, existing, follows_a_mirror, hash};
+use super::modern::member::{JOIN_EPOCH, MemberPartition, PartitionSet, by_topic, sorted};
+use super::modern::records::{EncodedValue, GroupRecordKey, check_size};
+use super::modern::sessions::{HeartbeatSender, invalid_if};
+use super::modern::topics::{TopicsByName, existing, follows_a_mirror, hash};
 use super::modern::{GroupKind, GroupRefusal, MemberOf, ModernGroup, Protocol};
 use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
 use crate::machine::{Effects, RequestId, UnreadableRecord};
@@ -41,7 +41,7 @@ pub(super) struct Share {
 impl Protocol for Share {
     const KIND: GroupKind = GroupKind::Share;
     type Profile = Profile;
-    type Item = Partition;
+    type Item = MemberPartition;
 
     fn groups(all: &mut Groups) -> &mut BTreeMap<String, ShareGroup> {
         &mut all.share
@@ -51,11 +51,11 @@ impl Protocol for Share {
         &profile.client_id
     }
 
-    fn name_of(cx: &Context<'_>, (topic_id, index): &Partition) -> (String, i32) {
+    fn name_of(cx: &Context<'_>, (topic_id, index): &MemberPartition) -> (String, i32) {
         (cx.metadata.topic_name(*topic_id).unwrap_or_default(), *index)
     }
 
-    fn is_exclusive(_: &Partition) -> bool {
+    fn is_exclusive(_: &MemberPartition) -> bool {
         false
     }
 
@@ -70,13 +70,13 @@ impl Protocol for Share {
         }
     }
 
-    fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
+    fn encode(group: &ShareGroup, key: &GroupRecordKey) -> Option<Bytes> {
         records::encode(group, key)
     }
 
     fn replay(
         group: &mut ShareGroup,
-        key: Key,
+        key: GroupRecordKey,
         value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
@@ -149,7 +149,8 @@ impl Groups {
         let epoch = request.member_epoch;
         let client_id = &client.id.clone();
         let rack_id = request.rack_id.as_deref();
-        let sender = Sender { group_id, id, client_id, instance_id: None, rack_id, epoch };
+        let sender =
+            HeartbeatSender { group_id, id, client_id, instance_id: None, rack_id, epoch };
         let names = request.subscribed_topic_names.as_deref();
         let lacks_topics = epoch == JOIN_EPOCH && names.is_none_or(<[String]>::is_empty);
         sender.validate()?;
@@ -161,7 +162,7 @@ impl Groups {
         }
         let Some(group) = self.share.get_mut(group_id) else {
             let has_moved =
-                follows_a_mirror(cx, group_id, names.unwrap_or_default(), Partitions::new());
+                follows_a_mirror(cx, group_id, names.unwrap_or_default(), PartitionSet::new());
             return Err(self.refuse_unknown_group(cx, GroupKind::Share, sender, has_moved));
         };
         let mut response = ShareGroupHeartbeatResponse {
@@ -213,13 +214,13 @@ impl ShareGroup {
     fn on_heartbeat(
         &mut self,
         cx: &mut Context<'_>,
-        sender: Sender<'_>,
+        sender: HeartbeatSender<'_>,
         profile: Profile,
     ) -> Result<bool, GroupRefusal> {
         let id = sender.id;
         // No member owns a partition exclusively, so none revokes one or waits for one.
-        let owned = Partitions::new();
-        let is_held = |_: &Partition| false;
+        let owned = PartitionSet::new();
+        let is_held = |_: &MemberPartition| false;
         self.identify(cx, sender, Some(&owned))?;
         let known = self.members().get(id).map(|member| &member.profile.subscribed_topic_names);
         self.check_room(cx, known.is_none())?;
@@ -244,7 +245,7 @@ impl ShareGroup {
     }
 
     /// The existing topics that any member subscribes to.
-    fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
+    fn topics(&self, cx: &Context<'_>) -> TopicsByName<'_> {
         let mut names = BTreeSet::new();
         names.extend(
             self.members().values().flat_map(|member| &member.profile.subscribed_topic_names),
@@ -257,9 +258,9 @@ impl ShareGroup {
     fn refresh(&mut self, cx: &mut Context<'_>, mut is_outdated: bool) {
         if self.must_check_topics(cx) || is_outdated {
             let topics = self.topics(cx);
-            let mut ready = Partitions::new();
+            let mut ready = PartitionSet::new();
             ready.extend(topics.values().flat_map(|(id, _)| self.initialized(*id)));
-            let mut assigned = Partitions::new();
+            let mut assigned = PartitionSet::new();
             assigned.extend(self.members().values().flat_map(|member| &member.target));
             is_outdated |= self.epoch == self.assignment_epoch && ready != assigned;
             is_outdated |= self.set_hash(hash(&topics));
@@ -279,12 +280,12 @@ impl ShareGroup {
         let ids: Vec<_> = self.members().keys().cloned().collect();
         let members: Vec<_> = self.members().values().collect();
         // The key of a pool is the indexes of its subscribers in `members`.
-        let mut pools: BTreeMap<Vec<usize>, Vec<Partition>> = BTreeMap::new();
+        let mut pools: BTreeMap<Vec<usize>, Vec<MemberPartition>> = BTreeMap::new();
         for (name, (id, _)) in self.topics(cx) {
             let subscribers = (0..members.len()).filter(|index| subscribes(members[*index], name));
             pools.entry(subscribers.collect()).or_default().extend(self.initialized(id));
         }
-        let mut targets = vec![Partitions::new(); members.len()];
+        let mut targets = vec![PartitionSet::new(); members.len()];
         for (subscribers, partitions) in pools {
             let previous: Vec<_> =
                 subscribers.iter().map(|index| &members[*index].target).collect();

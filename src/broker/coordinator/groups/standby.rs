@@ -11,7 +11,7 @@ mod seals;
 pub use forwarding::RepairTimer;
 pub(super) use forwarding::copies::{outdated_copies, remove_lost_offsets, removes_floor};
 pub(super) use forwarding::{
-    StandbyState, enqueue, on_append_ended, on_expiry_check, on_loaded, on_result, on_timer,
+    GroupsStandby, enqueue, on_append_ended, on_expiry_check, on_loaded, on_result, on_timer,
     queue_of, resume,
 };
 pub use metadata::StandbyMetadata;

@@ -20,8 +20,8 @@ use protocol::messages::streams_group_heartbeat_request::TaskOffset;
 use protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions, Status};
 use protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 
-use super::modern::member::Partition;
-use super::modern::records::{EncodedValue, Key};
+use super::modern::member::MemberPartition;
+use super::modern::records::{EncodedValue, GroupRecordKey};
 use super::modern::topics::{existing, hash};
 use super::modern::{GroupKind, ModernGroup, Protocol};
 use super::{Context, Groups, StreamsSettings};
@@ -182,13 +182,13 @@ impl Protocol for Streams {
         }
     }
 
-    fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
+    fn encode(group: &StreamsGroup, key: &GroupRecordKey) -> Option<Bytes> {
         records::encode(group, key)
     }
 
     fn replay(
         group: &mut StreamsGroup,
-        key: Key,
+        key: GroupRecordKey,
         value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
@@ -210,7 +210,7 @@ impl StreamsGroup {
     pub(super) fn tasks_of(
         &self,
         cx: &Context<'_>,
-        partitions: impl Iterator<Item = Partition>,
+        partitions: impl Iterator<Item = MemberPartition>,
     ) -> impl Iterator<Item = Task> {
         // Maps each topic to the subtopology that reads it. Most commits never consume this
         // iterator, so the map is built on first use.

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::ProducerId;
 
 use super::OffsetName;
-use super::offset_store::{CommittedOffset, Place};
+use super::offset_store::{CommittedOffset, OffsetPlace};
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct TransactionalOffsets {
     /// Oldest first, at most one for each producer. No map or list is empty.
-    by_group: BTreeMap<String, BTreeMap<Place, Vec<Entry>>>,
+    by_group: BTreeMap<String, BTreeMap<OffsetPlace, Vec<Entry>>>,
     /// May still list offsets that were deleted.
     by_producer: BTreeMap<ProducerId, BTreeSet<OffsetName>>,
 }
@@ -32,14 +32,14 @@ impl TransactionalOffsets {
 
     /// Tells whether an open transaction has an offset of one group for a partition. The group's
     /// id may be long, and is compared only once.
-    pub(super) fn finder<'a>(&'a self, group_id: &str) -> impl Fn(&Place) -> bool + use<'a> {
+    pub(super) fn finder<'a>(&'a self, group_id: &str) -> impl Fn(&OffsetPlace) -> bool + use<'a> {
         let open = self.by_group.get(group_id);
         move |place| open.is_some_and(|open| open.contains_key(place))
     }
 
     /// The partitions for which an open transaction has an offset of this group, each with whether
     /// a marker can still commit one.
-    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (Place, bool)> {
+    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (OffsetPlace, bool)> {
         self.by_group.get(group_id).into_iter().flatten().map(|(place, entries)| {
             (place.clone(), entries.iter().any(|entry| entry.offset.is_some()))
         })
@@ -47,7 +47,7 @@ impl TransactionalOffsets {
 
     /// The offsets that a marker can still commit, each with its group; those of one partition
     /// oldest first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Place, &CommittedOffset)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &OffsetPlace, &CommittedOffset)> {
         self.by_group.iter().flat_map(|(group_id, places)| {
             places.iter().flat_map(move |(place, entries)| {
                 let offsets = entries.iter().filter_map(|entry| entry.offset.as_ref());

@@ -13,7 +13,7 @@ use protocol::messages::{
     LastMirrorEpochsKey, LastMirrorEpochsValue, MirrorPartitionStateKey, MirrorPartitionStateValue,
 };
 
-use super::rows::{Row, RowKey, Rows};
+use super::rows::{RowKey, StateRow, StateRows};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::record_form;
 
@@ -80,7 +80,11 @@ impl MirrorStateRecord {
 /// The records of a row: its state, and its last mirror epoch if it has one. Otherwise, with
 /// `replaces_epoch`, a tombstone removes the stored epoch. It comes before the state, because
 /// replaying it also clears the last mirrored offset.
-pub(super) fn of_row(key: &RowKey, row: &Row, replaces_epoch: bool) -> Vec<CoordinatorRecord> {
+pub(super) fn of_row(
+    key: &RowKey,
+    row: &StateRow,
+    replaces_epoch: bool,
+) -> Vec<CoordinatorRecord> {
     let state_value = Some(record_form::value(VALUE_VERSION, &row.value));
     let mut records = Vec::with_capacity(2);
     if row.last_mirror_epoch == -1 && replaces_epoch {
@@ -132,7 +136,7 @@ fn epochs_key(key: &RowKey) -> Bytes {
 
 /// Applies one record to the rows.
 pub(super) fn replay(
-    rows: &mut Rows,
+    rows: &mut StateRows,
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(), UnreadableRecord> {
@@ -157,7 +161,7 @@ fn is_named(fields: &Bytes) -> bool {
 }
 
 fn replay_state(
-    rows: &mut Rows,
+    rows: &mut StateRows,
     version: i16,
     key: MirrorPartitionStateKey,
     value: Option<MirrorPartitionStateValue>,
@@ -186,7 +190,7 @@ fn replay_state(
 }
 
 fn replay_epochs(
-    rows: &mut Rows,
+    rows: &mut StateRows,
     version: i16,
     key: LastMirrorEpochsKey,
     value: Option<LastMirrorEpochsValue>,
@@ -235,15 +239,16 @@ mod tests {
         RowKey { mirror: "my-mirror".to_owned(), topic_id, partition: 0 }
     }
 
-    fn row() -> Row {
-        let value = MirrorPartitionStateValue { state: 0, ..Row::unknown("my-topic", 0).value };
-        Row { value, last_mirror_epoch: 5 }
+    fn row() -> StateRow {
+        let value =
+            MirrorPartitionStateValue { state: 0, ..StateRow::unknown("my-topic", 0).value };
+        StateRow { value, last_mirror_epoch: 5 }
     }
 
     #[test]
     fn records_with_the_kips_keys_are_read() {
         assert_eq!((STATE_KEY.len(), STATE_VALUE.len()), (13, 17));
-        let mut rows = Rows::default();
+        let mut rows = StateRows::default();
         for (key, value) in [(STATE_KEY, STATE_VALUE), (EPOCHS_KEY, EPOCHS_VALUE)] {
             let key = Bytes::from_static(key);
             let value = Bytes::from_static(value);
@@ -267,7 +272,7 @@ mod tests {
         let deleted = [own(STATE_KEY), own(EPOCHS_KEY)];
         assert_eq!(tombstones(&key()), deleted.map(|key| CoordinatorRecord { key, value: None }));
 
-        let mut rows = Rows::default();
+        let mut rows = StateRows::default();
         for record in records {
             replay(&mut rows, &record.key, record.value.as_ref()).unwrap();
         }

@@ -21,64 +21,69 @@ pub struct RowKey {
 
 /// The stored state of one mirror partition, with the fields as on the wire.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Row {
+pub struct StateRow {
     /// The value of its state record.
     pub value: MirrorPartitionStateValue,
     /// The last mirror epoch, which has a record of its own; −1 for none.
     pub last_mirror_epoch: i32,
 }
 
-impl Row {
-    pub(super) fn unknown(topic: &str, partition: i32) -> Row {
+impl StateRow {
+    pub(super) fn unknown(topic: &str, partition: i32) -> StateRow {
         let value = MirrorPartitionStateValue {
             topic_name: topic.to_owned(),
             partition,
             state: LEAVE_STATE,
             ..MirrorPartitionStateValue::default()
         };
-        Row { value, last_mirror_epoch: -1 }
+        StateRow { value, last_mirror_epoch: -1 }
     }
 }
 
 /// All committed rows of a shard.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Rows {
-    by_id: BTreeMap<RowKey, Row>,
+pub(super) struct StateRows {
+    by_id: BTreeMap<RowKey, StateRow>,
     /// Rows read from the KIP's key layout, by mirror, topic name and partition. A row in `by_id`
     /// takes precedence.
-    by_name: BTreeMap<(String, String, i32), Row>,
+    by_name: BTreeMap<(String, String, i32), StateRow>,
 }
 
-impl Rows {
+impl StateRows {
     pub(super) fn len(&self) -> usize {
         self.by_id.len() + self.by_name.len()
     }
 
     /// All rows except those read from the KIP's key layout.
-    pub(super) fn by_id(&self) -> &BTreeMap<RowKey, Row> {
+    pub(super) fn by_id(&self) -> &BTreeMap<RowKey, StateRow> {
         &self.by_id
     }
 
-    pub(super) fn find(&self, key: &RowKey, topic: &str) -> Option<&Row> {
+    pub(super) fn find(&self, key: &RowKey, topic: &str) -> Option<&StateRow> {
         self.by_id
             .get(key)
             .or_else(|| self.by_name.get(&(key.mirror.clone(), topic.to_owned(), key.partition)))
     }
 
-    pub(super) fn put(&mut self, key: RowKey, row: Row) {
+    pub(super) fn put(&mut self, key: RowKey, row: StateRow) {
         self.by_name.remove(&(key.mirror.clone(), row.value.topic_name.clone(), key.partition));
         self.by_id.insert(key, row);
     }
 
     /// The row to update while loading, created if missing.
-    pub(super) fn entry(&mut self, key: RowKey, topic: &str) -> &mut Row {
-        self.by_id.entry(key).or_insert_with_key(|key| Row::unknown(topic, key.partition))
+    pub(super) fn entry(&mut self, key: RowKey, topic: &str) -> &mut StateRow {
+        self.by_id.entry(key).or_insert_with_key(|key| StateRow::unknown(topic, key.partition))
     }
 
-    pub(super) fn named_entry(&mut self, mirror: &str, topic: &str, partition: i32) -> &mut Row {
+    pub(super) fn named_entry(
+        &mut self,
+        mirror: &str,
+        topic: &str,
+        partition: i32,
+    ) -> &mut StateRow {
         self.by_name
             .entry((mirror.to_owned(), topic.to_owned(), partition))
-            .or_insert_with(|| Row::unknown(topic, partition))
+            .or_insert_with(|| StateRow::unknown(topic, partition))
     }
 
     /// Clears the state of a row, and removes the row if it has no last mirror epoch either.
@@ -86,7 +91,7 @@ impl Rows {
         if let Some(row) = self.by_id.get_mut(key) {
             let epoch = row.last_mirror_epoch;
             let offset = row.value.last_mirrored_offset;
-            *row = Row::unknown(&row.value.topic_name, key.partition);
+            *row = StateRow::unknown(&row.value.topic_name, key.partition);
             (row.last_mirror_epoch, row.value.last_mirrored_offset) = (epoch, offset);
             if epoch == -1 {
                 self.by_id.remove(key);
@@ -124,7 +129,11 @@ pub struct LiveRows {
 }
 
 /// Whether a row is obsolete: its topic is gone, or belongs to another mirror now.
-pub(super) fn is_outdated(topics: &BTreeMap<Uuid, LiveRows>, key: &RowKey, row: &Row) -> bool {
+pub(super) fn is_outdated(
+    topics: &BTreeMap<Uuid, LiveRows>,
+    key: &RowKey,
+    row: &StateRow,
+) -> bool {
     topics.get(&key.topic_id).is_some_and(|read| {
         let moved = read.mirror.as_ref().is_some_and(|mirror| *mirror != key.mirror);
         let incarnation = row.value.incarnation;
@@ -143,8 +152,12 @@ const STOPPING: i8 = 5;
 /// Merges a write into the stored row. State 16 keeps the state and its details; epoch −1 keeps
 /// the last mirror epoch and offset. STOPPING after STOPPING is the exception: it carries the
 /// final stop point, where −1 means none and must replace that of an earlier stop.
-pub(super) fn merge(stored: Option<Row>, topic: &str, written: &WriteMirrorStatePartition) -> Row {
-    let mut row = stored.unwrap_or_else(|| Row::unknown(topic, written.partition_index));
+pub(super) fn merge(
+    stored: Option<StateRow>,
+    topic: &str,
+    written: &WriteMirrorStatePartition,
+) -> StateRow {
+    let mut row = stored.unwrap_or_else(|| StateRow::unknown(topic, written.partition_index));
     topic.clone_into(&mut row.value.topic_name);
     row.value.leader_epoch = written.leader_epoch;
     row.value.transition = written.transition;

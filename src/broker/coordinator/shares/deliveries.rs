@@ -16,7 +16,7 @@ const ARCHIVED: i8 = 4;
 pub(super) const ALL: Range<i64> = 0..i64::MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum RecordState {
     #[default]
     Available,
     /// Locked for a member. Locks are never stored.
@@ -31,18 +31,18 @@ pub(super) enum State {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Delivery {
-    pub(super) state: State,
+    pub(super) state: RecordState,
     /// How often the record has been delivered, including a delivery in progress.
     pub(super) count: i16,
 }
 
 impl Delivery {
     fn is_finished(&self) -> bool {
-        matches!(self.state, State::Acknowledged | State::Archived)
+        matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
     }
 
     pub(super) fn is_held_by(&self, member: &str) -> bool {
-        matches!(&self.state, State::Acquired { holder, .. } if **holder == *member)
+        matches!(&self.state, RecordState::Acquired { holder, .. } if **holder == *member)
     }
 }
 
@@ -127,14 +127,16 @@ impl Deliveries {
 
     /// Adds stored state. A finished record stays finished, and no delivery count decreases.
     pub(super) fn merge(&mut self, start: i64, batches: &[StateBatch]) {
-        self.update(START_BY_SETTING..start, &mut |delivery, _| delivery.state = State::Archived);
+        self.update(START_BY_SETTING..start, &mut |delivery, _| {
+            delivery.state = RecordState::Archived
+        });
         for batch in batches {
             let offsets = batch.first_offset..batch.last_offset.saturating_add(1);
             self.update(offsets, &mut |delivery, _| {
                 delivery.count = delivery.count.max(batch.delivery_count);
                 match batch.delivery_state {
-                    ACKNOWLEDGED => delivery.state = State::Acknowledged,
-                    ARCHIVED => delivery.state = State::Archived,
+                    ACKNOWLEDGED => delivery.state = RecordState::Acknowledged,
+                    ARCHIVED => delivery.state = RecordState::Archived,
                     _ => {}
                 }
             });
@@ -153,10 +155,10 @@ impl Deliveries {
         let mut complete = 0;
         for (run, delivery) in self.runs(ALL) {
             let (delivery_state, delivery_count) = match delivery.state {
-                State::Available => (AVAILABLE, delivery.count),
-                State::Acquired { .. } => (AVAILABLE, delivery.count - 1),
-                State::Acknowledged => (ACKNOWLEDGED, delivery.count),
-                State::Archived => (ARCHIVED, delivery.count),
+                RecordState::Available => (AVAILABLE, delivery.count),
+                RecordState::Acquired { .. } => (AVAILABLE, delivery.count - 1),
+                RecordState::Acknowledged => (ACKNOWLEDGED, delivery.count),
+                RecordState::Archived => (ARCHIVED, delivery.count),
             };
             if delivery.is_finished() {
                 complete += run.end - run.start;

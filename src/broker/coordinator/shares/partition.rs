@@ -10,7 +10,7 @@ use protocol::messages::share_fetch_request::AcknowledgementBatch;
 use protocol::messages::share_fetch_response::AcquiredRecords;
 
 use super::ShareState;
-use super::deliveries::{ALL, Deliveries, Delivery, State};
+use super::deliveries::{ALL, Deliveries, Delivery, RecordState};
 
 // Kafka's numbers for the types of acknowledgement.
 const GAP: i8 = 0;
@@ -72,10 +72,10 @@ impl ShareTotals {
     /// Ends the lock on a run of records, and counts the outcome.
     fn release(&mut self, delivery: &mut Delivery, records: u64, limits: ShareLimits) {
         if delivery.count < limits.deliveries {
-            delivery.state = State::Available;
+            delivery.state = RecordState::Available;
             self.released += records;
         } else {
-            delivery.state = State::Archived;
+            delivery.state = RecordState::Archived;
             self.exhausted += records;
         }
     }
@@ -83,7 +83,7 @@ impl ShareTotals {
 
 /// The difference between a share partition and what its coordinator is known to have.
 #[derive(Debug)]
-pub struct Change {
+pub struct ShareChange {
     /// The current state, without the batches that the coordinator already has.
     pub state: ShareState,
     /// Whether the start offset or any batch has changed.
@@ -126,7 +126,9 @@ impl SharePartition {
         self.limits = limits;
         self.lock_end = TimestampMs(now.0 + limits.lock_ms);
         self.release_if(
-            &|delivery| matches!(delivery.state, State::Acquired { until, .. } if until <= now),
+            &|delivery| {
+            matches!(delivery.state, RecordState::Acquired { until, .. } if until <= now)
+        },
         );
         self.skip(0..log_start);
     }
@@ -134,8 +136,8 @@ impl SharePartition {
     /// Archives offsets that have nothing to deliver. Locked ones can still be acknowledged.
     fn skip(&mut self, offsets: Range<i64>) {
         self.deliveries.update(offsets, &mut |delivery, _| {
-            if delivery.state == State::Available {
-                delivery.state = State::Archived;
+            if delivery.state == RecordState::Available {
+                delivery.state = RecordState::Archived;
             }
         });
     }
@@ -159,7 +161,8 @@ impl SharePartition {
             let offsets = range.first_offset..range.last_offset + 1;
             self.deliveries.update(offsets, &mut |delivery, _| {
                 if delivery.is_held_by(member) && delivery.count == range.delivery_count {
-                    *delivery = Delivery { state: State::Available, count: delivery.count - 1 };
+                    *delivery =
+                        Delivery { state: RecordState::Available, count: delivery.count - 1 };
                 }
             });
         }
@@ -169,7 +172,7 @@ impl SharePartition {
     pub fn has_locks(&self) -> bool {
         self.deliveries
             .runs(ALL)
-            .any(|(_, delivery)| matches!(delivery.state, State::Acquired { .. }))
+            .any(|(_, delivery)| matches!(delivery.state, RecordState::Acquired { .. }))
     }
 
     /// Where the next fetch reads; `None` while too many records are in flight.
@@ -183,7 +186,7 @@ impl SharePartition {
         let (run, delivery) = self
             .deliveries
             .runs(offsets)
-            .find(|(_, delivery)| delivery.state == State::Available)?;
+            .find(|(_, delivery)| delivery.state == RecordState::Available)?;
         let is_allowed = delivery.count > 0 || run.start < self.window_end();
         is_allowed.then_some(AvailableRun { offsets: run, delivery_count: delivery.count })
     }
@@ -244,7 +247,7 @@ impl SharePartition {
         earlier_deliveries: i16,
     ) -> AcquiredRecords {
         let locked = Delivery {
-            state: State::Acquired { holder: Arc::clone(member), until: self.lock_end },
+            state: RecordState::Acquired { holder: Arc::clone(member), until: self.lock_end },
             count: earlier_deliveries.saturating_add(1),
         };
         self.deliveries.update(offsets.clone(), &mut |delivery, _| delivery.clone_from(&locked));
@@ -318,20 +321,20 @@ impl SharePartition {
     fn acknowledge_range(&mut self, member: &Arc<str>, offsets: Range<i64>, kind: i8) {
         self.deliveries.update(offsets, &mut |delivery, records| match kind {
             ACCEPT => {
-                delivery.state = State::Acknowledged;
+                delivery.state = RecordState::Acknowledged;
                 self.totals.accepted += records;
             }
             REJECT => {
-                delivery.state = State::Archived;
+                delivery.state = RecordState::Archived;
                 self.totals.rejected += records;
             }
             RELEASE => self.totals.release(delivery, records, self.limits),
             RENEW => {
                 delivery.state =
-                    State::Acquired { holder: Arc::clone(member), until: self.lock_end };
+                    RecordState::Acquired { holder: Arc::clone(member), until: self.lock_end };
             }
             // Only GAP remains: the member has found no records at these offsets.
-            _ => delivery.state = State::Archived,
+            _ => delivery.state = RecordState::Archived,
         });
     }
 
@@ -341,7 +344,7 @@ impl SharePartition {
     }
 
     /// The part of the state that the coordinator may lack.
-    pub fn change(&self) -> Change {
+    pub fn change(&self) -> ShareChange {
         let known = &self.stored.batches;
         let mut state = self.state();
         state.batches.retain(|batch| {
@@ -351,7 +354,7 @@ impl SharePartition {
         });
         let needs_write =
             state.start_offset != self.stored.start_offset || !state.batches.is_empty();
-        Change { state, needs_write }
+        ShareChange { state, needs_write }
     }
 
     /// Notes that the coordinator has stored an earlier result of [`SharePartition::state`].

@@ -10,7 +10,7 @@ use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue}
 use protocol::offset_origin::OffsetOrigin;
 
 use super::deliveries::Deliveries;
-use super::{EpochStart, NO_STATE, Operation, START_AT_BEGINNING, ShareKey, ShareState};
+use super::{EpochStart, NO_STATE, START_AT_BEGINNING, ShareKey, ShareOperation, ShareState};
 use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
@@ -204,7 +204,7 @@ impl Stored {
 
 /// The origin of the start offset once an operation has changed it.
 fn origin_after(
-    operation: &Operation,
+    operation: &ShareOperation,
     key: &ShareKey,
     stored: Option<&Stored>,
     mirrored: Option<&dyn MirroredPartitions>,
@@ -213,28 +213,28 @@ fn origin_after(
     let previous = stored.map(|stored| stored.origin).unwrap_or_default();
     let Some(mirrored) = mirrored else { return previous };
     match operation {
-        Operation::Copy { start_offset, is_raised, .. } => {
+        ShareOperation::Copy { start_offset, is_raised, .. } => {
             let copy = mirrored.origin_of_copy(key.id(), *start_offset, now, previous);
             OffsetOrigin { may_be_raised: *is_raised, ..copy }
         }
-        Operation::Initialize { start_offset: 0.., .. } | Operation::Write(_) => {
+        ShareOperation::Initialize { start_offset: 0.., .. } | ShareOperation::Write(_) => {
             mirrored.origin_after_commit(key.id(), previous)
         }
-        Operation::Initialize { .. }
-        | Operation::Read { .. }
-        | Operation::Summarize
-        | Operation::Delete => previous,
+        ShareOperation::Initialize { .. }
+        | ShareOperation::Read { .. }
+        | ShareOperation::Summarize
+        | ShareOperation::Delete => previous,
     }
 }
 
 /// Whether an operation stores offsets, or gives them to a leader. While the topic is sealed, the
 /// coordinator cannot tell whether they belong to the old log or to the new one.
-fn depends_on_log(operation: &Operation) -> bool {
+fn depends_on_log(operation: &ShareOperation) -> bool {
     match operation {
-        Operation::Initialize { start_offset, .. } => *start_offset >= 0,
-        Operation::Read { leader_epoch, .. } => *leader_epoch >= 0,
-        Operation::Copy { .. } | Operation::Write(_) => true,
-        Operation::Summarize | Operation::Delete => false,
+        ShareOperation::Initialize { start_offset, .. } => *start_offset >= 0,
+        ShareOperation::Read { leader_epoch, .. } => *leader_epoch >= 0,
+        ShareOperation::Copy { .. } | ShareOperation::Write(_) => true,
+        ShareOperation::Summarize | ShareOperation::Delete => false,
     }
 }
 
@@ -242,7 +242,7 @@ fn depends_on_log(operation: &Operation) -> bool {
 pub(super) fn decide(
     key: &ShareKey,
     stored: Option<&Stored>,
-    operation: &Operation,
+    operation: &ShareOperation,
     updates_per_snapshot: usize,
     mirrored: Option<&dyn MirroredPartitions>,
     now: TimestampMs,
@@ -256,21 +256,21 @@ pub(super) fn decide(
     }
     let origin = origin_after(operation, key, stored, mirrored, now);
     let next = match (operation, stored) {
-        (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
-        (Operation::Delete, Some(_)) => return Ok(Some(record(SNAPSHOT, key, None))),
-        (Operation::Read { .. } | Operation::Write(_), None) => return Err(NO_STATE),
+        (ShareOperation::Summarize, _) | (ShareOperation::Delete, None) => return Ok(None),
+        (ShareOperation::Delete, Some(_)) => return Ok(Some(record(SNAPSHOT, key, None))),
+        (ShareOperation::Read { .. } | ShareOperation::Write(_), None) => return Err(NO_STATE),
         // Without an offset or a leader epoch, these operations store the state as it is.
-        (Operation::Initialize { start_offset: ..0, .. }, Some(stored))
-        | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored.clone(),
+        (ShareOperation::Initialize { start_offset: ..0, .. }, Some(stored))
+        | (ShareOperation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored.clone(),
         (
-            &Operation::Initialize { state_epoch, start_offset }
-            | &Operation::Copy { state_epoch, start_offset, .. },
+            &ShareOperation::Initialize { state_epoch, start_offset }
+            | &ShareOperation::Copy { state_epoch, start_offset, .. },
             previous,
         ) => Stored::reset(key, previous, state_epoch, start_offset, origin, mirrored)?,
-        (Operation::Read { leader_epoch, epoch_starts }, Some(stored)) => {
+        (ShareOperation::Read { leader_epoch, epoch_starts }, Some(stored)) => {
             stored.after_read(*leader_epoch, epoch_starts)?
         }
-        (Operation::Write(change), Some(stored)) => {
+        (ShareOperation::Write(change), Some(stored)) => {
             stored.check_write(change)?;
             // Only a snapshot stores the origin.
             if !stored.is_snapshot_due(updates_per_snapshot) && stored.origin == origin {

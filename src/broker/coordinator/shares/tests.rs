@@ -133,22 +133,24 @@ impl Coordinator {
     /// A coordinator with one share partition, which the leader of epoch 3 has loaded.
     fn new() -> Coordinator {
         let mut coordinator = Coordinator::empty();
-        coordinator.apply(Operation::Initialize { state_epoch: 1, start_offset: 0 }).unwrap();
+        coordinator.apply(ShareOperation::Initialize { state_epoch: 1, start_offset: 0 }).unwrap();
         coordinator.read(3, &[]).unwrap();
         coordinator
     }
 
     fn run(&mut self, command: ShareStateCommand) -> ShareResult {
         let mut effects = self.machine.handle(TimestampMs(0), RequestId(1), command);
-        while let [Effect::Append { records, token }] = &effects[..] {
+        while let [CoordinatorEffect::Append { records, token }] = &effects[..] {
             self.log.extend_from_slice(records);
             effects = self.machine.on_appended(TimestampMs(0), *token, Ok(()));
         }
-        let [Effect::Reply { response, .. }] = &effects[..] else { panic!("{effects:?}") };
+        let [CoordinatorEffect::Reply { response, .. }] = &effects[..] else {
+            panic!("{effects:?}")
+        };
         response.clone()
     }
 
-    fn apply(&mut self, operation: Operation) -> ShareResult {
+    fn apply(&mut self, operation: ShareOperation) -> ShareResult {
         let key = ShareKey { group: "g".into(), topic_id: Uuid::max(), partition: 0 };
         self.run(ShareStateCommand::One(key, operation))
     }
@@ -160,7 +162,7 @@ impl Coordinator {
             .iter()
             .map(|&(epoch, start_offset)| EpochStart { epoch, start_offset })
             .collect();
-        Ok(self.apply(Operation::Read { leader_epoch, epoch_starts })?.start_offset)
+        Ok(self.apply(ShareOperation::Read { leader_epoch, epoch_starts })?.start_offset)
     }
 
     /// Writes a start offset, and the state of the offsets 20 to 29.
@@ -171,7 +173,7 @@ impl Coordinator {
             delivery_state,
             delivery_count: 1,
         }];
-        self.apply(Operation::Write(ShareState {
+        self.apply(ShareOperation::Write(ShareState {
             state_epoch: 1,
             leader_epoch: 3,
             start_offset,
@@ -187,7 +189,7 @@ impl Coordinator {
         for record in &self.log[offset..] {
             reloaded.machine.replay(&record.key, record.value.as_ref()).unwrap();
         }
-        reloaded.apply(Operation::Summarize)
+        reloaded.apply(ShareOperation::Summarize)
     }
 }
 
@@ -215,7 +217,8 @@ fn state_survives_late_writes_snapshots_and_pruning_until_its_topic_is_deleted()
 
 #[test]
 fn start_at_the_beginning_applies_only_without_state() {
-    let initialize = || Operation::Initialize { state_epoch: 7, start_offset: START_AT_BEGINNING };
+    let initialize =
+        || ShareOperation::Initialize { state_epoch: 7, start_offset: START_AT_BEGINNING };
     let mut fresh = Coordinator::empty();
     fresh.apply(initialize()).unwrap();
     assert_eq!(fresh.read(3, &[]), Ok(0));
@@ -229,10 +232,10 @@ fn start_at_the_beginning_applies_only_without_state() {
 fn later_leaders_and_resets_fence_writes() {
     let mut coordinator = Coordinator::new();
     coordinator.write(10, ACKNOWLEDGED).unwrap();
-    coordinator.apply(Operation::Initialize { state_epoch: 7, start_offset: -1 }).unwrap();
+    coordinator.apply(ShareOperation::Initialize { state_epoch: 7, start_offset: -1 }).unwrap();
     assert_eq!(coordinator.read(4, &[(3, 0), (4, 30)]), Ok(10));
     assert_eq!(coordinator.write(11, ACKNOWLEDGED), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(coordinator.read(6, &[(3, 0), (5, 7), (6, 50)]), Ok(7), "the log was truncated");
-    coordinator.apply(Operation::Initialize { state_epoch: 1, start_offset: 2 }).unwrap();
+    coordinator.apply(ShareOperation::Initialize { state_epoch: 1, start_offset: 2 }).unwrap();
     assert_eq!(coordinator.write(11, ACKNOWLEDGED), Err(ErrorCode::FencedStateEpoch));
 }

@@ -9,14 +9,14 @@ use protocol::ids::TopicIdPartition;
 
 /// An offset with the client's metadata. It has no leader epoch, since each cluster has its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct GroupPosition {
     /// Negative if the group has no offset.
     pub offset: i64,
     pub metadata: String,
 }
 
 /// The positions of one group.
-pub type Positions = BTreeMap<TopicIdPartition, Position>;
+pub type Positions = BTreeMap<TopicIdPartition, GroupPosition>;
 
 /// This cluster's copies of the positions of one group.
 pub type LocalPositions = BTreeMap<TopicIdPartition, LocalPosition>;
@@ -24,7 +24,7 @@ pub type LocalPositions = BTreeMap<TopicIdPartition, LocalPosition>;
 /// This cluster's copy of a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalPosition {
-    pub position: Position,
+    pub position: GroupPosition,
     /// See [`protocol::offset_origin::OffsetOrigin::metadata_end`].
     pub metadata_end: i64,
     /// A source with a lower offset than this has lost commits, or has never received them.

@@ -10,7 +10,7 @@ use protocol::ids::{ProducerId, TopicPartition};
 use protocol::messages::{describe_transactions_response, list_transactions_response};
 
 use super::listing::TransactionFilter;
-use super::standby::{StandbyCommand, StandbyResponse};
+use super::standby::{TransactionStandbyCommand, TransactionStandbyResponse};
 use crate::producer::Producer;
 
 /// How a producer's transactions are distinguished.
@@ -67,7 +67,7 @@ pub enum TransactionCommand {
     /// those that a standby's stopping mirror has sent to its source.
     AbortMirrored,
     /// A request that only a standby gets.
-    Standby(StandbyCommand),
+    Standby(TransactionStandbyCommand),
     /// Abort an open transaction as if it had timed out.
     Expire {
         /// Its id.
@@ -121,7 +121,7 @@ pub enum TransactionResponse {
     /// To Change: the id and epoch that the producer continues with.
     Done(Producer),
     /// To Change, Verify and Standby, if the source of a standby takes part in transactions.
-    Standby(StandbyResponse),
+    Standby(TransactionStandbyResponse),
     /// To Change: repeat the request with a fresh producer id.
     NeedsProducerId,
     /// To Verify.

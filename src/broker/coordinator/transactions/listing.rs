@@ -10,7 +10,7 @@ use protocol::messages::describe_transactions_response::{self, TopicData};
 use protocol::messages::{ListTransactionsRequest, list_transactions_response};
 
 use super::command::TransactionResponse;
-use super::transaction::{Phase, Transaction};
+use super::transaction::{Transaction, TransactionPhase};
 
 /// States that Kafka passes through in memory. They are valid filters that match nothing.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -19,15 +19,15 @@ const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 /// as Ongoing, because Kafka's clients know no other.
 const AWAITING_SOURCE: &str = "AwaitingSource";
 
-impl Phase {
+impl TransactionPhase {
     fn name(self) -> &'static str {
         match self {
-            Phase::Empty => "Empty",
-            Phase::Ongoing | Phase::AwaitingSource => "Ongoing",
-            Phase::Prepare(Commit) => "PrepareCommit",
-            Phase::Prepare(Abort) => "PrepareAbort",
-            Phase::Complete(Commit) => "CompleteCommit",
-            Phase::Complete(Abort) => "CompleteAbort",
+            TransactionPhase::Empty => "Empty",
+            TransactionPhase::Ongoing | TransactionPhase::AwaitingSource => "Ongoing",
+            TransactionPhase::Prepare(Commit) => "PrepareCommit",
+            TransactionPhase::Prepare(Abort) => "PrepareAbort",
+            TransactionPhase::Complete(Commit) => "CompleteCommit",
+            TransactionPhase::Complete(Abort) => "CompleteAbort",
         }
     }
 }
@@ -35,7 +35,7 @@ impl Phase {
 /// The state filters of a request that name no state.
 #[must_use]
 pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<String> {
-    let names = Phase::ALL.map(Phase::name);
+    let names = TransactionPhase::ALL.map(TransactionPhase::name);
     let is_known = |name: &str| {
         names.contains(&name) || TRANSIENT_STATES.contains(&name) || name == AWAITING_SOURCE
     };
@@ -90,8 +90,8 @@ pub(super) fn list(
     TransactionFilter { states, producers, longer_than_ms }: &TransactionFilter,
 ) -> TransactionResponse {
     let matches = |transaction: &Transaction| {
-        let is_awaiting =
-            transaction.phase == Phase::AwaitingSource && states.contains(AWAITING_SOURCE);
+        let is_awaiting = transaction.phase == TransactionPhase::AwaitingSource
+            && states.contains(AWAITING_SOURCE);
         (states.is_empty() || states.contains(transaction.phase.name()) || is_awaiting)
             && (producers.is_empty() || producers.contains(&transaction.producer.id.0))
             && (*longer_than_ms < 0

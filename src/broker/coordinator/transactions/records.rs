@@ -8,33 +8,37 @@ use protocol::messages::transaction_log_value::PartitionsSchema;
 use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
 use super::command::TransactionProtocol;
-use super::standby::{Issuer, StandbyState};
-use super::transaction::{LAST_EPOCH, Phase, Transaction};
+use super::standby::{Issuer, TransactionStandby};
+use super::transaction::{LAST_EPOCH, Transaction, TransactionPhase};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::producer::Producer;
 use crate::record_form;
 
 const RECORD_TYPE: i16 = 0;
 
-impl Phase {
+impl TransactionPhase {
     /// Kafka's phases, with their numbers as their positions.
-    pub(super) const ALL: [Phase; 6] = [
-        Phase::Empty,
-        Phase::Ongoing,
-        Phase::Prepare(Commit),
-        Phase::Prepare(Abort),
-        Phase::Complete(Commit),
-        Phase::Complete(Abort),
+    pub(super) const ALL: [TransactionPhase; 6] = [
+        TransactionPhase::Empty,
+        TransactionPhase::Ongoing,
+        TransactionPhase::Prepare(Commit),
+        TransactionPhase::Prepare(Abort),
+        TransactionPhase::Complete(Commit),
+        TransactionPhase::Complete(Abort),
     ];
 
     fn status(self) -> i8 {
-        let stored = if self == Phase::AwaitingSource { Phase::Ongoing } else { self };
-        let found = (0..).zip(Phase::ALL).find(|(_, phase)| *phase == stored);
+        let stored = if self == TransactionPhase::AwaitingSource {
+            TransactionPhase::Ongoing
+        } else {
+            self
+        };
+        let found = (0..).zip(TransactionPhase::ALL).find(|(_, phase)| *phase == stored);
         found.expect("every phase is listed").0
     }
 
-    fn of_status(status: i8) -> Option<Phase> {
-        Phase::ALL.get(usize::try_from(status).ok()?).copied()
+    fn of_status(status: i8) -> Option<TransactionPhase> {
+        TransactionPhase::ALL.get(usize::try_from(status).ok()?).copied()
     }
 }
 
@@ -59,12 +63,12 @@ pub(super) fn record(
         producer_epoch: state.producer.epoch.0,
         transaction_timeout_ms: state.timeout_ms,
         transaction_status: state.phase.status(),
-        transaction_partitions: (state.phase != Phase::Empty).then(|| topics.collect()),
+        transaction_partitions: (state.phase != TransactionPhase::Empty).then(|| topics.collect()),
         transaction_last_update_timestamp_ms: state.updated.0,
         transaction_start_timestamp_ms: state.started.0,
         client_transaction_version: state.protocol.level().into(),
         mirror_truncations: state.mirror_truncations,
-        is_awaiting_source: state.phase == Phase::AwaitingSource,
+        is_awaiting_source: state.phase == TransactionPhase::AwaitingSource,
         ..TransactionLogValue::default()
     };
     state.standby.write(&state.partitions, &mut value);
@@ -94,15 +98,16 @@ pub(super) fn read(
 
 fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRecord> {
     let status = value.transaction_status;
-    let phase = Phase::of_status(status).ok_or_else(|| UnreadableRecord::Malformed {
-        record_type: RECORD_TYPE,
-        reason: format!("transaction status {status} is never stored"),
-    })?;
+    let phase =
+        TransactionPhase::of_status(status).ok_or_else(|| UnreadableRecord::Malformed {
+            record_type: RECORD_TYPE,
+            reason: format!("transaction status {status} is never stored"),
+        })?;
     let partitions = value.transaction_partitions.take().into_iter().flatten().flat_map(|of| {
         of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
     });
     let partitions: Vec<_> = partitions.collect();
-    let standby = StandbyState::read(&value, &partitions);
+    let standby = TransactionStandby::read(&value, &partitions);
     let standby = standby.ok_or_else(|| UnreadableRecord::Malformed {
         record_type: RECORD_TYPE,
         reason: format!("issuer {} is never stored", value.issuer),
@@ -116,7 +121,7 @@ fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRec
         next_id: known(value.next_producer_id),
         predecessor: None,
         timeout_ms: value.transaction_timeout_ms,
-        phase: if value.is_awaiting_source { Phase::AwaitingSource } else { phase },
+        phase: if value.is_awaiting_source { TransactionPhase::AwaitingSource } else { phase },
         partitions: partitions.into_iter().collect(),
         mirror_truncations: value.mirror_truncations,
         protocol: TransactionProtocol::of_level(value.client_transaction_version),

@@ -13,6 +13,6 @@ pub(super) use calls::{
     release_identities,
 };
 pub(super) use forwarding::{decide, is_involved};
-pub use messages::{DecisionTimer, StandbyCommand, StandbyResponse};
+pub use messages::{DecisionTimer, TransactionStandbyCommand, TransactionStandbyResponse};
 pub use metadata::StandbyMetadata;
-pub(super) use state::{Issuer, SourceStep, StandbyState};
+pub(super) use state::{Issuer, SourceStep, TransactionStandby};

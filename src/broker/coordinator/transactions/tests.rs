@@ -54,10 +54,10 @@ struct World {
     now: TimestampMs,
     last_request: u64,
     log: Vec<CoordinatorRecord>,
-    appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
-    unwritten: VecDeque<(Token, Markers)>,
+    appends: VecDeque<(EffectToken, Vec<CoordinatorRecord>)>,
+    unwritten: VecDeque<(EffectToken, Markers)>,
     written: Vec<Markers>,
-    calls: VecDeque<(Token, Call)>,
+    calls: VecDeque<(EffectToken, Call)>,
     timers: BTreeMap<TransactionTimer, TimestampMs>,
     replies: BTreeMap<RequestId, TransactionResponse>,
 }
@@ -137,17 +137,21 @@ impl World {
     fn execute(&mut self, effects: Effects<TransactionMachine>) {
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => self.appends.push_back((token, records)),
-                Effect::AppendTransactional { .. } => panic!("its own log is in no transaction"),
-                Effect::Reply { to, response } => {
+                CoordinatorEffect::Append { records, token } => {
+                    self.appends.push_back((token, records))
+                }
+                CoordinatorEffect::AppendTransactional { .. } => {
+                    panic!("its own log is in no transaction")
+                }
+                CoordinatorEffect::Reply { to, response } => {
                     assert_eq!(self.replies.insert(to, response), None, "a second reply");
                 }
-                Effect::SetTimer { timer, after_ms } => {
+                CoordinatorEffect::SetTimer { timer, after_ms } => {
                     self.timers.insert(timer, TimestampMs(self.now.0 + i64::from(after_ms)));
                 }
-                Effect::CancelTimer { timer } => drop(self.timers.remove(&timer)),
-                Effect::Standby { call, token } => self.calls.push_back((token, *call)),
-                Effect::WriteMarkers { markers, token } => {
+                CoordinatorEffect::CancelTimer { timer } => drop(self.timers.remove(&timer)),
+                CoordinatorEffect::Standby { call, token } => self.calls.push_back((token, *call)),
+                CoordinatorEffect::WriteMarkers { markers, token } => {
                     self.unwritten.push_back((token, markers));
                 }
             }

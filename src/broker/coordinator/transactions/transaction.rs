@@ -21,7 +21,7 @@ use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
 use super::command::TransactionProtocol::{self, Classic, EpochPerTransaction};
 use super::command::{ProducerRequest, TransactionResponse};
-use super::standby::{Issuer, SourceStep, StandbyState};
+use super::standby::{Issuer, SourceStep, TransactionStandby};
 use crate::machine::Markers;
 use crate::producer::Producer;
 
@@ -30,7 +30,7 @@ pub(super) const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// The progress of an id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum TransactionPhase {
     /// The producer has begun none.
     Empty,
     /// It is open.
@@ -43,10 +43,10 @@ pub(super) enum Phase {
     Complete(TransactionEnd),
 }
 
-impl Phase {
+impl TransactionPhase {
     /// Whether no transaction is in progress.
     pub(super) fn is_idle(self) -> bool {
-        matches!(self, Phase::Empty | Phase::Complete(_))
+        matches!(self, TransactionPhase::Empty | TransactionPhase::Complete(_))
     }
 }
 
@@ -54,7 +54,7 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub(super) producer: Producer,
-    pub(super) standby: StandbyState,
+    pub(super) standby: TransactionStandby,
     /// The id that was replaced, with the epoch of its last transaction.
     pub(super) previous: Option<Producer>,
     /// The id that takes over when this transaction is complete.
@@ -63,7 +63,7 @@ pub(super) struct Transaction {
     /// lost. As in Kafka, it is not in the log.
     pub(super) predecessor: Option<Producer>,
     pub(super) timeout_ms: i32,
-    pub(super) phase: Phase,
+    pub(super) phase: TransactionPhase,
     pub(super) partitions: BTreeSet<TopicPartition>,
     /// The sum of the partitions' last truncations when they joined.
     pub(super) mirror_truncations: i64,
@@ -118,12 +118,12 @@ impl Transaction {
     pub(super) fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
         Transaction {
             producer,
-            standby: StandbyState::LOCAL,
+            standby: TransactionStandby::LOCAL,
             previous: None,
             next_id: None,
             predecessor: None,
             timeout_ms,
-            phase: Phase::Empty,
+            phase: TransactionPhase::Empty,
             partitions: BTreeSet::new(),
             mirror_truncations: 0,
             protocol: Classic,
@@ -135,27 +135,33 @@ impl Transaction {
     /// Asserts that a decision may replace `before` with this state. `before` may come from a
     /// log, so nothing is assumed about it.
     pub(super) fn check_invariants(&self, before: Option<&Transaction>) {
-        let from = before.map_or(Phase::Empty, |before| before.phase);
+        let from = before.map_or(TransactionPhase::Empty, |before| before.phase);
         let to = self.phase;
         match from {
-            Phase::Empty | Phase::Complete(_) => assert!(
-                !matches!(to, Phase::AwaitingSource | Phase::Prepare(TransactionEnd::Commit)),
+            TransactionPhase::Empty | TransactionPhase::Complete(_) => assert!(
+                !matches!(
+                    to,
+                    TransactionPhase::AwaitingSource
+                        | TransactionPhase::Prepare(TransactionEnd::Commit)
+                ),
                 "only an open transaction is committed"
             ),
-            Phase::Ongoing => assert!(
+            TransactionPhase::Ongoing => assert!(
                 !to.is_idle()
                     && before.is_some_and(|before| before.partitions.is_subset(&self.partitions)),
                 "an open transaction keeps its partitions, so that markers end it in each"
             ),
-            Phase::AwaitingSource => {
+            TransactionPhase::AwaitingSource => {
                 assert!(
-                    matches!(to, Phase::Prepare(_)),
+                    matches!(to, TransactionPhase::Prepare(_)),
                     "only an outcome ends the phase AwaitingSource"
                 )
             }
-            Phase::Prepare(_) => unreachable!("the outcome of a transaction never changes"),
+            TransactionPhase::Prepare(_) => {
+                unreachable!("the outcome of a transaction never changes")
+            }
         }
-        if to == Phase::Ongoing {
+        if to == TransactionPhase::Ongoing {
             self.standby.check_open(self.protocol);
         }
     }
@@ -203,11 +209,15 @@ impl Transaction {
         let is_repeated = current.is_some() && current == self.predecessor;
         let is_owner = current.is_none_or(|current| current == self.successor());
         match self.phase {
-            Phase::AwaitingSource => return RequestAction::Wait,
-            Phase::Ongoing if is_owner => return RequestAction::Abort,
-            Phase::Prepare(_) if is_owner || is_repeated => return RequestAction::Wait,
-            Phase::Empty | Phase::Complete(_) if is_owner || is_repeated => {}
-            Phase::Empty | Phase::Ongoing | Phase::Prepare(_) | Phase::Complete(_) => {
+            TransactionPhase::AwaitingSource => return RequestAction::Wait,
+            TransactionPhase::Ongoing if is_owner => return RequestAction::Abort,
+            TransactionPhase::Prepare(_) if is_owner || is_repeated => return RequestAction::Wait,
+            TransactionPhase::Empty | TransactionPhase::Complete(_) if is_owner || is_repeated => {
+            }
+            TransactionPhase::Empty
+            | TransactionPhase::Ongoing
+            | TransactionPhase::Prepare(_)
+            | TransactionPhase::Complete(_) => {
                 return refuse(ErrorCode::ProducerFenced);
             }
         }
@@ -238,13 +248,22 @@ impl Transaction {
             return refuse(code);
         }
         let started = match self.phase {
-            Phase::AwaitingSource | Phase::Prepare(_) => return RequestAction::Wait,
-            Phase::Ongoing if partitions.is_subset(&self.partitions) => return self.done(),
-            Phase::Ongoing => self.started,
-            Phase::Empty | Phase::Complete(_) => now,
+            TransactionPhase::AwaitingSource | TransactionPhase::Prepare(_) => {
+                return RequestAction::Wait;
+            }
+            TransactionPhase::Ongoing if partitions.is_subset(&self.partitions) => {
+                return self.done();
+            }
+            TransactionPhase::Ongoing => self.started,
+            TransactionPhase::Empty | TransactionPhase::Complete(_) => now,
         };
-        let mut next =
-            Transaction { phase: Phase::Ongoing, protocol, started, updated: now, ..self.clone() };
+        let mut next = Transaction {
+            phase: TransactionPhase::Ongoing,
+            protocol,
+            started,
+            updated: now,
+            ..self.clone()
+        };
         next.partitions.extend(partitions.iter().cloned());
         RequestAction::Write(next)
     }
@@ -259,12 +278,16 @@ impl Transaction {
             return refuse(code);
         }
         match self.phase {
-            Phase::AwaitingSource => RequestAction::Wait,
-            Phase::Ongoing => RequestAction::Write(self.prepared(now, end, Classic)),
-            Phase::Prepare(decided) | Phase::Complete(decided) if decided == end => self.done(),
-            Phase::Empty | Phase::Prepare(_) | Phase::Complete(_) => {
-                refuse(ErrorCode::InvalidTxnState)
+            TransactionPhase::AwaitingSource => RequestAction::Wait,
+            TransactionPhase::Ongoing => RequestAction::Write(self.prepared(now, end, Classic)),
+            TransactionPhase::Prepare(decided) | TransactionPhase::Complete(decided)
+                if decided == end =>
+            {
+                self.done()
             }
+            TransactionPhase::Empty
+            | TransactionPhase::Prepare(_)
+            | TransactionPhase::Complete(_) => refuse(ErrorCode::InvalidTxnState),
         }
     }
 
@@ -296,25 +319,30 @@ impl Transaction {
                 _ if decided != end => refuse(ErrorCode::InvalidTxnState),
                 _ if self.successor().epoch <= LAST_EPOCH && !is_ahead_of_source => self.done(),
                 // The coordinator ended it by itself, and had no new id at hand.
-                Phase::Complete(_) => with_fresh_id(fresh_id, |id| Transaction {
+                TransactionPhase::Complete(_) => with_fresh_id(fresh_id, |id| Transaction {
                     producer: first_epoch(id),
                     previous: Some(producer),
                     ..self.clone()
                 }),
-                Phase::Empty | Phase::Ongoing | Phase::AwaitingSource | Phase::Prepare(_) => {
-                    RequestAction::Wait
-                }
+                TransactionPhase::Empty
+                | TransactionPhase::Ongoing
+                | TransactionPhase::AwaitingSource
+                | TransactionPhase::Prepare(_) => RequestAction::Wait,
             };
         }
         if let Err(code) = self.check(producer) {
             return refuse(code);
         }
         let started = match (self.phase, end) {
-            (Phase::AwaitingSource | Phase::Prepare(_), _) => return RequestAction::Wait,
-            (Phase::Ongoing, _) => self.started,
+            (TransactionPhase::AwaitingSource | TransactionPhase::Prepare(_), _) => {
+                return RequestAction::Wait;
+            }
+            (TransactionPhase::Ongoing, _) => self.started,
             // The producer cannot know whether one of its writes has begun a transaction.
-            (Phase::Empty | Phase::Complete(_), TransactionEnd::Abort) => now,
-            (Phase::Empty | Phase::Complete(_), TransactionEnd::Commit) => {
+            (TransactionPhase::Empty | TransactionPhase::Complete(_), TransactionEnd::Abort) => {
+                now
+            }
+            (TransactionPhase::Empty | TransactionPhase::Complete(_), TransactionEnd::Commit) => {
                 return refuse(ErrorCode::InvalidTxnState);
             }
         };
@@ -337,7 +365,9 @@ impl Transaction {
 
     /// The outcome of the latest transaction, if its end raised the epoch of `producer`.
     fn outcome_for(&self, producer: Producer) -> Option<TransactionEnd> {
-        let (Phase::Prepare(end) | Phase::Complete(end)) = self.phase else { return None };
+        let (TransactionPhase::Prepare(end) | TransactionPhase::Complete(end)) = self.phase else {
+            return None;
+        };
         let got_new_id =
             self.previous == Some(producer) && self.producer.epoch == ProducerEpoch(0);
         let got_new_epoch = producer.epoch <= LAST_EPOCH && next_epoch(producer) == self.producer;
@@ -354,7 +384,7 @@ impl Transaction {
             return TransactionResponse::Refused(code);
         }
         // Not held: the write is late, and must not be taken for one of the next transaction.
-        if matches!(self.phase, Phase::Prepare(_)) {
+        if matches!(self.phase, TransactionPhase::Prepare(_)) {
             return TransactionResponse::Refused(ErrorCode::ConcurrentTransactions);
         }
         partitions.retain(|partition| !self.partitions.contains(partition));
@@ -380,14 +410,19 @@ impl Transaction {
 
     /// The response to the request that has led to this state.
     pub(super) fn response(&self) -> TransactionResponse {
-        match self.standby.response().filter(|_| self.phase == Phase::Ongoing) {
+        match self.standby.response().filter(|_| self.phase == TransactionPhase::Ongoing) {
             Some(response) => TransactionResponse::Standby(response),
             None => TransactionResponse::Done(self.successor()),
         }
     }
 
     fn prepared(&self, now: TimestampMs, end: TransactionEnd, by: TransactionProtocol) -> Self {
-        Transaction { phase: Phase::Prepare(end), protocol: by, updated: now, ..self.clone() }
+        Transaction {
+            phase: TransactionPhase::Prepare(end),
+            protocol: by,
+            updated: now,
+            ..self.clone()
+        }
     }
 
     /// The producer of the next transaction.
@@ -407,7 +442,7 @@ impl Transaction {
 
     /// The markers that a prepared transaction needs.
     pub(super) fn markers(&self) -> Option<Markers> {
-        let Phase::Prepare(end) = self.phase else { return None };
+        let TransactionPhase::Prepare(end) = self.phase else { return None };
         Some(Markers {
             producer_id: self.producer.id,
             producer_epoch: self.producer.epoch,
@@ -419,13 +454,13 @@ impl Transaction {
 
     /// A prepared transaction after its markers.
     pub(super) fn completed(&self, now: TimestampMs) -> Option<Transaction> {
-        let Phase::Prepare(end) = self.phase else { return None };
+        let TransactionPhase::Prepare(end) = self.phase else { return None };
         Some(Transaction {
             producer: self.successor(),
             standby: self.standby.completed(),
             previous: self.next_id.map_or(self.previous, |_| Some(previous_epoch(self.producer))),
             next_id: None,
-            phase: Phase::Complete(end),
+            phase: TransactionPhase::Complete(end),
             partitions: BTreeSet::new(),
             mirror_truncations: 0,
             updated: now,

@@ -10,13 +10,13 @@
 //! straight from MIRRORING, and returns there with consent, so that the source is checked again.
 
 use super::leading::write;
-use super::{Context, MirrorEffect, NextStep, Outcome, PartitionMirror, failed, keep};
+use super::{Context, MirrorEffect, NextStep, PartitionMirror, TransitionOutcome, failed, keep};
 use crate::problem::Problem;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 
 /// Leaves MIRRORING to compare the logs.
-pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> Outcome {
+pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> TransitionOutcome {
     if context.was_compared_again {
         // A source that contradicts itself must not cause a loop without a pause.
         return failed::on_error(context, attempt, Problem::DivergedAgain);
@@ -30,7 +30,7 @@ pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> Outcome {
 }
 
 /// Takes the consent, if the partition has diverged. It is not kept for later.
-pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> Outcome {
+pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> TransitionOutcome {
     match &mut state {
         PartitionMirror::Preparing { context, .. } => {
             context.may_discard = context.row.has_diverged;

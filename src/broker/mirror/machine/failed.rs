@@ -5,7 +5,8 @@ use protocol::ids::TimestampMs;
 
 use super::leading::write;
 use super::{
-    Context, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceError, SourceEvent, keep,
+    Context, MirrorEffect, NextStep, PartitionMirror, SourceError, SourceEvent, TransitionOutcome,
+    keep,
 };
 use crate::problem::Problem;
 use crate::retry::{AUTHORIZATION_RETRY_MS, LOCAL_BACKOFF, PROBE_BACKOFF, UNREACHABLE_LIMIT_MS};
@@ -57,8 +58,8 @@ pub(super) fn judge(
     attempt: i16,
     error: &SourceError,
     now: TimestampMs,
-    wait: impl FnOnce(Box<Context>, TimestampMs) -> Outcome,
-) -> Outcome {
+    wait: impl FnOnce(Box<Context>, TimestampMs) -> TransitionOutcome,
+) -> TransitionOutcome {
     let (failure, stored_attempt) = match error {
         SourceError::Unreachable { since } if now.0 - since.0 < UNREACHABLE_LIMIT_MS => {
             let delay = context.lead.retries.backoff.delay_ms(1, context.lead.jitter_seed);
@@ -99,7 +100,11 @@ fn row(context: &Context, attempt: i16, reason: Problem) -> StoredState {
 }
 
 /// Starts the transition to FAILED, and stops a running fetcher immediately.
-fn begin(mut context: Box<Context>, row: StoredState, failure: PartitionFailure) -> Outcome {
+fn begin(
+    mut context: Box<Context>,
+    row: StoredState,
+    failure: PartitionFailure,
+) -> TransitionOutcome {
     (context.may_discard, context.was_compared_again) = (false, false);
     let fetching = context.row.state == MirroringState::Mirroring;
     let (state, mut effects) = write(context, row, NextStep::Fail(failure));
@@ -110,7 +115,7 @@ fn begin(mut context: Box<Context>, row: StoredState, failure: PartitionFailure)
 }
 
 /// Fails on an error that is retried a limited number of times.
-pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> Outcome {
+pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> TransitionOutcome {
     let attempts_max = context.lead.retries.attempts_max;
     if attempt >= attempts_max {
         let reason = Problem::GaveUp { attempts: attempts_max, cause: reason.into() };
@@ -121,13 +126,13 @@ pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> 
 }
 
 /// Fails without retries.
-pub(super) fn for_good(context: Box<Context>, reason: Problem) -> Outcome {
+pub(super) fn for_good(context: Box<Context>, reason: Problem) -> TransitionOutcome {
     let row = row(&context, NOT_RETRIED, reason);
     begin(context, row, PartitionFailure::ForGood)
 }
 
 /// Fails until the log may be emptied.
-pub(super) fn as_outdated(context: Box<Context>) -> Outcome {
+pub(super) fn as_outdated(context: Box<Context>) -> TransitionOutcome {
     let reason = Problem::CopyOutdated;
     let row = StoredState { has_diverged: true, ..row(&context, NOT_RETRIED, reason) };
     begin(context, row, PartitionFailure::ForGood)
@@ -137,7 +142,7 @@ pub(super) fn enter(
     context: Box<Context>,
     failure: PartitionFailure,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let seed = context.lead.jitter_seed;
     let delay = match failure {
         PartitionFailure::Unreachable { probes } | PartitionFailure::TopicMissing { probes } => {
@@ -163,7 +168,7 @@ pub(super) fn on_timer_fired(
     context: Box<Context>,
     failure: PartitionFailure,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match failure {
         PartitionFailure::Unreachable { probes } => {
             let failure = PartitionFailure::Unreachable { probes: probes.saturating_add(1) };
@@ -187,7 +192,7 @@ fn probe(
     context: Box<Context>,
     failure: PartitionFailure,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let (state, timer) = enter(context, failure, now);
     let mut effects = vec![query];
     effects.extend(timer);
@@ -201,7 +206,7 @@ pub(super) fn on_source(
     failure: PartitionFailure,
     event: SourceEvent,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match (failure, event) {
         (
             PartitionFailure::Unreachable { .. }
@@ -247,7 +252,7 @@ pub(super) fn on_source(
 
 /// Returns to the state in which the failure happened. The attempts stay counted until a fetch
 /// succeeds.
-pub(super) fn retry(context: Box<Context>) -> Outcome {
+pub(super) fn retry(context: Box<Context>) -> TransitionOutcome {
     let is_outdated = context.row.is_outdated();
     if is_outdated && !context.may_discard {
         return keep(PartitionMirror::Failed { context, failure: PartitionFailure::ForGood });

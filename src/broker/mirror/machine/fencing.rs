@@ -4,7 +4,9 @@
 use protocol::ids::{LeaderEpoch, TimestampMs};
 
 use super::leading::mirror;
-use super::{Context, MirrorEffect, Outcome, PartitionMirror, SourceEvent, failed, keep};
+use super::{
+    Context, MirrorEffect, PartitionMirror, SourceEvent, TransitionOutcome, failed, keep,
+};
 use crate::epochs;
 use crate::problem::Problem;
 use crate::retry::LOCAL_BACKOFF;
@@ -25,7 +27,7 @@ pub enum FencingStep {
     },
 }
 
-pub(super) fn go(context: Box<Context>, step: FencingStep) -> Outcome {
+pub(super) fn go(context: Box<Context>, step: FencingStep) -> TransitionOutcome {
     let effect = match step {
         FencingStep::QueryingSource => MirrorEffect::QuerySource,
         FencingStep::Bumping { min, .. } => MirrorEffect::BumpLeaderEpoch { min },
@@ -34,14 +36,14 @@ pub(super) fn go(context: Box<Context>, step: FencingStep) -> Outcome {
 }
 
 /// If `source_epoch` is `NONE`, it is fetched from the source.
-pub(super) fn enter(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
+pub(super) fn enter(context: Box<Context>, source_epoch: LeaderEpoch) -> TransitionOutcome {
     if source_epoch == LeaderEpoch::NONE {
         return go(context, FencingStep::QueryingSource);
     }
     raise(context, source_epoch)
 }
 
-fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
+fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> TransitionOutcome {
     if !epochs::needs_bump(context.lead.leader_epoch, source_epoch) {
         return mirror(context);
     }
@@ -59,7 +61,7 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     go(context, FencingStep::Bumping { source_epoch, min, attempt: 0 })
 }
 
-pub(super) fn on_raised(context: Box<Context>, step: FencingStep) -> Outcome {
+pub(super) fn on_raised(context: Box<Context>, step: FencingStep) -> TransitionOutcome {
     match step {
         FencingStep::QueryingSource => keep(PartitionMirror::EpochFencing { context, step }),
         FencingStep::Bumping { source_epoch, .. } => raise(context, source_epoch),
@@ -71,7 +73,7 @@ pub(super) fn on_source(
     step: FencingStep,
     event: SourceEvent,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match (step, event) {
         (FencingStep::QueryingSource, SourceEvent::Facts(facts)) => {
             raise(context, facts.leader_epoch)
@@ -100,7 +102,7 @@ pub(super) fn on_step_failed(
     context: Box<Context>,
     step: FencingStep,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match step {
         FencingStep::QueryingSource => {
             let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(1, context.lead.jitter_seed));

@@ -6,9 +6,9 @@ use std::cmp::Ordering;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{
-    Context, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, Outcome, PartitionFailure,
-    PartitionMirror, StoppingStep, StoreEvent, Writing, diverged, failed, fencing, keep,
-    mirroring, pausing, preparing, stopping,
+    Context, Error, Lead, LeadershipEvent, MirrorEffect, NextStep, PartitionFailure,
+    PartitionMirror, StoppingStep, StoreEvent, TransitionOutcome, Writing, diverged, failed,
+    fencing, keep, mirroring, pausing, preparing, stopping,
 };
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
@@ -18,7 +18,7 @@ pub(super) fn on_leadership(
     state: PartitionMirror,
     event: LeadershipEvent,
     now: TimestampMs,
-) -> Result<Outcome, Error> {
+) -> Result<TransitionOutcome, Error> {
     match event {
         LeadershipEvent::BecameLeader(lead) => {
             check_epoch(&state, lead.leader_epoch)?;
@@ -52,7 +52,7 @@ fn check_epoch(state: &PartitionMirror, offered: LeaderEpoch) -> Result<(), Erro
 }
 
 /// A recorded stop needs no coordinator: a failed-over partition accepts writes immediately.
-fn become_leader(lead: Lead) -> Outcome {
+fn become_leader(lead: Lead) -> TransitionOutcome {
     if lead.desired == DesiredState::Stopped && lead.record.stopped {
         return stopping::writable(lead);
     }
@@ -63,7 +63,11 @@ fn become_leader(lead: Lead) -> Outcome {
 }
 
 /// Repeats the current step, whose result may have been dropped with the old epoch.
-fn on_raised(mut state: PartitionMirror, leader_epoch: LeaderEpoch, now: TimestampMs) -> Outcome {
+fn on_raised(
+    mut state: PartitionMirror,
+    leader_epoch: LeaderEpoch,
+    now: TimestampMs,
+) -> TransitionOutcome {
     if let Some(lead) = lead_mut(&mut state) {
         lead.leader_epoch = leader_epoch;
     }
@@ -91,7 +95,7 @@ fn on_controller_changed(
     mut state: PartitionMirror,
     desired: DesiredState,
     record: super::ControllerRecord,
-) -> Outcome {
+) -> TransitionOutcome {
     if let Some(lead) = lead_mut(&mut state) {
         lead.desired = desired;
         lead.record = record;
@@ -150,7 +154,7 @@ pub(super) fn on_store(
     state: PartitionMirror,
     event: StoreEvent,
     now: TimestampMs,
-) -> Result<Outcome, Error> {
+) -> Result<TransitionOutcome, Error> {
     match event {
         StoreEvent::Read(row) => {
             Ok(if_loading(state, |lead, attempt| on_read(lead, attempt, row, now)))
@@ -171,7 +175,12 @@ pub(super) fn on_store(
     }
 }
 
-fn on_read(lead: Lead, attempt: u32, row: Option<StoredState>, now: TimestampMs) -> Outcome {
+fn on_read(
+    lead: Lead,
+    attempt: u32,
+    row: Option<StoredState>,
+    now: TimestampMs,
+) -> TransitionOutcome {
     let row = row.unwrap_or(StoredState::unknown());
     if row.leader_epoch > lead.leader_epoch {
         // A newer leader has already written; this node's image will catch up.
@@ -181,19 +190,22 @@ fn on_read(lead: Lead, attempt: u32, row: Option<StoredState>, now: TimestampMs)
 }
 
 /// Handles the result of a read. In any state but `Loading`, that result is late and is ignored.
-fn if_loading(state: PartitionMirror, handle: impl FnOnce(Lead, u32) -> Outcome) -> Outcome {
+fn if_loading(
+    state: PartitionMirror,
+    handle: impl FnOnce(Lead, u32) -> TransitionOutcome,
+) -> TransitionOutcome {
     let PartitionMirror::Loading { lead, attempt } = state else { return keep(state) };
     handle(lead, attempt)
 }
 
-fn reload(lead: Lead, attempt: u32, now: TimestampMs) -> Outcome {
+fn reload(lead: Lead, attempt: u32, now: TimestampMs) -> TransitionOutcome {
     let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, lead.jitter_seed));
     (PartitionMirror::Loading { lead, attempt }, vec![MirrorEffect::SetTimer { at }])
 }
 
 /// Resumes in the stored state. The row is first rewritten under our leader epoch, so that the
 /// coordinator refuses further rows from a deposed leader.
-fn claim(context: Box<Context>, now: TimestampMs) -> Outcome {
+fn claim(context: Box<Context>, now: TimestampMs) -> TransitionOutcome {
     let row = context.row.clone();
     let then = match row.state {
         MirroringState::Unknown => return begin(context),
@@ -216,7 +228,7 @@ fn claim(context: Box<Context>, now: TimestampMs) -> Outcome {
 }
 
 /// Writes the first row of a partition that has none.
-fn begin(context: Box<Context>) -> Outcome {
+fn begin(context: Box<Context>) -> TransitionOutcome {
     let is_known_copy = context.lead.record.standby.is_known_copy();
     match context.lead.desired {
         DesiredState::Stopped => stop(context),
@@ -227,7 +239,7 @@ fn begin(context: Box<Context>) -> Outcome {
 }
 
 /// Starts the transition to PREPARING.
-pub(super) fn prepare(context: Box<Context>) -> Outcome {
+pub(super) fn prepare(context: Box<Context>) -> TransitionOutcome {
     let row = StoredState {
         attempt: 0,
         has_diverged: false,
@@ -237,13 +249,13 @@ pub(super) fn prepare(context: Box<Context>) -> Outcome {
 }
 
 /// Starts the transition to MIRRORING.
-pub(super) fn mirror(context: Box<Context>) -> Outcome {
+pub(super) fn mirror(context: Box<Context>) -> TransitionOutcome {
     let row = context.row.moved_to(MirroringState::Mirroring);
     write(context, row, NextStep::Mirror)
 }
 
 /// Starts the transition to STOPPING.
-pub(super) fn stop(context: Box<Context>) -> Outcome {
+pub(super) fn stop(context: Box<Context>) -> TransitionOutcome {
     let mut row = StoredState {
         attempt: 0,
         aborted_producers: Vec::new(),
@@ -255,12 +267,12 @@ pub(super) fn stop(context: Box<Context>) -> Outcome {
     write(context, row, NextStep::Stop(StoppingStep::RemovingFetchers))
 }
 
-fn pause(context: Box<Context>) -> Outcome {
+fn pause(context: Box<Context>) -> TransitionOutcome {
     let row = StoredState { attempt: 0, ..context.row.moved_to(MirroringState::Pausing) };
     write(context, row, NextStep::Pause)
 }
 
-fn while_paused(context: Box<Context>) -> Outcome {
+fn while_paused(context: Box<Context>) -> TransitionOutcome {
     match context.lead.desired {
         DesiredState::Active => mirror(context),
         DesiredState::Paused => keep(PartitionMirror::Paused { context }),
@@ -269,7 +281,7 @@ fn while_paused(context: Box<Context>) -> Outcome {
 }
 
 /// Sends a row to the coordinator. `then` starts only once the row is durable.
-pub(super) fn write(context: Box<Context>, row: StoredState, then: NextStep) -> Outcome {
+pub(super) fn write(context: Box<Context>, row: StoredState, then: NextStep) -> TransitionOutcome {
     assert!(
         context.row.state.may_become(row.state),
         "{} must not be followed by {}",
@@ -285,7 +297,7 @@ pub(super) fn write(context: Box<Context>, row: StoredState, then: NextStep) -> 
     (PartitionMirror::Writing(Box::new(Writing { context, row, then, attempt: 0 })), effects)
 }
 
-fn on_written(writing: Writing, now: TimestampMs) -> Outcome {
+fn on_written(writing: Writing, now: TimestampMs) -> TransitionOutcome {
     let Writing { mut context, row, then, .. } = writing;
     let from = context.row.state;
     context.row = row;
@@ -302,7 +314,7 @@ fn on_written(writing: Writing, now: TimestampMs) -> Outcome {
     (state, effects)
 }
 
-fn on_write_failed(mut writing: Box<Writing>, now: TimestampMs) -> Outcome {
+fn on_write_failed(mut writing: Box<Writing>, now: TimestampMs) -> TransitionOutcome {
     writing.attempt += 1;
     let seed = writing.context.lead.jitter_seed;
     let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(writing.attempt, seed));
@@ -313,8 +325,8 @@ fn on_write_failed(mut writing: Box<Writing>, now: TimestampMs) -> Outcome {
 fn if_in_flight(
     state: PartitionMirror,
     transition: i64,
-    handle: impl FnOnce(Box<Writing>) -> Outcome,
-) -> Result<Outcome, Error> {
+    handle: impl FnOnce(Box<Writing>) -> TransitionOutcome,
+) -> Result<TransitionOutcome, Error> {
     let PartitionMirror::Writing(writing) = state else { return Ok(keep(state)) };
     let in_flight = writing.row.transition;
     match transition.cmp(&in_flight) {
@@ -325,7 +337,7 @@ fn if_in_flight(
 }
 
 /// Starts the work of a durable state, unless the desired state has changed meanwhile.
-fn enter(context: Box<Context>, then: NextStep, now: TimestampMs) -> Outcome {
+fn enter(context: Box<Context>, then: NextStep, now: TimestampMs) -> TransitionOutcome {
     let desired = context.lead.desired;
     match then {
         NextStep::Prepare if desired == DesiredState::Stopped => stop(context),

@@ -5,8 +5,8 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::leading::write;
 use super::{
-    Context, FetchEvent, LogEvent, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceError,
-    SourceEvent, diverged, failed, keep,
+    Context, FetchEvent, LogEvent, MirrorEffect, NextStep, PartitionMirror, SourceError,
+    SourceEvent, TransitionOutcome, diverged, failed, keep,
 };
 use crate::epochs;
 use crate::problem::Problem;
@@ -57,23 +57,27 @@ impl MirroringStep {
     }
 }
 
-pub(super) fn enter(mut context: Box<Context>) -> Outcome {
+pub(super) fn enter(mut context: Box<Context>) -> TransitionOutcome {
     // The consent that ended a failure holds until the fetcher has checked the source again.
     context.may_discard &= context.row.previous == MirroringState::Failed;
     let attempt = context.row.attempt;
     go(context, MirroringStep::FRESH, attempt)
 }
 
-fn go(context: Box<Context>, step: MirroringStep, attempt: i16) -> Outcome {
+fn go(context: Box<Context>, step: MirroringStep, attempt: i16) -> TransitionOutcome {
     let effects = step.effects(context.lead.leader_epoch);
     (PartitionMirror::Mirroring { context, step, attempt }, effects)
 }
 
-fn stay(context: Box<Context>, step: MirroringStep, attempt: i16) -> Outcome {
+fn stay(context: Box<Context>, step: MirroringStep, attempt: i16) -> TransitionOutcome {
     keep(PartitionMirror::Mirroring { context, step, attempt })
 }
 
-pub(super) fn on_raised(context: Box<Context>, step: MirroringStep, attempt: i16) -> Outcome {
+pub(super) fn on_raised(
+    context: Box<Context>,
+    step: MirroringStep,
+    attempt: i16,
+) -> TransitionOutcome {
     match step {
         MirroringStep::Fetching { unreachable_since, .. } => {
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };
@@ -90,7 +94,7 @@ pub(super) fn on_fetch(
     step: MirroringStep,
     attempt: i16,
     event: FetchEvent,
-) -> Outcome {
+) -> TransitionOutcome {
     let MirroringStep::Fetching { unreachable_since, requested_bump } = step else {
         // The fetcher waits for the repair; its earlier events are obsolete.
         return stay(context, step, attempt);
@@ -150,7 +154,7 @@ pub(super) fn on_log(
     step: MirroringStep,
     attempt: i16,
     event: LogEvent,
-) -> Outcome {
+) -> TransitionOutcome {
     match (step, event) {
         (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_truncated, .. }) => {
             // The next row describes the truncation. It is written once no follower holds more.
@@ -184,7 +188,7 @@ pub(super) fn on_log(
 }
 
 /// Records a repair in the row, then continues fetching.
-fn rewrite(context: Box<Context>, attempt: i16, row: StoredState) -> Outcome {
+fn rewrite(context: Box<Context>, attempt: i16, row: StoredState) -> TransitionOutcome {
     write(context, StoredState { attempt, ..row }, NextStep::Mirror)
 }
 
@@ -194,7 +198,7 @@ pub(super) fn on_source(
     attempt: i16,
     event: SourceEvent,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let MirroringStep::Fetching { unreachable_since, requested_bump } = step else {
         return stay(context, step, attempt);
     };
@@ -230,7 +234,7 @@ pub(super) fn on_timer_fired(
     step: MirroringStep,
     attempt: i16,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match step {
         MirroringStep::Fetching { unreachable_since: Some(since), .. } => {
             let error = SourceEvent::Failed(SourceError::Unreachable { since });
@@ -249,7 +253,7 @@ pub(super) fn on_step_failed(
     step: MirroringStep,
     attempt: i16,
     reason: Problem,
-) -> Outcome {
+) -> TransitionOutcome {
     match step {
         MirroringStep::Fetching { unreachable_since, .. } => {
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };

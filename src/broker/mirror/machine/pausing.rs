@@ -3,15 +3,17 @@
 use protocol::ids::TimestampMs;
 
 use super::leading::write;
-use super::{Context, MirrorEffect, NextStep, Outcome, PartitionMirror, StopEvent, keep};
+use super::{
+    Context, MirrorEffect, NextStep, PartitionMirror, StopEvent, TransitionOutcome, keep,
+};
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::MirroringState;
 
-pub(super) fn enter(context: Box<Context>) -> Outcome {
+pub(super) fn enter(context: Box<Context>) -> TransitionOutcome {
     (PartitionMirror::Pausing { context }, vec![MirrorEffect::StopFetching])
 }
 
-pub(super) fn on_stop(context: Box<Context>, event: &StopEvent) -> Outcome {
+pub(super) fn on_stop(context: Box<Context>, event: &StopEvent) -> TransitionOutcome {
     match event {
         StopEvent::FetchingStopped => {
             let row = context.row.moved_to(MirroringState::Paused);
@@ -24,7 +26,7 @@ pub(super) fn on_stop(context: Box<Context>, event: &StopEvent) -> Outcome {
     }
 }
 
-pub(super) fn on_step_failed(context: Box<Context>, now: TimestampMs) -> Outcome {
+pub(super) fn on_step_failed(context: Box<Context>, now: TimestampMs) -> TransitionOutcome {
     let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(1, context.lead.jitter_seed));
     (PartitionMirror::Pausing { context }, vec![MirrorEffect::SetTimer { at }])
 }

@@ -5,8 +5,8 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::leading::{stop, write};
 use super::{
-    Context, LogEvent, MirrorEffect, NextStep, Outcome, PartitionMirror, SourceEvent, SourceFacts,
-    failed, keep,
+    Context, LogEvent, MirrorEffect, NextStep, PartitionMirror, SourceEvent, SourceFacts,
+    TransitionOutcome, failed, keep,
 };
 use crate::epochs;
 use crate::problem::Problem;
@@ -88,21 +88,21 @@ impl PreparingStep {
     }
 }
 
-pub(super) fn enter(context: Box<Context>) -> Outcome {
+pub(super) fn enter(context: Box<Context>) -> TransitionOutcome {
     go(context, PreparingStep::ReadingLog)
 }
 
-pub(super) fn go(context: Box<Context>, step: PreparingStep) -> Outcome {
+pub(super) fn go(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     let effects = step.effects();
     (PartitionMirror::Preparing { context, step }, effects)
 }
 
-fn stay(context: Box<Context>, step: PreparingStep) -> Outcome {
+fn stay(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     keep(PartitionMirror::Preparing { context, step })
 }
 
 /// Handles a stop. A running truncation finishes first, so that its records are counted.
-pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> Outcome {
+pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     match step {
         PreparingStep::Truncating { .. } => stay(context, step),
         PreparingStep::AwaitingFollowers { end, records, .. } => {
@@ -115,12 +115,20 @@ pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> O
     }
 }
 
-fn stop_after_truncation(mut context: Box<Context>, end: Offset, records: i64) -> Outcome {
+fn stop_after_truncation(
+    mut context: Box<Context>,
+    end: Offset,
+    records: i64,
+) -> TransitionOutcome {
     context.row.note_truncation(end, records);
     stop(context)
 }
 
-pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent) -> Outcome {
+pub(super) fn on_log(
+    context: Box<Context>,
+    step: PreparingStep,
+    event: LogEvent,
+) -> TransitionOutcome {
     match (step, event) {
         (PreparingStep::ReadingLog, LogEvent::Facts(log)) => {
             go(context, PreparingStep::QueryingSource { log })
@@ -178,7 +186,7 @@ pub(super) fn on_source(
     step: PreparingStep,
     event: SourceEvent,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match (step, event) {
         (PreparingStep::QueryingSource { log }, SourceEvent::Facts(facts)) => {
             on_facts(context, log, facts)
@@ -206,7 +214,7 @@ pub(super) fn on_source(
     }
 }
 
-fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome {
+fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> TransitionOutcome {
     if let Some(mirror) = facts.mirroring_from_us {
         let attempt = context.row.attempt;
         return failed::on_error(context, attempt, Problem::MirrorLoop { mirror });
@@ -238,7 +246,7 @@ fn truncate_to(
     log: &LogFacts,
     source_epoch: LeaderEpoch,
     (limit, compared): (CommonPrefix, CommonPrefix),
-) -> Outcome {
+) -> TransitionOutcome {
     let to = truncation::point(limit, compared);
     let source_start = compared.source_start;
     let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;
@@ -274,7 +282,7 @@ fn finish(
     end: Offset,
     (records, starts_over): (i64, bool),
     source_epoch: LeaderEpoch,
-) -> Outcome {
+) -> TransitionOutcome {
     let fence = epochs::needs_bump(context.lead.leader_epoch, source_epoch);
     let (state, then) = if fence {
         (MirroringState::EpochFencing, NextStep::Fence { source_epoch })

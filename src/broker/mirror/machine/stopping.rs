@@ -4,7 +4,9 @@
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::leading::{after_mirrored, write};
-use super::{Context, Lead, MirrorEffect, NextStep, Outcome, PartitionMirror, StopEvent, keep};
+use super::{
+    Context, Lead, MirrorEffect, NextStep, PartitionMirror, StopEvent, TransitionOutcome, keep,
+};
 use crate::problem::Problem;
 use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
@@ -74,7 +76,7 @@ pub(super) fn run(
     step: StoppingStep,
     attempt: u32,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let effects = match step {
         StoppingStep::RemovingFetchers => vec![MirrorEffect::StopFetching],
         StoppingStep::AwaitingHighWatermark => vec![
@@ -103,7 +105,7 @@ pub(super) fn on_stop(
     attempt: u32,
     event: StopEvent,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match (step, event) {
         (StoppingStep::RemovingFetchers, StopEvent::FetchingStopped) => {
             run(context, StoppingStep::AwaitingHighWatermark, 0, now)
@@ -138,7 +140,7 @@ pub(super) fn on_stop(
 /// A stored pair is kept only if the log already has a batch of a later epoch, which the stop
 /// itself appended. Otherwise the log still ends with the mirrored records, and both are computed
 /// from it.
-fn store_stop_point(context: Box<Context>, log: LogFacts, now: TimestampMs) -> Outcome {
+fn store_stop_point(context: Box<Context>, log: LogFacts, now: TimestampMs) -> TransitionOutcome {
     let (last_mirror_epoch, last_mirrored_offset) = stop_point(&context, &log);
     let row = StoredState {
         previous: MirroringState::Stopping,
@@ -179,7 +181,7 @@ fn stop_point(context: &Context, log: &LogFacts) -> (LeaderEpoch, Offset) {
     }
 }
 
-fn finish(context: Box<Context>) -> Outcome {
+fn finish(context: Box<Context>) -> TransitionOutcome {
     let row = StoredState { attempt: 0, ..context.row.moved_to(MirroringState::Stopped) };
     write(context, row, NextStep::FinishStop)
 }
@@ -191,7 +193,7 @@ pub(super) fn on_step_failed(
     attempt: u32,
     reason: Problem,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let attempt = attempt.saturating_add(1);
     if attempt == REASON_AFTER && context.row.reason.as_ref() != Some(&reason) {
         let row = StoredState { reason: Some(reason), ..context.row.clone() };
@@ -206,7 +208,7 @@ pub(super) fn wait(
     step: StoppingStep,
     attempt: u32,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, context.lead.jitter_seed));
     (PartitionMirror::Stopping { context, step, attempt }, vec![MirrorEffect::SetTimer { at }])
 }
@@ -217,7 +219,7 @@ pub(super) fn on_timer_fired(
     step: StoppingStep,
     attempt: u32,
     now: TimestampMs,
-) -> Outcome {
+) -> TransitionOutcome {
     match step {
         StoppingStep::AwaitingHighWatermark => {
             let attempt = attempt.saturating_add(1);
@@ -237,7 +239,7 @@ pub(super) fn on_timer_fired(
 }
 
 /// STOPPED is durable at the coordinator. The controller's log comes next, then client writes.
-pub(super) fn end(context: Context, now: TimestampMs) -> Outcome {
+pub(super) fn end(context: Context, now: TimestampMs) -> TransitionOutcome {
     let Context { lead, row, .. } = context;
     if lead.record.stopped {
         return writable(lead);
@@ -250,7 +252,7 @@ pub(super) fn end(context: Context, now: TimestampMs) -> Outcome {
     send_record(lead, step, now)
 }
 
-pub(super) fn writable(lead: Lead) -> Outcome {
+pub(super) fn writable(lead: Lead) -> TransitionOutcome {
     (
         PartitionMirror::Stopped { lead, step: StoppedStep::Writable },
         vec![MirrorEffect::CancelTimer, MirrorEffect::StartLeaderEpoch],
@@ -258,7 +260,7 @@ pub(super) fn writable(lead: Lead) -> Outcome {
 }
 
 /// Has the controller record the stop, and repeats that until the record arrives.
-pub(super) fn send_record(lead: Lead, step: StoppedStep, now: TimestampMs) -> Outcome {
+pub(super) fn send_record(lead: Lead, step: StoppedStep, now: TimestampMs) -> TransitionOutcome {
     match step {
         StoppedStep::Recording { last_mirror_epoch, last_mirrored_offset, .. } => {
             let leader_epoch = lead.leader_epoch;
@@ -272,7 +274,11 @@ pub(super) fn send_record(lead: Lead, step: StoppedStep, now: TimestampMs) -> Ou
     }
 }
 
-pub(super) fn on_record_failed(lead: Lead, step: StoppedStep, now: TimestampMs) -> Outcome {
+pub(super) fn on_record_failed(
+    lead: Lead,
+    step: StoppedStep,
+    now: TimestampMs,
+) -> TransitionOutcome {
     match step {
         StoppedStep::Recording { last_mirror_epoch, last_mirrored_offset, attempt } => {
             let attempt = attempt.saturating_add(1);
@@ -286,7 +292,7 @@ pub(super) fn on_record_failed(lead: Lead, step: StoppedStep, now: TimestampMs) 
 
 /// Handles the stop once the controller has recorded it, or a new start, which reads the stored
 /// row again.
-pub(super) fn on_controller_changed(lead: Lead, step: StoppedStep) -> Outcome {
+pub(super) fn on_controller_changed(lead: Lead, step: StoppedStep) -> TransitionOutcome {
     let read_again = |lead| {
         let effects = vec![MirrorEffect::CancelTimer, MirrorEffect::ReadState];
         (PartitionMirror::Loading { lead, attempt: 0 }, effects)

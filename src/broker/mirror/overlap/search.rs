@@ -13,7 +13,7 @@ const STEP: i64 = 16;
 /// A search among the offsets that two logs have in a leader epoch of the same number. It compares
 /// the last records first, and bisects the offsets only if those differ or have been removed.
 #[derive(Clone, Debug)]
-pub struct Search {
+pub struct OverlapSearch {
     /// The offsets that are still in question.
     offsets: Range<Offset>,
     next_probe: Offset,
@@ -34,7 +34,7 @@ pub struct Probe {
 
 /// The result of a probe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct ProbeSample {
     /// The result of the first batch that has an offset in common with our log.
     pub overlap: Overlap,
     /// The offsets of the first batch that was read, if any. No later probe reads it again.
@@ -55,12 +55,12 @@ pub enum Conclusion {
     },
 }
 
-impl Search {
+impl OverlapSearch {
     /// Begins a search among these offsets.
     #[must_use]
-    pub fn new(offsets: Range<Offset>) -> Search {
+    pub fn new(offsets: Range<Offset>) -> OverlapSearch {
         let next_probe = Offset(offsets.end.0.saturating_sub(1));
-        Search {
+        OverlapSearch {
             offsets,
             next_probe,
             is_bisecting: false,
@@ -78,7 +78,7 @@ impl Search {
     }
 
     /// Takes the result of the probe; `None` if its offset is outside the other log.
-    pub fn record(&mut self, sample: Option<Sample>) {
+    pub fn record(&mut self, sample: Option<ProbeSample>) {
         if self.is_bisecting {
             return self.bisect(sample);
         }
@@ -115,7 +115,7 @@ impl Search {
         matches!(self.conclusion, Conclusion::Different { .. })
     }
 
-    fn bisect(&mut self, sample: Option<Sample>) {
+    fn bisect(&mut self, sample: Option<ProbeSample>) {
         let probe = self.next_probe;
         let batch = sample.as_ref().and_then(|sample| sample.first_batch.clone());
         let batch = batch.filter(|batch| batch.contains(&probe)).unwrap_or(probe..probe.next());
@@ -143,12 +143,14 @@ mod tests {
 
     /// Searches 16 batches of 1,000 records. Returns the conclusion and the number of probes.
     fn search(overlap_of_batch: impl Fn(i64) -> Option<Overlap>) -> (Conclusion, usize) {
-        let mut search = Search::new(Offset(0)..Offset(16_000));
+        let mut search = OverlapSearch::new(Offset(0)..Offset(16_000));
         let mut probes = 0;
         while let Some(Probe { from, .. }) = search.probe() {
             let batch = from.0 / 1_000;
             let first_batch = Some(Offset(batch * 1_000)..Offset((batch + 1) * 1_000));
-            search.record(overlap_of_batch(batch).map(|overlap| Sample { overlap, first_batch }));
+            search.record(
+                overlap_of_batch(batch).map(|overlap| ProbeSample { overlap, first_batch }),
+            );
             probes += 1;
         }
         (search.conclusion(), probes)
@@ -179,7 +181,7 @@ mod tests {
         {
             let shared: Vec<_> =
                 (0..10_i64).filter(|bit| kept & (1 << bit) != 0).map(|bit| 4 * bit + 3).collect();
-            let mut search = Search::new(Offset(0)..Offset(40));
+            let mut search = OverlapSearch::new(Offset(0)..Offset(40));
             while let Some(Probe { from, offsets }) = search.probe() {
                 let overlap = match shared.iter().find(|at| (from.0..offsets.end.0).contains(*at))
                 {
@@ -187,7 +189,7 @@ mod tests {
                     Some(_) => Overlap::Different,
                     None => Overlap::Nothing,
                 };
-                search.record(Some(Sample { overlap, first_batch: None }));
+                search.record(Some(ProbeSample { overlap, first_batch: None }));
             }
             let common_end = shared.iter().rfind(|at| **at < divergence).map(|at| Offset(at + 1));
             let differs = shared.last().is_some_and(|at| *at >= divergence);

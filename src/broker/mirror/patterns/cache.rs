@@ -9,7 +9,7 @@ const ENTRIES_MAX: usize = 512;
 const BYTES_MAX: usize = 16 << 20;
 
 #[derive(Default)]
-pub(super) struct Cache {
+pub(super) struct PatternCache {
     /// The least recently used entry comes last.
     entries: VecDeque<Entry>,
 }
@@ -21,10 +21,10 @@ struct Entry {
     bytes: usize,
 }
 
-impl Cache {
+impl PatternCache {
     /// The cache of this process.
-    pub(super) fn lock() -> MutexGuard<'static, Cache> {
-        static CACHE: Mutex<Cache> = Mutex::new(Cache { entries: VecDeque::new() });
+    pub(super) fn lock() -> MutexGuard<'static, PatternCache> {
+        static CACHE: Mutex<PatternCache> = Mutex::new(PatternCache { entries: VecDeque::new() });
         CACHE.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -60,7 +60,7 @@ mod tests {
     fn least_recently_used_entries_are_evicted_by_count_and_by_size() {
         let regex = Regex::new("a").unwrap();
         for (count, length) in [(ENTRIES_MAX, 1), (16, BYTES_MAX / 16)] {
-            let mut cache = Cache::default();
+            let mut cache = PatternCache::default();
             cache.insert(&["used"], &regex);
             cache.insert(&["idle"], &regex);
             for _ in 0..count {

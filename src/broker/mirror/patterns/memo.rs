@@ -72,7 +72,7 @@ impl Run {
     }
 
     fn compile(&mut self, patterns: &[&str]) -> Option<Result<Regex, Error>> {
-        if let Some(regex) = super::Cache::lock().get(patterns) {
+        if let Some(regex) = super::PatternCache::lock().get(patterns) {
             return Some(Ok(regex));
         }
         self.admits(usize::MAX).then(|| super::compile_once(patterns))

@@ -10,12 +10,12 @@
 use protocol::error_code::ErrorCode;
 
 use super::field::List;
-use super::sentences::Table;
+use super::sentences::SentenceTable;
 use super::subject::Subject;
 use crate::codes;
 
 /// The sentences of these codes.
-pub static SENTENCES: Table = Table::new(include_str!("sentences.txt"));
+pub static SENTENCES: SentenceTable = SentenceTable::new(include_str!("sentences.txt"));
 
 codes! {
     /// Something that a mirror reports: a fault, the reason for a state, or the result of a check.

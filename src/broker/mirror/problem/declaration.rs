@@ -4,7 +4,8 @@
 //! codes that this version does not know.
 
 /// Declares an enum with a code for each variant, and with its conversions to text and JSON.
-/// The sentences come from the [`Table`](super::sentences::Table) that is in scope as `SENTENCES`.
+/// The sentences come from the [`SentenceTable`](super::sentences::SentenceTable) that is in scope
+/// as `SENTENCES`.
 #[macro_export]
 macro_rules! codes {
     ($(#[$doc:meta])* $name:ident {$(
@@ -22,7 +23,7 @@ macro_rules! codes {
         // The block keeps these imports from the caller's module.
         const _: () = {
             use serde_json::Value;
-            use $crate::problem::field::{Field, Place, UnknownCode, Visibility, document};
+            use $crate::problem::field::{ProblemField, Place, UnknownCode, Visibility, document};
             use $crate::problem::sentences::{Arguments, Clusters, Show, Style, escape};
 
             impl $name {
@@ -66,14 +67,14 @@ macro_rules! codes {
                 fn from_fields(code: &str, fields: &Value) -> Option<Self> {
                     Some(match code {
                         $($code => Self::$variant $({
-                            $($field: Field::from_json(&fields[stringify!($field)])?),*
+                            $($field: ProblemField::from_json(&fields[stringify!($field)])?),*
                         })?,)*
                         _ => return None,
                     })
                 }
             }
 
-            impl Field for $name {
+            impl ProblemField for $name {
                 fn to_json(&self) -> Value {
                     let mut fields = Value::Object(serde_json::Map::new());
                     let mut set = |name: &str, value: Value| fields[name] = value;

@@ -26,7 +26,7 @@ pub type Place = (&'static str, &'static str);
 pub type Visibility<'a> = dyn Fn(Place, &str) -> bool + 'a;
 
 /// A value that can be stored and sent.
-pub trait Field: Sized {
+pub trait ProblemField: Sized {
     fn to_json(&self) -> Value;
 
     fn from_json(json: &Value) -> Option<Self>;
@@ -77,7 +77,7 @@ impl<T> List<T> {
     }
 }
 
-impl<T: Field> Field for List<T> {
+impl<T: ProblemField> ProblemField for List<T> {
     fn to_json(&self) -> Value {
         let items: Vec<_> = self.items.iter().map(T::to_json).collect();
         json!({"items": items, "count": self.count})
@@ -119,7 +119,7 @@ impl<T: Show> Show for List<T> {
     }
 }
 
-impl Field for String {
+impl ProblemField for String {
     fn to_json(&self) -> Value {
         self.as_str().into()
     }
@@ -148,7 +148,7 @@ impl Show for String {
     }
 }
 
-impl<T: Field> Field for Box<T> {
+impl<T: ProblemField> ProblemField for Box<T> {
     fn to_json(&self) -> Value {
         T::to_json(self)
     }
@@ -173,7 +173,7 @@ impl<T: Show> Show for Box<T> {
 }
 
 /// A field that is added to a released code must be optional, because stored problems lack it.
-impl<T: Field> Field for Option<T> {
+impl<T: ProblemField> ProblemField for Option<T> {
     fn to_json(&self) -> Value {
         self.as_ref().map_or(Value::Null, T::to_json)
     }
@@ -205,7 +205,7 @@ impl<T: Show> Show for Option<T> {
     }
 }
 
-impl Field for ErrorCode {
+impl ProblemField for ErrorCode {
     fn to_json(&self) -> Value {
         self.code().into()
     }
@@ -221,7 +221,7 @@ impl Show for ErrorCode {
     }
 }
 
-impl Field for Subject {
+impl ProblemField for Subject {
     fn to_json(&self) -> Value {
         json!(self)
     }
@@ -238,7 +238,7 @@ impl Show for Subject {
 }
 
 /// All names are kept, because remedies need them. Only the sentence abbreviates them.
-impl<T: Field> Field for Vec<T> {
+impl<T: ProblemField> ProblemField for Vec<T> {
     fn to_json(&self) -> Value {
         self.iter().map(T::to_json).collect()
     }
@@ -258,7 +258,7 @@ impl<T: Show + Clone> Show for Vec<T> {
     }
 }
 
-impl Field for TopicPartition {
+impl ProblemField for TopicPartition {
     fn to_json(&self) -> Value {
         json!(self)
     }
@@ -275,7 +275,7 @@ impl Show for TopicPartition {
 }
 
 /// JSON has a number of milliseconds, and a sentence has a number with its unit, such as `5s`.
-impl Field for Duration {
+impl ProblemField for Duration {
     fn to_json(&self) -> Value {
         u64::try_from(self.as_millis()).unwrap_or(u64::MAX).into()
     }
@@ -293,7 +293,7 @@ impl Show for Duration {
 
 macro_rules! scalars {
     ($($scalar:ty),*) => {$(
-        impl Field for $scalar {
+        impl ProblemField for $scalar {
             fn to_json(&self) -> Value {
                 Value::from(*self)
             }

@@ -63,19 +63,19 @@ pub type Arguments<'a> = [(&'static str, &'a dyn Show)];
 
 /// The sentences of some codes, in the format that `sentences.txt` explains. It is parsed on first
 /// use.
-pub struct Table {
+pub struct SentenceTable {
     text: &'static str,
-    rows: OnceLock<Vec<Row>>,
+    rows: OnceLock<Vec<SentenceRow>>,
 }
 
-impl Table {
+impl SentenceTable {
     #[must_use]
-    pub const fn new(text: &'static str) -> Table {
-        Table { text, rows: OnceLock::new() }
+    pub const fn new(text: &'static str) -> SentenceTable {
+        SentenceTable { text, rows: OnceLock::new() }
     }
 
     /// The rows, in the order of the text.
-    pub fn rows(&self) -> &[Row] {
+    pub fn rows(&self) -> &[SentenceRow] {
         self.rows.get_or_init(|| parse(self.text))
     }
 
@@ -93,23 +93,23 @@ impl Table {
 }
 
 /// One code of a table, or the heading of a section.
-pub struct Row {
+pub struct SentenceRow {
     pub code: &'static str,
     /// The templates by their keys, such as `text`.
     columns: Vec<(&'static str, String)>,
 }
 
-impl Row {
+impl SentenceRow {
     pub fn column(&self, key: &str) -> Option<&str> {
         self.columns.iter().find(|(name, _)| *name == key).map(|(_, template)| template.as_str())
     }
 }
 
-fn parse(table: &'static str) -> Vec<Row> {
-    let mut rows: Vec<Row> = Vec::new();
+fn parse(table: &'static str) -> Vec<SentenceRow> {
+    let mut rows: Vec<SentenceRow> = Vec::new();
     for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let Some(indented) = line.strip_prefix("  ") else {
-            rows.push(Row { code: line, columns: Vec::new() });
+            rows.push(SentenceRow { code: line, columns: Vec::new() });
             continue;
         };
         let columns = &mut rows.last_mut().expect("a column follows its code").columns;

@@ -3,7 +3,7 @@
 //! It does so when a [`Trigger`] has lasted for that long, and there is [`Evidence`] that no
 //! application is left behind. The verdict plays no part: most of its blockers do not make a
 //! failover unsafe. Each broker keeps a [`Monitor`], and counts its own silence. The mirror's
-//! coordinator also makes an [`Observation`] for the other triggers and for the evidence. It
+//! coordinator also makes a [`SourceObservation`] for the other triggers and for the evidence. It
 //! passes the evidence to the other brokers while it polls them, and calls [`Monitor::decide`].
 //!
 //! All of this is only in memory. So it outlasts the loss of a coordinator or a controller, but a
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::{NodeId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use self::observation::Observation;
+use self::observation::SourceObservation;
 use super::recovery_point::RECENT_MS;
 use crate::problem::{List, Problem};
 
@@ -135,7 +135,7 @@ pub struct Evidence {
 
 impl Evidence {
     /// Adds an observation of the mirror and of the source's groups.
-    pub fn observe(&mut self, observation: &Observation<'_>, members: &Members) {
+    pub fn observe(&mut self, observation: &SourceObservation<'_>, members: &Members) {
         self.is_source_failing =
             matches!(members, Members::SourceFailing | Members::AbsentFromLiveBrokers)
                 || observation.is_source_failing();
@@ -210,7 +210,7 @@ pub struct Tick {
 
 /// A broker's response to a poll.
 #[derive(Clone, Copy, Debug)]
-pub struct Report {
+pub struct PollReport {
     pub silent_ms: i64,
     /// Whether its partitions have copied records of direct writers. These may have arrived after
     /// the coordinator's last observation.
@@ -219,13 +219,13 @@ pub struct Report {
 
 /// The outcome of a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct FailoverDecision {
     pub status: Status,
     /// For how long the trigger has lasted, or else the silence.
     pub duration_ms: i64,
 }
 
-impl Decision {
+impl FailoverDecision {
     /// Whether the mirror's topics are to be stopped now.
     #[must_use]
     pub fn fails_over(&self) -> bool {
@@ -251,7 +251,7 @@ impl Blockage {
 #[derive(Debug, Default)]
 pub struct Monitor {
     pub evidence: Evidence,
-    /// The latest result of [`Observation::limitation`].
+    /// The latest result of [`SourceObservation::limitation`].
     pub limitation: Option<Problem>,
     /// The time since the source's last response.
     outage_ms: i64,
@@ -291,8 +291,8 @@ impl Monitor {
         debug_assert!(self.silent_ms <= self.outage_ms);
     }
 
-    /// Notes the result of [`Observation::trigger`]. An observation that has failed counts as
-    /// `None`.
+    /// Notes the result of [`SourceObservation::trigger`]. An observation that has failed counts
+    /// as `None`.
     pub fn on_observation(&mut self, trigger: Option<Trigger>, now: TimestampMs) {
         let earlier = self.blockage.filter(|blockage| Some(blockage.trigger) == trigger);
         let first_seen_at = earlier.map_or(now, |blockage| blockage.first_seen_at);
@@ -330,10 +330,10 @@ impl Monitor {
     /// An `obstacle` is a reason why this cluster cannot take over just now.
     pub fn decide(
         &mut self,
-        reports: &BTreeMap<NodeId, Option<Report>>,
+        reports: &BTreeMap<NodeId, Option<PollReport>>,
         obstacle: Option<Problem>,
         after_ms: i64,
-    ) -> Decision {
+    ) -> FailoverDecision {
         if reports.values().flatten().any(|report| report.has_direct_writers) {
             self.evidence.on_direct_writer();
         }
@@ -361,7 +361,10 @@ impl Monitor {
             Some(reason) => (State::NotArmed, Some(reason)),
         };
         let limitation = self.limitation.clone();
-        Decision { status: Status { state, after_ms, reason, trigger, limitation }, duration_ms }
+        FailoverDecision {
+            status: Status { state, after_ms, reason, trigger, limitation },
+            duration_ms,
+        }
     }
 
     /// Keeps the status that the coordinator has sent.

@@ -35,7 +35,7 @@ const WRITE_FAULTS: [ErrorCode; 6] = [
 
 /// Why a partition cannot take writes at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum AvailabilityFault {
     /// No broker responds at all.
     NoBroker,
     NoLeader,
@@ -47,29 +47,30 @@ pub enum Fault {
     WritesFail(ErrorCode),
 }
 
-impl Fault {
+impl AvailabilityFault {
     /// How it is reported to operators, with the `brokers` that cause it if they are known.
     #[must_use]
     pub fn problem(self, brokers: &[i32]) -> Problem {
         let brokers = List::complete(brokers.iter().copied()).non_empty();
         match self {
-            Fault::NoBroker => Problem::SourceBrokersSilent,
-            Fault::NoLeader => Problem::SourceLeadersMissing { brokers },
-            Fault::LeaderSilent => Problem::SourceLeadersSilent { brokers },
-            Fault::Unverified => Problem::SourceUnverified,
-            Fault::BelowMinIsr => Problem::SourceReplicasMissing { brokers },
-            Fault::WritesFail(code) => Problem::SourceFailsWrites { code },
+            AvailabilityFault::NoBroker => Problem::SourceBrokersSilent,
+            AvailabilityFault::NoLeader => Problem::SourceLeadersMissing { brokers },
+            AvailabilityFault::LeaderSilent => Problem::SourceLeadersSilent { brokers },
+            AvailabilityFault::Unverified => Problem::SourceUnverified,
+            AvailabilityFault::BelowMinIsr => Problem::SourceReplicasMissing { brokers },
+            AvailabilityFault::WritesFail(code) => Problem::SourceFailsWrites { code },
         }
     }
 
     /// How long it can last in a cluster that repairs itself.
     fn tolerated_ms(self) -> i64 {
         match self {
-            Fault::NoBroker => 0,
-            Fault::BelowMinIsr => REJOIN_MS,
-            Fault::NoLeader | Fault::LeaderSilent | Fault::Unverified | Fault::WritesFail(_) => {
-                ELECTION_MS
-            }
+            AvailabilityFault::NoBroker => 0,
+            AvailabilityFault::BelowMinIsr => REJOIN_MS,
+            AvailabilityFault::NoLeader
+            | AvailabilityFault::LeaderSilent
+            | AvailabilityFault::Unverified
+            | AvailabilityFault::WritesFail(_) => ELECTION_MS,
         }
     }
 }
@@ -78,14 +79,14 @@ impl Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     /// The latest fault.
-    pub fault: Fault,
+    pub fault: AvailabilityFault,
     pub since: TimestampMs,
     /// The time between the first fault and the latest one.
     pub duration_ms: i64,
 }
 
 impl Outage {
-    fn extended(earlier: Option<&Outage>, fault: Fault, now: TimestampMs) -> Outage {
+    fn extended(earlier: Option<&Outage>, fault: AvailabilityFault, now: TimestampMs) -> Outage {
         let since = earlier.map_or(now, |outage| outage.since);
         Outage { fault, since, duration_ms: now.0 - since.0 }
     }
@@ -101,7 +102,7 @@ impl Outage {
     /// Whether a fetch has ended the silence, which the next probe has yet to notice.
     #[must_use]
     pub fn is_over(&self, fetched_at: Option<TimestampMs>) -> bool {
-        matches!(self.fault, Fault::NoBroker | Fault::LeaderSilent)
+        matches!(self.fault, AvailabilityFault::NoBroker | AvailabilityFault::LeaderSilent)
             && fetched_at > Some(self.confirmed_at())
     }
 }
@@ -122,7 +123,11 @@ pub struct Availability {
 
 impl Availability {
     /// Takes the result of a probe. All other partitions have no fault.
-    pub fn on_probe(&mut self, faults: &BTreeMap<TopicIdPartition, Fault>, now: TimestampMs) {
+    pub fn on_probe(
+        &mut self,
+        faults: &BTreeMap<TopicIdPartition, AvailabilityFault>,
+        now: TimestampMs,
+    ) {
         let earlier = std::mem::take(&mut self.probed);
         for (id, fault) in faults {
             self.probed.insert(*id, Outage::extended(earlier.get(id), *fault, now));
@@ -147,7 +152,7 @@ impl Availability {
         let is_weaker = acks != Acks::All && earlier.is_some_and(|(_, acks)| *acks == Acks::All);
         if WRITE_FAULTS.contains(&code) {
             let earlier = earlier.map(|(outage, _)| outage);
-            let outage = Outage::extended(earlier, Fault::WritesFail(code), now);
+            let outage = Outage::extended(earlier, AvailabilityFault::WritesFail(code), now);
             self.failing_writes.insert(id, (outage, if is_weaker { Acks::All } else { acks }));
         } else if code == ErrorCode::None && !is_weaker {
             self.failing_writes.remove(&id);
@@ -191,7 +196,7 @@ mod tests {
         TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
 
     /// Returns the duration of the outage afterwards.
-    fn probe(known: &mut Availability, fault: Option<Fault>, now: i64) -> Option<i64> {
+    fn probe(known: &mut Availability, fault: Option<AvailabilityFault>, now: i64) -> Option<i64> {
         known.on_probe(
             &fault.map(|fault| (ID, fault)).into_iter().collect::<BTreeMap<_, _>>(),
             TimestampMs(now),
@@ -212,12 +217,12 @@ mod tests {
     fn only_unbroken_faults_that_outlast_an_election_are_an_outage() {
         let known = &mut Availability::default();
         for (fault, now, expected) in [
-            (Some(Fault::LeaderSilent), 0, None),
-            (Some(Fault::LeaderSilent), 14_000, None),
+            (Some(AvailabilityFault::LeaderSilent), 0, None),
+            (Some(AvailabilityFault::LeaderSilent), 14_000, None),
             (None, 16_000, None),
-            (Some(Fault::LeaderSilent), 20_000, None),
-            (Some(Fault::NoLeader), 35_000, Some(15_000)),
-            (Some(Fault::BelowMinIsr), 37_000, Some(17_000)),
+            (Some(AvailabilityFault::LeaderSilent), 20_000, None),
+            (Some(AvailabilityFault::NoLeader), 35_000, Some(15_000)),
+            (Some(AvailabilityFault::BelowMinIsr), 37_000, Some(17_000)),
             (None, 39_000, None),
         ] {
             assert_eq!(probe(known, fault, now), expected, "at {now}");
@@ -236,7 +241,7 @@ mod tests {
     #[test]
     fn failed_writes_are_forgotten_after_a_recovery_or_a_pause() {
         let known = &mut after_failed_writes(ErrorCode::NotEnoughReplicas);
-        assert!(probe(known, Some(Fault::BelowMinIsr), 16_000).is_some());
+        assert!(probe(known, Some(AvailabilityFault::BelowMinIsr), 16_000).is_some());
         assert_eq!(probe(known, None, 18_000), None);
         let known = &mut after_failed_writes(ErrorCode::KafkaStorageError);
         assert_eq!(probe(known, None, ELECTION_MS + FAILURE_GAP_MAX_MS + 1), None);

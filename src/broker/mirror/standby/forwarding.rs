@@ -1,9 +1,9 @@
 //! Decides about the writes of a leader whose mirror has `mirror.writes=forward`: when each is
 //! sent to the source, and when it is acknowledged. `actors/STANDBY.md` has the design.
 //!
-//! The leader passes each [`Event`] to [`Forwarding::handle`], and then executes the [`Effect`]s
-//! that [`Forwarding::next_effect`] returns. What happens to a write depends on its stage, and on
-//! the state of the partition:
+//! The leader passes each [`ForwardingEvent`] to [`WriteForwarding::handle`], and then executes
+//! the [`ForwardingEffect`]s that [`WriteForwarding::next_effect`] returns. What happens to a
+//! write depends on its stage, and on the state of the partition:
 //!
 //! | The write is | MIRRORING | draining or changing state | STOPPED | not copying |
 //! |---|---|---|---|---|
@@ -37,14 +37,15 @@ use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;
 
 use self::direct_writes::DirectWrites;
-use self::effects::{Effect, Failure};
+use self::effects::{ForwardingEffect, WriteFailure};
 use self::events::{
-    ClientRequest, CopyEvent, Event, LeaderFacts, Sender, SequenceLookup, Write, WriteId,
+    ClientRequest, ClientWrite, CopyEvent, ForwardingEvent, LeaderFacts, SequenceLookup, WriteId,
+    WriteSender,
 };
 use self::interruption::Interruption;
 use self::outcome::ForwardOutcome;
-use self::pending_write::{PendingWrite, Stage};
-use self::queue::Queue;
+use self::pending_write::{QueuedWrite, WriteStage};
+use self::queue::WriteQueue;
 use crate::machine::WriteAccess;
 use crate::problem::Problem;
 use crate::producer_order::ProducerOrder;
@@ -65,13 +66,13 @@ const PRODUCER_REQUESTS_MAX: usize = 5;
 /// What a leader knows about forwarded writes. It outlasts a stop, as their retries do. `R` is the
 /// leader's handle for a client's request, which is only stored and returned.
 #[derive(Debug)]
-pub struct Forwarding<R> {
+pub struct WriteForwarding<R> {
     /// The mirror's name, for error messages.
     mirror: String,
     /// False once a stop is requested.
     is_active: bool,
     /// No queue is empty, and the leader's append permits bound them all.
-    queues: BTreeMap<Sender, Queue<R>>,
+    queues: BTreeMap<WriteSender, WriteQueue<R>>,
     route: Route,
     /// The route of transactional batches.
     unheld_route: Route,
@@ -85,11 +86,11 @@ pub struct Forwarding<R> {
     interruption: Option<Interruption>,
     direct_writes: DirectWrites,
     /// The effects that the leader has yet to take. They are kept here to reuse the allocation.
-    effects: VecDeque<Effect<R>>,
+    effects: VecDeque<ForwardingEffect<R>>,
 }
 
 /// What a decision needs besides its event.
-pub struct Context<'a> {
+pub struct ForwardingContext<'a> {
     pub facts: LeaderFacts,
     pub log: SequenceLookup<'a>,
     /// The guard that the leader's local writes pass too.
@@ -125,12 +126,12 @@ struct LastFailure {
     at: TimestampMs,
 }
 
-impl<R: ClientRequest> Forwarding<R> {
+impl<R: ClientRequest> WriteForwarding<R> {
     /// Begins inactive. Writes are numbered from the random `seed`, so that a response to an
     /// earlier leadership matches none of them.
     #[must_use]
     pub fn new(seed: u64, now: TimestampMs) -> Self {
-        Forwarding {
+        WriteForwarding {
             mirror: String::new(),
             is_active: false,
             queues: BTreeMap::new(),
@@ -179,19 +180,19 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     /// Handles one event, and queues its effects.
-    pub fn handle(&mut self, event: Event<R>, context: &mut Context<'_>) {
+    pub fn handle(&mut self, event: ForwardingEvent<R>, context: &mut ForwardingContext<'_>) {
         self.apply_facts(context);
         match event {
-            Event::Write(write) => self.on_write(write, context),
-            Event::Responded { id, outcome } => self.on_responded(id, outcome, context),
-            Event::PauseEnded(sender) => self.advance(sender, context),
-            Event::FactsChanged => {}
-            Event::Tick => self.advance_all(context),
+            ForwardingEvent::Write(write) => self.on_write(write, context),
+            ForwardingEvent::Responded { id, outcome } => self.on_responded(id, outcome, context),
+            ForwardingEvent::PauseEnded(sender) => self.advance(sender, context),
+            ForwardingEvent::FactsChanged => {}
+            ForwardingEvent::Tick => self.advance_all(context),
         }
     }
 
     /// Takes the oldest effect that has not been executed.
-    pub fn next_effect(&mut self) -> Option<Effect<R>> {
+    pub fn next_effect(&mut self) -> Option<ForwardingEffect<R>> {
         self.effects.pop_front()
     }
 
@@ -212,9 +213,10 @@ impl<R: ClientRequest> Forwarding<R> {
             CopyEvent::SourceEnd(end) => {
                 // A write that the source has lost will never be copied.
                 self.overdue.take_if(|overdue| overdue.last_offset >= end);
-                let connections = self.queues.range(Sender::Connection(0)..);
+                let connections = self.queues.range(WriteSender::Connection(0)..);
                 let without_producer = connections.flat_map(|(_, queue)| &queue.writes);
-                let sent = without_producer.filter(|pending| matches!(pending.stage, Stage::Sent));
+                let sent =
+                    without_producer.filter(|pending| matches!(pending.stage, WriteStage::Sent));
                 let records = sent.map(|pending| i64::from(pending.header().record_count));
                 self.direct_writes.on_source_end(end, now, || records.sum());
             }
@@ -237,7 +239,7 @@ impl<R: ClientRequest> Forwarding<R> {
         requests
     }
 
-    /// Whether any write has a deadline, so that [`Event::Tick`] is needed.
+    /// Whether any write has a deadline, so that [`ForwardingEvent::Tick`] is needed.
     #[must_use]
     pub fn needs_tick(&self) -> bool {
         !self.queues.is_empty()
@@ -246,7 +248,8 @@ impl<R: ClientRequest> Forwarding<R> {
     /// The pending bytes of the producers that can send no more until a write is acknowledged.
     #[must_use]
     pub fn blocked_bytes(&self) -> usize {
-        let producers = self.queues.range(..Sender::Connection(0)).map(|(_, queue)| &queue.writes);
+        let producers =
+            self.queues.range(..WriteSender::Connection(0)).map(|(_, queue)| &queue.writes);
         let blocked = producers.filter(|writes| writes.len() >= PRODUCER_REQUESTS_MAX);
         blocked.flatten().map(|pending| pending.header().size_in_bytes()).sum()
     }
@@ -254,7 +257,7 @@ impl<R: ClientRequest> Forwarding<R> {
     /// The counts and the last problem for a description; `None` once a stop is requested.
     #[must_use]
     pub fn status(&self, now: TimestampMs) -> Option<ForwardingStatus> {
-        let sent: usize = self.queues.values().map(Queue::sent_count).sum();
+        let sent: usize = self.queues.values().map(WriteQueue::sent_count).sum();
         let recent =
             self.problem.as_ref().filter(|problem| now.0 - problem.at.0 < PROBLEM_SHOWN_FOR_MS);
         self.is_active.then(|| ForwardingStatus {
@@ -269,7 +272,7 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     /// Updates the route and the committed offset, and continues all writes if either has changed.
-    fn apply_facts(&mut self, context: &mut Context<'_>) {
+    fn apply_facts(&mut self, context: &mut ForwardingContext<'_>) {
         let LeaderFacts { high_watermark, isr, .. } = context.facts;
         let previous_routes = (self.route, self.unheld_route);
         let previous_committed = self.committed;
@@ -294,7 +297,7 @@ impl<R: ClientRequest> Forwarding<R> {
         }
     }
 
-    fn route_of(&self, pending: &PendingWrite<R>) -> Route {
+    fn route_of(&self, pending: &QueuedWrite<R>) -> Route {
         if pending.header().is_transactional() { self.unheld_route } else { self.route }
     }
 
@@ -316,7 +319,7 @@ impl<R: ClientRequest> Forwarding<R> {
         }
     }
 
-    fn on_write(&mut self, write: Write<R>, context: &mut Context<'_>) {
+    fn on_write(&mut self, write: ClientWrite<R>, context: &mut ForwardingContext<'_>) {
         let previous = self.last_write_at.replace(context.now);
         if previous.is_some_and(|at| context.now.0 - at.0 >= PROBLEM_SHOWN_FOR_MS)
             && let Some(interruption) = &mut self.interruption
@@ -328,25 +331,34 @@ impl<R: ClientRequest> Forwarding<R> {
         let sender = write.sender();
         let logged = (context.log)(header);
         if !context.order.admit_forwarded(header, logged.next, context.now) {
-            let failure = Failure::EarlierBatchMissing;
-            self.effects.push_back(Effect::Fail { request: write.request, failure });
+            let failure = WriteFailure::EarlierBatchMissing;
+            self.effects.push_back(ForwardingEffect::Fail { request: write.request, failure });
             return;
         }
         self.last_write_number = self.last_write_number.wrapping_add(1);
         let id = WriteId { sender, number: self.last_write_number, attempt: 0 };
-        let pending = PendingWrite::new(id, write, context.now);
+        let pending = QueuedWrite::new(id, write, context.now);
         self.queues.entry(sender).or_default().writes.push_back(pending);
         self.advance(sender, context);
     }
 
-    fn on_responded(&mut self, id: WriteId, outcome: ForwardOutcome, context: &mut Context<'_>) {
+    fn on_responded(
+        &mut self,
+        id: WriteId,
+        outcome: ForwardOutcome,
+        context: &mut ForwardingContext<'_>,
+    ) {
         let Some(queue) = self.queues.get_mut(&id.sender) else { return };
         let Some(pending) = queue.writes.iter_mut().find(|write| write.id == id) else { return };
-        debug_assert!(matches!(pending.stage, Stage::Sent), "each sent batch has one outcome");
+        debug_assert!(
+            matches!(pending.stage, WriteStage::Sent),
+            "each sent batch has one outcome"
+        );
         match &outcome {
             Ok(appended) => {
                 queue.failed_attempts = None;
-                self.effects.push_back(Effect::RaiseCopyLimit(appended.last_offset.next()));
+                self.effects
+                    .push_back(ForwardingEffect::RaiseCopyLimit(appended.last_offset.next()));
                 self.direct_writes.on_written(pending.header(), appended.last_offset);
                 context.order.on_written_at_source(pending.header(), context.now);
             }
@@ -355,7 +367,7 @@ impl<R: ClientRequest> Forwarding<R> {
             }
             Err(_) => {}
         }
-        pending.stage = Stage::Responded(outcome);
+        pending.stage = WriteStage::Responded(outcome);
         self.advance(id.sender, context);
     }
 }

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use self::copy::{CopyState, Phase};
+use self::copy::{CopyPhase, CopyState};
 use self::facts::Facts;
 use self::finding::Finding;
 pub use self::rating::Severity;
@@ -152,23 +152,23 @@ fn situation(
             .cloned()
     };
     let first = find(|_| true);
-    debug_assert!(copy.phase == Phase::Copying || first.is_some());
+    debug_assert!(copy.phase == CopyPhase::Copying || first.is_some());
     let lost_quorum = rules::lost_quorum(facts).cloned();
     let down = find(|problem| matches!(problem, Problem::SourceDown { .. }));
     let unavailable = find(|problem| matches!(problem, Problem::PartitionsUnavailable { .. }));
     let disaster = loss::disaster(facts);
     let reason = copy.reason.clone();
     match (copy.phase, copy.cause) {
-        (Phase::FailedOver, _) => (Verdict::FailedOver, reason),
-        (Phase::FailingBack, _) => (Verdict::FailingBack, reason),
+        (CopyPhase::FailedOver, _) => (Verdict::FailedOver, reason),
+        (CopyPhase::FailingBack, _) => (Verdict::FailingBack, reason),
         _ if lost_quorum.is_some() => (Verdict::NotReady, lost_quorum),
         (_, Some(Cause::Stopping)) => (Verdict::NotReady, reason),
         _ if down.is_some() => (Verdict::KafkaUnavailable, down),
         _ if disaster.is_some() => (Verdict::KafkaLostData, disaster),
         _ if unavailable.is_some() => (Verdict::KafkaUnavailable, unavailable),
-        (Phase::Interrupted, _) => (Verdict::NotReady, reason),
-        (Phase::Copying, _) if first.is_some() => (Verdict::NotReady, first),
-        (Phase::Copying, _) => (Verdict::Ready, None),
+        (CopyPhase::Interrupted, _) => (Verdict::NotReady, reason),
+        (CopyPhase::Copying, _) if first.is_some() => (Verdict::NotReady, first),
+        (CopyPhase::Copying, _) => (Verdict::Ready, None),
     }
 }
 

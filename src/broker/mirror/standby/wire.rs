@@ -10,7 +10,7 @@ use super::automatic_failover::{Evidence, State, Status, Trigger};
 use super::protection::{Cause, Protection, Verdict};
 use super::recovery_point::{DirectWriter, Forwarding};
 use super::verdict::Readiness;
-use crate::problem::{Field, Problem};
+use crate::problem::{Problem, ProblemField};
 
 /// Gives each variant its number on the wire. The numbers never change, whereas the order of the
 /// variants may, because it ranks them.

@@ -19,7 +19,7 @@ use crate::{Batcher, Error};
 const PARTITIONS_MAX: usize = 8_192;
 
 /// The waiting queries, by leader and kind.
-pub(super) type MergedCalls = BTreeMap<(i32, QueryKind), Arc<Batcher<Query, Outcome>>>;
+pub(super) type MergedCalls = BTreeMap<(i32, QueryKind), Arc<Batcher<Query, MergedOutcome>>>;
 
 /// What the queries in one request have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ pub(super) struct Query {
 }
 
 /// What each caller gets from a merged request.
-pub(super) enum Outcome {
+pub(super) enum MergedOutcome {
     Response(Box<Response>),
     TimedOut { peer: String },
 }
@@ -68,13 +68,15 @@ impl Client {
             None => None,
         };
         match outcome {
-            Some(Outcome::Response(response)) => Ok(*response),
-            Some(Outcome::TimedOut { peer }) => Err(Error::TimedOut { peer, after: timeout }),
+            Some(MergedOutcome::Response(response)) => Ok(*response),
+            Some(MergedOutcome::TimedOut { peer }) => {
+                Err(Error::TimedOut { peer, after: timeout })
+            }
             None => Box::pin(self.call(leader, request, timeout)).await,
         }
     }
 
-    fn batcher_of(&self, leader: i32, kind: QueryKind) -> Arc<Batcher<Query, Outcome>> {
+    fn batcher_of(&self, leader: i32, kind: QueryKind) -> Arc<Batcher<Query, MergedOutcome>> {
         let mut batchers = self.inner.merged_calls.lock();
         batchers.retain(|_, batcher| Arc::strong_count(batcher) > 1);
         let new_batcher = || Arc::new(Batcher::new(PARTITIONS_MAX));
@@ -87,17 +89,19 @@ impl Client {
         leader: i32,
         queries: Vec<Query>,
         timeout: Duration,
-    ) -> Result<Vec<Option<Outcome>>, Error> {
+    ) -> Result<Vec<Option<MergedOutcome>>, Error> {
         let mut responses = match self.call(leader, merge(&queries), timeout).await {
             // Other failures come quickly, so each caller can afford to meet them itself.
             Err(Error::TimedOut { peer, .. }) => {
-                let timed_out = |_| Some(Outcome::TimedOut { peer: peer.clone() });
+                let timed_out = |_| Some(MergedOutcome::TimedOut { peer: peer.clone() });
                 return Ok(queries.iter().map(timed_out).collect());
             }
             response => split(response?),
         };
         let own_responses = queries.iter().map(|query| responses.remove(&query.partition));
-        Ok(own_responses.map(|response| response.map(Box::new).map(Outcome::Response)).collect())
+        Ok(own_responses
+            .map(|response| response.map(Box::new).map(MergedOutcome::Response))
+            .collect())
     }
 }
 

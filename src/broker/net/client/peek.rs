@@ -27,7 +27,7 @@ const LANES: Range<u16> = u16::MAX - 8..u16::MAX;
 
 /// Where to read a partition from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct ReadPosition {
     pub partition: TopicPartition,
     pub topic_id: TopicId,
     pub offset: i64,
@@ -35,7 +35,7 @@ pub struct Position {
 
 /// The waiting peeks, by leader, isolation level and lane.
 pub(super) type Peeks = BTreeMap<(i32, i8, u16), Arc<PeekBatcher>>;
-type PeekBatcher = Batcher<Position, PartitionData>;
+type PeekBatcher = Batcher<ReadPosition, PartitionData>;
 
 impl Client {
     /// Fetches up to [`PEEK_BYTES`] from a partition. Concurrent calls share one request, which
@@ -46,12 +46,12 @@ impl Client {
     pub async fn peek(
         &self,
         leader: i32,
-        position: Position,
+        position: ReadPosition,
         isolation_level: i8,
         timeout: Duration,
     ) -> Option<PartitionData> {
         let (lane, batcher) = self.peek_lane(leader, isolation_level);
-        let send = |positions: Vec<Position>| async move {
+        let send = |positions: Vec<ReadPosition>| async move {
             let request = FetchRequest { isolation_level, ..request(&positions) };
             let response = Box::pin(self.call_bulk_on(leader, lane, request, timeout)).await?;
             let Response::Fetch(response) = response else { return Ok(Vec::new()) };
@@ -76,9 +76,9 @@ impl Client {
 
 /// Builds the Fetch request. A request can name a partition only once, so if several positions are
 /// in the same partition, only the first is fetched.
-fn request(positions: &[Position]) -> FetchRequest {
+fn request(positions: &[ReadPosition]) -> FetchRequest {
     let mut topics: BTreeMap<_, BTreeMap<i32, FetchPartition>> = BTreeMap::new();
-    for Position { partition: id, topic_id, offset } in positions {
+    for ReadPosition { partition: id, topic_id, offset } in positions {
         let partitions = topics.entry((id.topic.to_string(), topic_id.0)).or_default();
         partitions.entry(id.partition.0).or_insert(FetchPartition {
             partition: id.partition.0,
@@ -97,7 +97,7 @@ fn request(positions: &[Position]) -> FetchRequest {
 }
 
 /// The result for each position, in the same order.
-fn results(positions: &[Position], response: &FetchResponse) -> Vec<Option<PartitionData>> {
+fn results(positions: &[ReadPosition], response: &FetchResponse) -> Vec<Option<PartitionData>> {
     if response.error_code != 0 {
         return vec![None; positions.len()];
     }
@@ -110,7 +110,7 @@ fn results(positions: &[Position], response: &FetchResponse) -> Vec<Option<Parti
             );
         }
     }
-    let results = positions.iter().map(|Position { partition: id, topic_id, offset }| {
+    let results = positions.iter().map(|ReadPosition { partition: id, topic_id, offset }| {
         // A response names its topics either by name or by id.
         let by_name = found.remove(&(id.topic.as_str(), TopicId::ZERO, id.partition.0));
         let data = by_name.or_else(|| found.remove(&("", *topic_id, id.partition.0)))?;
@@ -152,7 +152,7 @@ mod tests {
         let partitions = partitions.collect();
         let responses = vec![FetchableTopicResponse { topic, partitions, ..Default::default() }];
         let positions =
-            [(0, 0), (1, 0), (2, 0), (3, 9), (4, 0), (4, 5)].map(|(index, offset)| Position {
+            [(0, 0), (1, 0), (2, 0), (3, 9), (4, 0), (4, 5)].map(|(index, offset)| ReadPosition {
                 partition: TopicPartition::new("t", index),
                 topic_id: TopicId::ZERO,
                 offset,

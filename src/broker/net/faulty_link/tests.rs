@@ -33,9 +33,9 @@ impl PeerLink for Counting {
     }
 }
 
-fn faulty(slow: Option<Duration>) -> (Arc<Counting>, Faults, FaultyLink) {
+fn faulty(slow: Option<Duration>) -> (Arc<Counting>, LinkFaults, FaultyLink) {
     let counting = Arc::new(Counting { slow, ..Counting::default() });
-    let faults = Faults::new(11);
+    let faults = LinkFaults::new(11);
     let link = FaultyLink::new(counting.clone(), faults.clone());
     (counting, faults, link)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 
 use super::*;
-use crate::budget::{Budget, Owner};
+use crate::budget::{Budget, BudgetOwner};
 
 const LIMIT: usize = 100 * 1024 * 1024;
 
@@ -117,7 +117,7 @@ async fn peer_that_stalls_inside_a_frame_times_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
-    let budget = Budget::new(1024 * 1024).account(Owner::Process);
+    let budget = Budget::new(1024 * 1024).account(BudgetOwner::Process);
     let (mut near, far) = tokio::io::duplex(4096);
     let mut slow = FrameReader::new(far, LIMIT, budget.clone());
     let trickle = tokio::spawn(async move {
@@ -165,7 +165,7 @@ async fn cancelled_read_loses_no_bytes() {
 
 #[tokio::test]
 async fn frames_beyond_the_budget_are_read_one_at_a_time() {
-    let budget = Budget::new(1024 * 1024).account(Owner::Process);
+    let budget = Budget::new(1024 * 1024).account(BudgetOwner::Process);
     let size = 900_000;
     let mut tasks = Vec::new();
     for _ in 0..6 {

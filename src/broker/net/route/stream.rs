@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Condition, Cut, Direction, Route};
+use super::{Cut, Direction, LinkCondition, LinkRoute};
 use crate::stream::BoxedStream;
 
 /// Maximum bytes in transit in one direction; Linux's send buffers grow to the same size.
@@ -32,7 +32,7 @@ const LINGER: Duration = Duration::from_secs(5);
 /// Holds the route of a stream, which a server knows only once its peer has sent something.
 #[derive(Debug, Default)]
 pub struct RouteSlot {
-    route: OnceLock<Route>,
+    route: OnceLock<LinkRoute>,
     had_fault: AtomicBool,
     reset: CancellationToken,
     reader: AtomicWaker,
@@ -41,17 +41,17 @@ pub struct RouteSlot {
 
 impl RouteSlot {
     /// Sets the route. Must be called at most once.
-    pub fn set(self: &Arc<Self>, route: Route) {
+    pub fn set(self: &Arc<Self>, route: LinkRoute) {
         let route = self.route.get_or_init(|| route);
         route.outbound.register(self);
         route.inbound.register(self);
     }
 
-    pub(super) fn on_condition(&self, condition: Condition) {
+    pub(super) fn on_condition(&self, condition: LinkCondition) {
         if condition.cut == Some(Cut::Reset) {
             self.reset.cancel();
         }
-        if condition != Condition::default() {
+        if condition != LinkCondition::default() {
             self.had_fault.store(true, Ordering::Release);
             // Both have to stop waiting for the socket, which the relay takes over.
             self.reader.wake();
@@ -100,7 +100,7 @@ impl RoutedStream {
 async fn relay(
     pipe: BoxedStream,
     socket: BoxedStream,
-    route: Route,
+    route: LinkRoute,
     reset: CancellationToken,
     dropped: CancellationToken,
 ) {
@@ -114,7 +114,7 @@ async fn relay(
     let abandoned = async {
         dropped.cancelled().await;
         // What a cut holds back is lost now.
-        if let Condition { cut: None, delay } = route.outbound.condition() {
+        if let LinkCondition { cut: None, delay } = route.outbound.condition() {
             sleep(delay + LINGER).await;
         }
     };

@@ -6,9 +6,9 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn connected() -> (Route, RoutedStream, DuplexStream) {
+fn connected() -> (LinkRoute, RoutedStream, DuplexStream) {
     let (near, far) = tokio::io::duplex(4096);
-    let route = Route::default();
+    let route = LinkRoute::default();
     let (near, slot) = RoutedStream::new(Box::new(near));
     slot.set(route.clone());
     (route, near, far)
@@ -70,7 +70,7 @@ async fn a_thousand_writes_share_one_delay_and_outlive_their_stream() {
 #[tokio::test(start_paused = true)]
 async fn a_one_way_cut_loses_the_request_or_the_response_of_a_call() {
     for loses_request in [true, false] {
-        let route = Route::default();
+        let route = LinkRoute::default();
         let mut served = false;
         set_cut(if loses_request { &route.outbound } else { &route.inbound }, Some(Cut::Silent));
         let began = Instant::now();

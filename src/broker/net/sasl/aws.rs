@@ -32,7 +32,7 @@ const EXPIRY_SECONDS: u32 = 900;
 
 /// Why there is no signature.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum SigningFault {
     #[error(
         "{0} is not a host of Amazon MSK. If it may see the brokers' AWS identity, add it to \
          mirror.aws.allowed.hosts in the properties file of every broker"
@@ -72,18 +72,18 @@ impl AwsSigner {
         &self,
         address: &str,
         access: &SecretAccess,
-    ) -> Result<String, Fault> {
+    ) -> Result<String, SigningFault> {
         let host =
             address.parse::<HostPort>().map_or_else(|_| address.to_owned(), |parsed| parsed.host);
         // This is checked for each broker, since a source can advertise any host.
         if !is_allowed(&host, access) {
-            return Err(Fault::HostNotAllowed(host));
+            return Err(SigningFault::HostNotAllowed(host));
         }
         let region = match region_in(&host) {
             Some(region) => Some(region.to_owned()),
             None => self.credentials.configured_region().await?,
         };
-        let region = region.ok_or_else(|| Fault::NoRegion(host.clone()))?;
+        let region = region.ok_or_else(|| SigningFault::NoRegion(host.clone()))?;
         let credential = self.credentials.get(&region).await?;
         match self.mechanism {
             AwsMechanism::MskIam => {
@@ -130,7 +130,7 @@ fn region_in(host: &str) -> Option<&str> {
     host.rsplit('.').find(|label| is_aws_region(label)).filter(|_| is_msk_host(host))
 }
 
-fn signed_query(host: &str, region: &str, credential: &Credential) -> Result<Query, Fault> {
+fn signed_query(host: &str, region: &str, credential: &Credential) -> Result<Query, SigningFault> {
     let now = Timestamp::now();
     let time = now.format_iso8601();
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", now.format_date());

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use config::{Store, TlsConfig};
+use config::{TlsConfig, TlsStore};
 use http_body_util::Full;
 use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode, Uri, header};
@@ -17,25 +17,25 @@ use crate::tls::TlsConnector;
 pub(super) const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An `http` or `https` URL, and how to connect to it.
-pub(super) struct Endpoint {
+pub(super) struct HttpEndpoint {
     url: Uri,
     connector: Arc<dyn Connector>,
 }
 
-impl Endpoint {
+impl HttpEndpoint {
     /// An `https` endpoint is outside of the Kafka cluster, so it must always prove its name, and
     /// may do so with a certificate that the system trusts.
     pub(super) fn new(
         url: Uri,
-        truststore: Option<Store>,
+        truststore: Option<TlsStore>,
         connector: Arc<dyn Connector>,
-    ) -> Endpoint {
+    ) -> HttpEndpoint {
         let tls = TlsConfig { truststore, ..TlsConfig::default() };
         let connector = match url.scheme_str() {
             Some("https") => Arc::new(TlsConnector::new(connector, tls).trusting_system()),
             _ => connector,
         };
-        Endpoint { url, connector }
+        HttpEndpoint { url, connector }
     }
 
     pub(super) fn request(&self, method: Method) -> Builder {

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::endpoint::Endpoint;
+use super::endpoint::HttpEndpoint;
 use crate::stream::Connector;
 use crate::tls;
 
@@ -24,7 +24,7 @@ const TOKEN_SHARE: f64 = 0.8;
 
 /// Why there is no token.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum TokenFault {
     /// Another attempt fails too.
     #[error("no token from {endpoint}: {reason}")]
     Refused { endpoint: String, reason: String },
@@ -35,7 +35,7 @@ pub(super) enum Fault {
 /// Gets tokens from an endpoint.
 pub(super) struct TokenSource {
     client: OAuthConfig,
-    server: Endpoint,
+    server: HttpEndpoint,
     cached: Mutex<Option<Token>>,
 }
 
@@ -46,12 +46,13 @@ struct Token {
 
 impl TokenSource {
     pub(super) fn new(client: OAuthConfig, connector: Arc<dyn Connector>) -> TokenSource {
-        let server = Endpoint::new(client.endpoint.clone(), client.truststore.clone(), connector);
+        let server =
+            HttpEndpoint::new(client.endpoint.clone(), client.truststore.clone(), connector);
         TokenSource { client, server, cached: Mutex::new(None) }
     }
 
     /// The message that presents a valid token.
-    pub(super) async fn first_message(&self) -> Result<String, Fault> {
+    pub(super) async fn first_message(&self) -> Result<String, TokenFault> {
         let mut cached = self.cached.lock().await;
         if let Some(token) = cached.as_ref().filter(|token| token.renew_at > Instant::now()) {
             return Ok(self.message(&token.text));
@@ -77,7 +78,7 @@ impl TokenSource {
         bearer_message(token, &self.client.extensions)
     }
 
-    async fn request(&self) -> Result<Value, Fault> {
+    async fn request(&self) -> Result<Value, TokenFault> {
         let (status, body) =
             self.exchange().await.map_err(|error| match tls::authentication_fault(&error) {
                 Some(reason) => self.refused(reason),
@@ -117,12 +118,12 @@ impl TokenSource {
         self.client.endpoint.to_string().split('?').next().unwrap_or_default().to_owned()
     }
 
-    fn refused(&self, reason: impl Into<String>) -> Fault {
-        Fault::Refused { endpoint: self.endpoint(), reason: reason.into() }
+    fn refused(&self, reason: impl Into<String>) -> TokenFault {
+        TokenFault::Refused { endpoint: self.endpoint(), reason: reason.into() }
     }
 
-    fn unavailable(&self, reason: String) -> Fault {
-        Fault::Unavailable { endpoint: self.endpoint(), reason }
+    fn unavailable(&self, reason: String) -> TokenFault {
+        TokenFault::Unavailable { endpoint: self.endpoint(), reason }
     }
 }
 

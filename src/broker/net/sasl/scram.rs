@@ -22,7 +22,7 @@ pub fn scram_salt() -> Vec<u8> {
 
 /// Why an exchange fails on our side.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum ScramFault {
     #[error("the server's message is not valid")]
     Malformed,
     #[error("the server demands {0} iterations, not {ITERATIONS_MIN} to {ITERATIONS_MAX}")]
@@ -68,27 +68,27 @@ impl Scram {
 
     /// Responds to the server's challenge. The computation is slow on purpose, so it gets a thread
     /// of its own.
-    pub(super) async fn prove(self, challenge: bytes::Bytes) -> Result<ClientProof, Fault> {
-        spawn_blocking(move || self.compute(&challenge)).await.unwrap_or(Err(Fault::Stopping))
+    pub(super) async fn prove(self, challenge: bytes::Bytes) -> Result<ClientProof, ScramFault> {
+        spawn_blocking(move || self.compute(&challenge)).await.unwrap_or(Err(ScramFault::Stopping))
     }
 
-    fn compute(&self, challenge: &[u8]) -> Result<ClientProof, Fault> {
-        let challenge = std::str::from_utf8(challenge).map_err(|_| Fault::Malformed)?;
+    fn compute(&self, challenge: &[u8]) -> Result<ClientProof, ScramFault> {
+        let challenge = std::str::from_utf8(challenge).map_err(|_| ScramFault::Malformed)?;
         let mut fields = challenge.split(',');
         let mut field = |name: &str| {
-            fields.next().and_then(|field| field.strip_prefix(name)).ok_or(Fault::Malformed)
+            fields.next().and_then(|field| field.strip_prefix(name)).ok_or(ScramFault::Malformed)
         };
         let nonce = field("r=")?;
         let salt = field("s=")?;
         let iterations = field("i=")?;
-        let salt = BASE64_STANDARD.decode(salt).map_err(|_| Fault::Malformed)?;
-        let iterations: u32 = iterations.parse().map_err(|_| Fault::Malformed)?;
+        let salt = BASE64_STANDARD.decode(salt).map_err(|_| ScramFault::Malformed)?;
+        let iterations: u32 = iterations.parse().map_err(|_| ScramFault::Malformed)?;
         // The server appends its part to our nonce.
         if nonce.len() <= self.nonce.len() || !nonce.starts_with(&self.nonce) {
-            return Err(Fault::Malformed);
+            return Err(ScramFault::Malformed);
         }
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
-            return Err(Fault::Iterations(iterations));
+            return Err(ScramFault::Iterations(iterations));
         }
         let mechanism = self.mechanism;
         let password = self.password.reveal();
@@ -110,11 +110,11 @@ impl Scram {
 
 impl ServerSignature {
     /// Checks the server's last message.
-    pub(super) fn verify(&self, message: &[u8]) -> Result<(), Fault> {
-        let signature = message.strip_prefix(b"v=").ok_or(Fault::Impostor)?;
+    pub(super) fn verify(&self, message: &[u8]) -> Result<(), ScramFault> {
+        let signature = message.strip_prefix(b"v=").ok_or(ScramFault::Impostor)?;
         let signature = signature.split(|byte| *byte == b',').next().unwrap_or_default();
-        let signature = BASE64_STANDARD.decode(signature).map_err(|_| Fault::Impostor)?;
-        bool::from(self.0.ct_eq(&signature)).then_some(()).ok_or(Fault::Impostor)
+        let signature = BASE64_STANDARD.decode(signature).map_err(|_| ScramFault::Impostor)?;
+        bool::from(self.0.ct_eq(&signature)).then_some(()).ok_or(ScramFault::Impostor)
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
         let last = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=";
         assert_eq!(proof.signature.verify(last), Ok(()));
         for forged in [&b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G5="[..], b"v=", b""] {
-            assert_eq!(proof.signature.verify(forged), Err(Fault::Impostor));
+            assert_eq!(proof.signature.verify(forged), Err(ScramFault::Impostor));
         }
     }
 
@@ -158,13 +158,13 @@ mod tests {
         let scram = scram("user");
         let nonce = "r=rOprNGfwEbeRWgbNEkqOx";
         for (challenge, expected) in [
-            (String::new(), Fault::Malformed),
-            ("r=other,s=AQ==,i=4096".to_owned(), Fault::Malformed),
-            ("r=rOprNGfwEbeRWgbNEkqO,s=AQ==,i=4096".to_owned(), Fault::Malformed),
-            (format!("{nonce},s=?,i=4096"), Fault::Malformed),
-            (format!("{nonce},s=AQ==,i=-1"), Fault::Malformed),
-            (format!("{nonce},s=AQ==,i=1"), Fault::Iterations(1)),
-            (format!("{nonce},s=AQ==,i=4294967295"), Fault::Iterations(u32::MAX)),
+            (String::new(), ScramFault::Malformed),
+            ("r=other,s=AQ==,i=4096".to_owned(), ScramFault::Malformed),
+            ("r=rOprNGfwEbeRWgbNEkqO,s=AQ==,i=4096".to_owned(), ScramFault::Malformed),
+            (format!("{nonce},s=?,i=4096"), ScramFault::Malformed),
+            (format!("{nonce},s=AQ==,i=-1"), ScramFault::Malformed),
+            (format!("{nonce},s=AQ==,i=1"), ScramFault::Iterations(1)),
+            (format!("{nonce},s=AQ==,i=4294967295"), ScramFault::Iterations(u32::MAX)),
         ] {
             assert_eq!(scram.compute(challenge.as_bytes()).err(), Some(expected), "{challenge}");
         }

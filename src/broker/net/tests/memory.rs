@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use net::{Budget, FrameReader, Owner};
+use net::{Budget, BudgetOwner, FrameReader};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -23,7 +23,7 @@ async fn announced_but_unsent_frames_use_little_memory() {
     for sent in [0, 1000] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let budget = Budget::new(256 * 1024 * 1024).account(Owner::Process);
+        let budget = Budget::new(256 * 1024 * 1024).account(BudgetOwner::Process);
         let before = resident_kib().unwrap();
         let mut kept = Vec::new();
         for _ in 0..500 {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
-use config::{ClientAuth, ListenerTls, Store, TlsConfig};
+use config::{ClientAuth, ListenerTls, TlsConfig, TlsStore};
 use parking_lot::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -216,8 +216,8 @@ impl Inputs {
     fn read(config: Arc<ListenerTls>) -> Inputs {
         let keystore = config.tls.keystore.iter().map(|keystore| &keystore.store);
         let files = keystore.chain(&config.tls.truststore).filter_map(|store| match store {
-            Store::File { path, .. } => Some(stores::read_location(path).ok()),
-            Store::Pem(_) => None,
+            TlsStore::File { path, .. } => Some(stores::read_location(path).ok()),
+            TlsStore::Pem(_) => None,
         });
         Inputs { files: files.collect(), config }
     }

@@ -22,7 +22,7 @@ const DIGEST_SEPARATOR: &[u8] = b"Mighty Aphrodite";
 const KEY_PROTECTOR: &[u8] = &[6, 10, 43, 6, 1, 4, 1, 42, 2, 17, 1, 1];
 
 /// An entry of a store, without its alias and its date.
-pub(super) enum Entry {
+pub(super) enum StoreEntry {
     PrivateKey(PrivateKeyEntry),
     TrustedCertificate(CertificateDer<'static>),
 }
@@ -49,7 +49,7 @@ pub(super) fn is_jks(bytes: &[u8]) -> bool {
 }
 
 /// The entries of a store. As in Java, its integrity is checked only if a password is given.
-pub(super) fn entries(bytes: &[u8], password: Option<&str>) -> Result<Vec<Entry>, Error> {
+pub(super) fn entries(bytes: &[u8], password: Option<&str>) -> Result<Vec<StoreEntry>, Error> {
     let mut rest = bytes.strip_prefix(MAGIC).ok_or(Error::InvalidEntry)?;
     let entries = read_entries(&mut rest).ok_or(Error::InvalidEntry)?;
     if let Some(password) = password {
@@ -84,13 +84,13 @@ pub(super) fn private_key(entry: &PrivateKeyEntry, password: &str) -> Option<Vec
     bool::from(sha1(&[&password, &key]).as_ref().ct_eq(checksum)).then_some(key)
 }
 
-fn read_entries(input: &mut &[u8]) -> Option<Vec<Entry>> {
+fn read_entries(input: &mut &[u8]) -> Option<Vec<StoreEntry>> {
     let version = input.try_get_u32().ok().filter(|version| matches!(version, 1 | 2))?;
     let count = input.try_get_u32().ok()?;
     (0..count).map(|_| read_entry(input, version)).collect()
 }
 
-fn read_entry(input: &mut &[u8], version: u32) -> Option<Entry> {
+fn read_entry(input: &mut &[u8], version: u32) -> Option<StoreEntry> {
     let tag = input.try_get_u32().ok()?;
     let _alias = read_field(input, 2)?;
     let _created = input.try_get_u64().ok()?;
@@ -100,9 +100,11 @@ fn read_entry(input: &mut &[u8], version: u32) -> Option<Entry> {
             let count = input.try_get_u32().ok()?;
             let certificate_chain =
                 (0..count).map(|_| read_certificate(input, version)).collect::<Option<_>>()?;
-            Some(Entry::PrivateKey(PrivateKeyEntry { encrypted_key, certificate_chain }))
+            Some(StoreEntry::PrivateKey(PrivateKeyEntry { encrypted_key, certificate_chain }))
         }
-        TRUSTED_CERTIFICATE_TAG => read_certificate(input, version).map(Entry::TrustedCertificate),
+        TRUSTED_CERTIFICATE_TAG => {
+            read_certificate(input, version).map(StoreEntry::TrustedCertificate)
+        }
         _ => None,
     }
 }

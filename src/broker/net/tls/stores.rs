@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use config::{KeyStore, Secret, Store, StoreFormat, TlsConfig};
+use config::{KeyStore, Secret, StoreFormat, TlsConfig, TlsStore};
 use p12_keystore::{Pkcs12Archive, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::pkcs5::EncryptionScheme;
@@ -14,7 +14,7 @@ use rustls::pki_types::{
 };
 use rustls::sign::CertifiedKey;
 
-use super::java_store::Entry;
+use super::java_store::StoreEntry;
 use super::leaf::Leaf;
 use super::{curves, java_store, legacy_key, pem, trust};
 use crate::java_options;
@@ -68,20 +68,20 @@ pub(crate) enum StoreError {
 /// The content of a store.
 enum Content<'a> {
     Pem(String),
-    Jks(Vec<Entry>),
+    Jks(Vec<StoreEntry>),
     Pkcs12 { bytes: Vec<u8>, password: &'a str },
 }
 
 /// The certificates to trust in a truststore.
-pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+pub(super) fn trusted(store: &TlsStore) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let name = name(store);
     let certificates = match read(store)? {
         Content::Pem(text) => certificates(&name, &text)?,
         Content::Jks(entries) => {
             // Java also trusts the certificate of each private key.
             let found = entries.into_iter().filter_map(|entry| match entry {
-                Entry::TrustedCertificate(trusted) => Some(trusted),
-                Entry::PrivateKey(key) => key.certificate_chain.into_iter().next(),
+                StoreEntry::TrustedCertificate(trusted) => Some(trusted),
+                StoreEntry::PrivateKey(key) => key.certificate_chain.into_iter().next(),
             });
             found.collect()
         }
@@ -143,8 +143,8 @@ pub(super) fn identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
         }
         Content::Jks(entries) => {
             let found = entries.into_iter().find_map(|entry| match entry {
-                Entry::PrivateKey(key) => Some(key),
-                Entry::TrustedCertificate(_) => None,
+                StoreEntry::PrivateKey(key) => Some(key),
+                StoreEntry::TrustedCertificate(_) => None,
             });
             let Some(found) = found else { return Err(StoreError::NoKey { store }) };
             let Some(password) = keystore.key_password.as_ref().or(password(&keystore.store))
@@ -196,17 +196,17 @@ pub(super) fn check_passwords(config: &TlsConfig) -> Result<(), StoreError> {
 }
 
 /// The name of a store in errors.
-fn name(store: &Store) -> String {
+fn name(store: &TlsStore) -> String {
     match store {
-        Store::File { path, .. } => path.clone(),
-        Store::Pem(_) => "the PEM text in the settings".to_owned(),
+        TlsStore::File { path, .. } => path.clone(),
+        TlsStore::Pem(_) => "the PEM text in the settings".to_owned(),
     }
 }
 
-fn password(store: &Store) -> Option<&Secret> {
+fn password(store: &TlsStore) -> Option<&Secret> {
     match store {
-        Store::File { password, .. } => password.as_ref(),
-        Store::Pem(_) => None,
+        TlsStore::File { password, .. } => password.as_ref(),
+        TlsStore::Pem(_) => None,
     }
 }
 
@@ -239,10 +239,10 @@ fn is_cheap(scheme: &EncryptionScheme) -> bool {
     }
 }
 
-fn read(store: &Store) -> Result<Content<'_>, StoreError> {
+fn read(store: &TlsStore) -> Result<Content<'_>, StoreError> {
     let (path, format) = match store {
-        Store::Pem(text) => return Ok(Content::Pem(text.reveal().to_owned())),
-        Store::File { path, format, .. } => (path, *format),
+        TlsStore::Pem(text) => return Ok(Content::Pem(text.reveal().to_owned())),
+        TlsStore::File { path, format, .. } => (path, *format),
     };
     let bytes = read_location(path)
         .map_err(|source| StoreError::Unreadable { path: path.clone(), source })?;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use config::{KeyStore, Secret, Store, StoreFormat};
+use config::{KeyStore, Secret, StoreFormat, TlsStore};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -40,8 +40,8 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), pem, der }
     }
 
-    pub(crate) fn truststore(&self) -> Store {
-        Store::Pem(Secret::new(self.pem.clone()))
+    pub(crate) fn truststore(&self) -> TlsStore {
+        TlsStore::Pem(Secret::new(self.pem.clone()))
     }
 
     /// A certificate for `name`, which lists `hosts`.
@@ -58,7 +58,7 @@ impl Authority {
 impl Identity {
     fn keystore(&self) -> KeyStore {
         let text = format!("{}{}", self.pem, self.key.serialize_pem());
-        KeyStore { store: Store::Pem(Secret::new(text)), key_password: None }
+        KeyStore { store: TlsStore::Pem(Secret::new(text)), key_password: None }
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) async fn echo(
     (port, task)
 }
 
-fn config(truststore: Store) -> TlsConfig {
+fn config(truststore: TlsStore) -> TlsConfig {
     TlsConfig {
         truststore: Some(truststore),
         keystore: None,
@@ -143,7 +143,7 @@ async fn a_server_needs_a_trusted_issuer_or_is_trusted_itself() {
     let (port, _task) = echo(&server, None).await;
     let address = format!("localhost:{port}");
     assert_eq!(connect(&address, &config(ours.truststore())).await, Ok(()));
-    let itself = Store::Pem(Secret::new(server.pem.clone()));
+    let itself = TlsStore::Pem(Secret::new(server.pem.clone()));
     assert_eq!(connect(&address, &config(itself)).await, Ok(()));
     assert_fault(connect(&address, &config(other.truststore())).await, "no trusted certificate");
 }
@@ -242,9 +242,9 @@ async fn each_connection_uses_the_current_store_files() {
     assert!(connector.connect(&address).await.is_ok());
 }
 
-fn file(path: &Path, format: Option<StoreFormat>, password: Option<&str>) -> Store {
+fn file(path: &Path, format: Option<StoreFormat>, password: Option<&str>) -> TlsStore {
     let path = path.to_str().unwrap().to_owned();
-    Store::File { path, format, password: password.map(Secret::new) }
+    TlsStore::File { path, format, password: password.map(Secret::new) }
 }
 
 #[test]
@@ -320,7 +320,7 @@ fn jks_store_with_any_byte_damaged_is_refused_without_a_panic() {
             assert!(java_store::entries(&damaged, Some("hunter2")).is_err());
             // Without the store's password, damage reaches the decryption of the key.
             for entry in java_store::entries(&damaged, None).into_iter().flatten() {
-                if let java_store::Entry::PrivateKey(entry) = entry {
+                if let java_store::StoreEntry::PrivateKey(entry) = entry {
                     assert!(
                         java_store::private_key(&entry, "hunter3").is_none_or(|key| key == b"key")
                     );
@@ -360,7 +360,7 @@ fn endless_store_file_is_refused() {
     let store = file(std::path::Path::new("/dev/zero"), None, None);
     let fault = stores::check_passwords(&TlsConfig {
         keystore: Some(KeyStore { store, key_password: Some(Secret::new("hunter2")) }),
-        ..config(Store::Pem(Secret::new("")))
+        ..config(TlsStore::Pem(Secret::new("")))
     });
     assert!(fault.unwrap_err().to_string().contains("/dev/zero"));
 }

@@ -1,6 +1,6 @@
 //! Until when keystores and truststores are valid, so that operators can be warned in time.
 
-use config::Store;
+use config::TlsStore;
 use rustls::pki_types::CertificateDer;
 
 use super::{stores, trust};
@@ -29,7 +29,10 @@ impl Validity {
 
     /// A keystore's `chain` fails with its first expired certificate. A truststore often keeps
     /// retired issuers, so only its last certificate counts. This function blocks.
-    pub(super) fn of_stores(chain: &[CertificateDer<'_>], trust: Option<&Store>) -> Vec<Validity> {
+    pub(super) fn of_stores(
+        chain: &[CertificateDer<'_>],
+        trust: Option<&TlsStore>,
+    ) -> Vec<Validity> {
         let trusted = trust.and_then(|store| stores::trusted(store).ok()).unwrap_or_default();
         let own = chain.iter().filter_map(|der| Validity::parse("keystore", der));
         let issuers = trusted.iter().filter_map(|der| Validity::parse("truststore", der));

@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::producers::ProducerEntry;
 
 /// The rules for one compaction.
-pub(super) struct Rules<'a> {
+pub(super) struct CompactionRules<'a> {
     latest: &'a LatestOffsets,
     aborted: &'a AbortedRecords,
     /// The last offsets of the batches that producers may send again.
@@ -64,18 +64,18 @@ impl AbortedRecords {
     }
 }
 
-impl<'a> Rules<'a> {
+impl<'a> CompactionRules<'a> {
     pub(super) fn new(
         latest: &'a LatestOffsets,
         aborted: &'a AbortedRecords,
         producers: &[(ProducerId, ProducerEntry)],
         now: TimestampMs,
-    ) -> Rules<'a> {
+    ) -> CompactionRules<'a> {
         let remembered = producers.iter().flat_map(|(producer, entry)| {
             entry.batches.iter().map(|batch| (*producer, batch.last_offset))
         });
         let marked = producers.iter().filter(|(_, entry)| entry.batches.is_empty());
-        Rules {
+        CompactionRules {
             latest,
             aborted,
             remembered: remembered.collect(),

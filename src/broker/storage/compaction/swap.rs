@@ -26,7 +26,7 @@ use crate::open_files::Files;
 use crate::read_view::ReadView;
 use crate::scan::Scan;
 use crate::segment::{Segment, SegmentFile, create_empty_transaction_index};
-use crate::summary::Order;
+use crate::summary::BatchOrder;
 
 /// The end of the name once the swap has begun.
 pub(crate) const SWAP: &str = ".swap";
@@ -106,7 +106,7 @@ impl<'a> Swap<'a> {
         let path = self.swap_path();
         let bytes = files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))?;
         let segment = Segment::replacement(self.dir, self.base, bytes, vec![path.clone()]);
-        let mut order = Order::new(&segment, self.end);
+        let mut order = BatchOrder::new(&segment, self.end);
         let mut scan = Scan::whole(&segment, files, 0, bytes);
         let mut read = || {
             while let Some(found) = scan.next()? {

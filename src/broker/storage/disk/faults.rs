@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use rustix::io::Errno;
 
-/// The free space of a disk with [`Fault::Full`]: too little for new records, and enough for all
-/// other writes.
+/// The free space of a disk with [`InjectedFault::Full`]: too little for new records, and enough
+/// for all other writes.
 const FREE_BYTES_WHEN_FULL: u64 = 56 << 20;
 
 /// What is wrong with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum InjectedFault {
     /// Only the reserve is free, as if records had filled the disk.
     Full,
     /// Each write and each sync takes this much longer.
@@ -28,18 +28,18 @@ pub enum Fault {
 pub struct FaultSwitch {
     /// Spares a healthy disk the lock.
     is_faulty: AtomicBool,
-    fault: Mutex<Option<Fault>>,
+    fault: Mutex<Option<InjectedFault>>,
     changed: Condvar,
 }
 
 impl FaultSwitch {
     /// The current fault.
-    pub fn get(&self) -> Option<Fault> {
+    pub fn get(&self) -> Option<InjectedFault> {
         if self.is_faulty.load(Ordering::Acquire) { *self.fault.lock() } else { None }
     }
 
     /// Replaces the fault, for open files and delayed operations too.
-    pub fn set(&self, fault: Option<Fault>) {
+    pub fn set(&self, fault: Option<InjectedFault>) {
         let mut current = self.fault.lock();
         *current = fault;
         self.is_faulty.store(fault.is_some(), Ordering::Release);
@@ -60,12 +60,16 @@ impl Injector {
     }
 
     pub(super) fn limit_free_bytes(&self, bytes: u64) -> u64 {
-        let is_full = self.switch.get() == Some(Fault::Full);
+        let is_full = self.switch.get() == Some(InjectedFault::Full);
         if is_full { bytes.min(FREE_BYTES_WHEN_FULL) } else { bytes }
     }
 
     pub(super) fn before_read(&self) -> io::Result<()> {
-        if self.switch.get() == Some(Fault::Failing) { Err(Errno::IO.into()) } else { Ok(()) }
+        if self.switch.get() == Some(InjectedFault::Failing) {
+            Err(Errno::IO.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// For writes, syncs and truncations.
@@ -75,7 +79,7 @@ impl Injector {
         }
         let began = Instant::now();
         let mut fault = self.switch.fault.lock();
-        while let Some(Fault::Slow(delay)) = *fault
+        while let Some(InjectedFault::Slow(delay)) = *fault
             && began.elapsed() < delay
             && !self.skips_delays.load(Ordering::Relaxed)
         {

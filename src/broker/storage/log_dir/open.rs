@@ -17,7 +17,7 @@ use crate::checkpoint::{
     CleanShutdown, LOG_START_FILE, PartitionMetadata, read_partition_metadata, take_clean_shutdown,
 };
 use crate::checkpoints::Checkpoints;
-use crate::command::Queue;
+use crate::command::CommandQueue;
 use crate::disk::{DirectoryEntry, Disk};
 use crate::error::Error;
 use crate::last_use::{self, LastUse};
@@ -56,7 +56,8 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let incomplete = find_incomplete(path, &logs, clean_shutdown);
     let torn = (0..logs.len()).filter(|position| logs[*position].was_torn).collect();
     let missing_logs = missing.keys().cloned().collect();
-    let queues: Vec<Arc<Queue>> = (0..options.writers.max(1)).map(|_| Arc::default()).collect();
+    let queues: Vec<Arc<CommandQueue>> =
+        (0..options.writers.max(1)).map(|_| Arc::default()).collect();
     let timers = Arc::new(RunningTimers::new(options.start_sync_timer.clone()));
     let broker_epoch = Arc::new(AtomicI64::new(BrokerEpoch::NONE.0));
     let name = path.file_name().map_or("logs".into(), |name| name.to_string_lossy());

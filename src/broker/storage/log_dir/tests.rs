@@ -107,7 +107,7 @@ impl Bench {
         self.lease_with(small())
     }
 
-    pub(crate) fn append(&self, lease: &Lease, append: Append) -> Result<Appended, Error> {
+    pub(crate) fn append(&self, lease: &Lease, append: LogAppend) -> Result<Appended, Error> {
         call(&self.dir, |reply| self.dir.append(lease, append, reply))
     }
 
@@ -174,7 +174,7 @@ pub(crate) fn id() -> LogId {
 /// Queues a command, runs it, and returns its result.
 pub(crate) fn call<T: Send + 'static>(
     dir: &LogDir,
-    command: impl FnOnce(Reply<T>),
+    command: impl FnOnce(LogReply<T>),
 ) -> Result<T, Error> {
     let (sender, receiver) = mpsc::channel();
     command(Box::new(move |result| sender.send(result).unwrap()));
@@ -182,8 +182,8 @@ pub(crate) fn call<T: Send + 'static>(
     receiver.recv().expect("every command gets a reply")
 }
 
-pub(crate) fn client(batches: Bytes) -> Append {
-    Append {
+pub(crate) fn client(batches: Bytes) -> LogAppend {
+    LogAppend {
         batches,
         leader_epoch: LeaderEpoch(0),
         origin: Origin::Client,
@@ -211,8 +211,8 @@ pub(crate) fn batch_at(base: i64, count: u8, epoch: i32) -> Bytes {
     records(count, 500).base_offset(Offset(base)).leader_epoch(LeaderEpoch(epoch)).build()
 }
 
-pub(crate) fn replica(batches: Bytes) -> Append {
-    Append { leader_epoch: LeaderEpoch(100), origin: Origin::Replica, ..client(batches) }
+pub(crate) fn replica(batches: Bytes) -> LogAppend {
+    LogAppend { leader_epoch: LeaderEpoch(100), origin: Origin::Replica, ..client(batches) }
 }
 
 pub(crate) fn read(lease: &Lease, offset: i64) -> Result<ReadBatches, Error> {
@@ -246,7 +246,7 @@ fn appended_batches_get_offsets_and_epoch_and_are_read_back() {
     let lease = bench.lease();
     let first = bench.produce(&lease, produced(3)).unwrap();
     assert_eq!((first.first_offset, first.last_offset), (Offset(0), Offset(2)));
-    let append = Append { leader_epoch: LeaderEpoch(4), ..client(produced(2)) };
+    let append = LogAppend { leader_epoch: LeaderEpoch(4), ..client(produced(2)) };
     let second = bench.append(&lease, append).unwrap();
     assert_eq!((second.first_offset, second.log_end), (Offset(3), Offset(5)));
     let batches = read_all(&lease);
@@ -443,7 +443,7 @@ fn control_records_are_not_counted_as_truncated() {
     let lease = bench.lease();
     bench.produce(&lease, produced(3)).unwrap();
     let reset = control::mirror_pid_reset("a source", TimestampMs(1));
-    bench.append(&lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
+    bench.append(&lease, LogAppend { origin: Origin::Coordinator, ..client(reset) }).unwrap();
     let truncated = bench.truncate(&lease, 3).unwrap();
     assert_eq!(
         truncated,
@@ -605,10 +605,10 @@ fn misplaced_or_malformed_copied_batches_are_refused() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 4, 3))).unwrap();
-    let refused = |append: Append| bench.append(&lease, append).unwrap_err();
+    let refused = |append: LogAppend| bench.append(&lease, append).unwrap_err();
     assert!(matches!(refused(replica(batch_at(3, 2, 3))), Error::NotContiguous { .. }));
     assert!(matches!(refused(replica(batch_at(4, 2, 2))), Error::EpochDecreased { .. }));
-    let above = Append { leader_epoch: LeaderEpoch(5), ..replica(batch_at(4, 2, 6)) };
+    let above = LogAppend { leader_epoch: LeaderEpoch(5), ..replica(batch_at(4, 2, 6)) };
     assert!(matches!(refused(above), Error::EpochAboveLeader { .. }));
     let mut damaged = batch_at(4, 2, 3).to_vec();
     *damaged.last_mut().unwrap() ^= 1;

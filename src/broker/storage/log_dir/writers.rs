@@ -11,17 +11,17 @@ use std::thread::{JoinHandle, ThreadId};
 use parking_lot::Mutex;
 
 use super::{Driver, LogDirOptions, OnFailed};
-use crate::command::{Group, Queue};
+use crate::command::{CommandGroup, CommandQueue};
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::writer::lifecycle::stop_cleanly;
-use crate::writer::{CloseRequest, Writer};
+use crate::writer::{CloseRequest, LogWriter};
 
 /// The running writers of a directory.
 pub(super) struct Writers {
     runner: Arc<Runner>,
     /// With [`Driver::Inline`]: each writer, until it ends.
-    pub(super) inline: Mutex<Vec<Option<Writer>>>,
+    pub(super) inline: Mutex<Vec<Option<LogWriter>>>,
     /// With [`Driver::Thread`]: each writer's thread, until it is joined.
     threads: Vec<(ThreadId, Mutex<Option<JoinHandle<()>>>)>,
 }
@@ -30,17 +30,17 @@ pub(super) struct Writers {
 struct Runner {
     path: PathBuf,
     /// By writer.
-    queues: Vec<Arc<Queue>>,
+    queues: Vec<Arc<CommandQueue>>,
     /// The writers that wait for the others to end, each with the close that has ended it.
-    ended: Mutex<Vec<(Writer, Option<CloseRequest>)>>,
+    ended: Mutex<Vec<(LogWriter, Option<CloseRequest>)>>,
     on_failed: Option<OnFailed>,
 }
 
 impl Writers {
     /// Starts the writers, each with the queue at its position.
     pub(super) fn start(
-        writers: Vec<Writer>,
-        queues: Vec<Arc<Queue>>,
+        writers: Vec<LogWriter>,
+        queues: Vec<Arc<CommandQueue>>,
         disk: &Disk,
         path: &Path,
         options: &LogDirOptions,
@@ -71,7 +71,7 @@ impl Writers {
     }
 
     /// The queue of each writer.
-    pub(super) fn queues(&self) -> &[Arc<Queue>] {
+    pub(super) fn queues(&self) -> &[Arc<CommandQueue>] {
         &self.runner.queues
     }
 
@@ -106,7 +106,7 @@ impl Writers {
 }
 
 impl Runner {
-    fn run_thread(&self, index: usize, mut writer: Writer) {
+    fn run_thread(&self, index: usize, mut writer: LogWriter) {
         let close = loop {
             let Some(group) = self.queues[index].take_next() else { break None };
             if let ControlFlow::Break(close) = self.run_group(&mut writer, group) {
@@ -117,7 +117,7 @@ impl Runner {
     }
 
     /// Runs one group of each inline writer. Returns whether there was any.
-    fn run_round(&self, writers: &mut [Option<Writer>]) -> bool {
+    fn run_round(&self, writers: &mut [Option<LogWriter>]) -> bool {
         let mut any = false;
         for (slot, queue) in writers.iter_mut().zip(&self.queues) {
             let Some(writer) = slot.as_mut() else { continue };
@@ -140,7 +140,11 @@ impl Runner {
     }
 
     /// Breaks if the writer must end: with its close, or without one after a panic.
-    fn run_group(&self, writer: &mut Writer, group: Group) -> ControlFlow<Option<CloseRequest>> {
+    fn run_group(
+        &self,
+        writer: &mut LogWriter,
+        group: CommandGroup,
+    ) -> ControlFlow<Option<CloseRequest>> {
         match self.catch_panic(|| writer.run(group)) {
             Some(None) => ControlFlow::Continue(()),
             Some(Some(close)) => ControlFlow::Break(Some(close)),
@@ -149,7 +153,7 @@ impl Runner {
     }
 
     /// Takes a writer that has run its last command. The call for the last writer drops them all.
-    fn end(&self, writer: Writer, close: Option<CloseRequest>) {
+    fn end(&self, writer: LogWriter, close: Option<CloseRequest>) {
         let mut ended = self.ended.lock();
         ended.push((writer, close));
         if ended.len() < self.queues.len() {

@@ -11,7 +11,7 @@ use std::path::Path;
 use protocol::ids::Offset;
 
 use super::PartitionLog;
-use super::listing::Listing;
+use super::listing::SegmentListing;
 use super::open::remove;
 use crate::aborted::{AbortedTransactions, ENTRY_BYTES};
 use crate::active_segment::set_len;
@@ -66,7 +66,7 @@ impl PartitionLog {
 pub(super) fn read_aborted(
     files: &Files,
     dir: &Path,
-    listing: &Listing,
+    listing: &SegmentListing,
     base: Offset,
     segment_end: Offset,
 ) -> Result<Option<AbortedTransactions>, Error> {

@@ -15,7 +15,7 @@ use crate::disk::ReadMode;
 use crate::disk_space::{SpaceClaim, WritePriority};
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::lease::{Append, Appended, Reply};
+use crate::lease::{Appended, LogAppend, LogReply};
 use crate::origin::Origin;
 use crate::pending_write::Chunk;
 use crate::producers::SequencedBatch;
@@ -33,7 +33,7 @@ type Batches = SmallVec<[PlacedBatch; 1]>;
 
 /// An append that waits for the write of its group.
 pub(super) struct StagedAppend {
-    pub(super) reply: Reply<Appended>,
+    pub(super) reply: LogReply<Appended>,
     pub(super) appended: Appended,
     _space: SpaceClaim,
 }
@@ -41,7 +41,7 @@ pub(super) struct StagedAppend {
 impl PartitionLog {
     /// Stages an append. The reply is sent with the group's [`PartitionLog::flush`], or
     /// immediately if the append is refused.
-    pub(crate) fn stage(&mut self, append: &Append, reply: Reply<Appended>) {
+    pub(crate) fn stage(&mut self, append: &LogAppend, reply: LogReply<Appended>) {
         let space = match self.check_open().and_then(|()| self.claim_space(append)) {
             Ok(space) => space,
             Err(error) => return reply(Err(error)),
@@ -52,7 +52,7 @@ impl PartitionLog {
         }
     }
 
-    pub(super) fn claim_space(&self, append: &Append) -> Result<SpaceClaim, Error> {
+    pub(super) fn claim_space(&self, append: &LogAppend) -> Result<SpaceClaim, Error> {
         let is_control = || {
             let mut batches = batch::split(append.batches.clone()).map_while(Result::ok);
             batches.all(|batch| batch.header.is_control())
@@ -68,7 +68,7 @@ impl PartitionLog {
         self.files.space.claim(priority, append.batches.len() as u64)
     }
 
-    pub(super) fn try_stage(&mut self, append: &Append) -> Result<Appended, Error> {
+    pub(super) fn try_stage(&mut self, append: &LogAppend) -> Result<Appended, Error> {
         if let Some(expected) = append.log_end.filter(|end| *end != self.next_offset) {
             return Err(Error::OtherEnd { expected, log_end: self.next_offset });
         }
@@ -98,7 +98,7 @@ impl PartitionLog {
         }
     }
 
-    fn due_reset(&self, append: &Append) -> Result<Option<PlacedBatch>, Error> {
+    fn due_reset(&self, append: &LogAppend) -> Result<Option<PlacedBatch>, Error> {
         let due = append.reset.as_ref().filter(|reset| {
             reset.log_end == self.next_offset
                 && self.view.with_producers(|states| states.iter().next().is_some())
@@ -157,7 +157,7 @@ impl PartitionLog {
     /// Checks batches from a client or coordinator, and assigns their offsets and epoch.
     fn assign(
         &self,
-        append: &Append,
+        append: &LogAppend,
         batches: &mut Batches,
         first_offset: Offset,
     ) -> Result<(), Error> {
@@ -213,7 +213,7 @@ impl PartitionLog {
 
     /// Checks batches copied from a leader, here or at a mirror's source. They are kept unchanged
     /// or refused.
-    fn check_kept(&self, append: &Append, batches: &Batches) -> Result<(), Error> {
+    fn check_kept(&self, append: &LogAppend, batches: &Batches) -> Result<(), Error> {
         let mut next = self.next_offset;
         let mut latest = self.view.with_epochs(|epochs| epochs.last_written(next));
         for (at, placed) in batches.iter().enumerate() {
@@ -267,7 +267,7 @@ impl PartitionLog {
 
     fn stage_assigned(
         &mut self,
-        append: &Append,
+        append: &LogAppend,
         batches: &Batches,
         first_offset: Offset,
     ) -> Result<Appended, Error> {
@@ -294,7 +294,7 @@ impl PartitionLog {
         Ok(self.appended(first_offset, log_append_time))
     }
 
-    fn stage_kept(&mut self, append: &Append, batches: &Batches) -> Result<Appended, Error> {
+    fn stage_kept(&mut self, append: &LogAppend, batches: &Batches) -> Result<Appended, Error> {
         // Batches are contiguous in the received buffer: one slice covers all of a segment's.
         let mut position = 0;
         let mut begin = 0;
@@ -387,7 +387,7 @@ pub fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
 }
 
 /// Splits an append into batches and verifies their CRCs.
-fn split_batches(append: &Append) -> Result<Batches, Error> {
+fn split_batches(append: &LogAppend) -> Result<Batches, Error> {
     let mut batches = Batches::new();
     for batch in batch::split(append.batches.clone()) {
         match batch {

@@ -25,7 +25,7 @@ use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
 use crate::epochs::Epochs;
 use crate::error::Error;
-use crate::lease::Append;
+use crate::lease::LogAppend;
 use crate::log_sync::{checkpoint_path, sync_checkpoint};
 use crate::open_files::Files;
 use crate::scan::Scan;
@@ -317,7 +317,7 @@ impl PartitionLog {
     pub(super) fn note_copied(
         &mut self,
         header: &BatchHeader,
-        append: &Append,
+        append: &LogAppend,
     ) -> Result<(), Error> {
         let is_whole = header.base_offset == self.next_offset
             && i64::from(header.record_count) == header.next_offset().since(header.base_offset);

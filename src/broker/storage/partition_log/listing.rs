@@ -9,7 +9,7 @@ use crate::saved_states::SavedState;
 use crate::segment::SegmentFile;
 
 /// The files of a log's segments.
-pub(super) struct Listing {
+pub(super) struct SegmentListing {
     /// The base offsets of the segments, in ascending order.
     pub(super) bases: Vec<Offset>,
     /// Indexes and snapshots; `None` once a repair may have added or removed some.
@@ -18,7 +18,7 @@ pub(super) struct Listing {
     pub(super) saved: Option<SavedState>,
 }
 
-impl Listing {
+impl SegmentListing {
     /// Returns false only if the index is known to be absent.
     pub(super) fn may_have(&self, base: Offset, index: SegmentFile) -> bool {
         self.others.as_ref().is_none_or(|others| others.contains(&(base, index)))

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use protocol::ids::{Offset, TimestampMs, TopicId};
 
 use super::compaction::CompactionState;
-use super::listing::Listing;
+use super::listing::SegmentListing;
 use super::producer_state::reopen_undecided;
 use super::recover::RecoveredLog;
 use super::{PartitionLog, breaks, record_failed_sync, replace_file};
@@ -463,7 +463,7 @@ fn tidy_directory(
     files: &Files,
     dir: &Path,
     names: Vec<DirectoryEntry>,
-) -> Result<(Listing, Option<Offset>), Error> {
+) -> Result<(SegmentListing, Option<Offset>), Error> {
     let mut bases = Vec::new();
     let mut others = BTreeSet::new();
     let mut leftovers = Vec::new();
@@ -488,7 +488,7 @@ fn tidy_directory(
         }
     }
     leftovers.iter().try_for_each(|name| remove(files, &dir.join(name)))?;
-    Ok((Listing { bases, others: Some(others), saved: None }, orphan))
+    Ok((SegmentListing { bases, others: Some(others), saved: None }, orphan))
 }
 
 /// Completes the emptying of a log.

@@ -12,12 +12,12 @@ use smallvec::SmallVec;
 
 use super::PartitionLog;
 use super::append::PlacedBatch;
-use super::listing::Listing;
+use super::listing::SegmentListing;
 use crate::aborted::AbortedTransaction;
 use crate::active_segment::ActiveSegment;
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::lease::Append;
+use crate::lease::LogAppend;
 use crate::open_files::Files;
 use crate::origin::Origin;
 use crate::producers::{ProducerSnapshots, ProducerStates};
@@ -32,7 +32,7 @@ impl PartitionLog {
     /// Checks the batches against what their producers sent before.
     pub(super) fn check_producers(
         &self,
-        append: &Append,
+        append: &LogAppend,
         placed: &[PlacedBatch],
     ) -> Result<(), Error> {
         // A state that was rebuilt from a snapshot does not know where the markers are.
@@ -157,7 +157,7 @@ pub(super) fn load_snapshot(
 pub(super) fn load_saved(
     files: &Files,
     dir: &Path,
-    listing: &Listing,
+    listing: &SegmentListing,
     saved: &SavedState,
     active: &ActiveSegment,
 ) -> Result<ProducerStates, Error> {

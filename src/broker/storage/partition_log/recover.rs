@@ -11,7 +11,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use self::verify::{Summaries, read_summaries};
 use super::aborts::{read_aborted, replace_aborted};
-use super::listing::Listing;
+use super::listing::SegmentListing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
 use super::producer_state::{load_saved, load_snapshot, replay, replay_batch, write_snapshot};
 use crate::aborted::AbortedTransactions;
@@ -63,7 +63,7 @@ impl RecoveredLog {
         dir: &Arc<Path>,
         config: &LogConfig,
         checkpoint: &LogCheckpoint,
-        listing: Listing,
+        listing: SegmentListing,
         epochs: Option<Epochs>,
         rewrite: bool,
     ) -> Result<Self, Error> {
@@ -116,7 +116,7 @@ impl RecoveredLog {
                     tracing::warn!(dir = %dir_name, %log_start, "ignoring a start above the end");
                     let checkpoint = LogCheckpoint { log_start: None, ..*checkpoint };
                     let epochs = Some(walk.epochs);
-                    let listing = Listing { others: None, ..walk.listing };
+                    let listing = SegmentListing { others: None, ..walk.listing };
                     return Self::of(files, dir, config, &checkpoint, listing, epochs, rewrite);
                 }
                 Ok(active) => return walk.finish(Some(active), true),
@@ -143,7 +143,7 @@ impl RecoveredLog {
 fn read_all_aborted(
     files: &Files,
     dir: &Path,
-    listing: &Listing,
+    listing: &SegmentListing,
 ) -> Result<Vec<Option<AbortedTransactions>>, Error> {
     let bases = &listing.bases;
     let ends = bases.iter().skip(1).copied().chain([NO_END]);
@@ -159,7 +159,7 @@ struct Walk<'a> {
     files: &'a Files,
     dir: &'a Arc<Path>,
     config: &'a LogConfig,
-    listing: Listing,
+    listing: SegmentListing,
     log_start: Offset,
     /// The sealed segments so far.
     segments: Vec<Arc<Segment>>,

@@ -28,7 +28,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use self::salvage::Salvage;
 pub use self::salvage::Unrestorable;
-use crate::damage_scan::{Damage, DamageScan, DamagedFile, Expectation, Part};
+use crate::damage_scan::{Damage, DamageScan, DamagedFile, Expectation, FilePart};
 use crate::error::Error;
 use crate::read_view::ReadView;
 use crate::segment::Segment;
@@ -91,7 +91,7 @@ impl RepairPlan {
             let mut replacements = Vec::new();
             let mut scan = extent.scan(view)?;
             while let Some(part) = scan.next()? {
-                if let Part::Damaged(damage) = part {
+                if let FilePart::Damaged(damage) = part {
                     replacements.push(plan.replace(view, damage, copies));
                 }
             }

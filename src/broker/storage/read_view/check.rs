@@ -21,7 +21,7 @@ use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
 use crate::scan::{FoundBatch, Scan};
 use crate::segment::Segment;
-use crate::summary::Order;
+use crate::summary::BatchOrder;
 
 /// A position in a segment, and what is known about its batch without reading it.
 #[derive(Clone, Copy)]
@@ -201,7 +201,7 @@ impl ReadView {
         let bytes = segment.bytes();
         let end = next.map_or_else(|| self.written_end(), |next| next.base);
         let mut scan = Scan::headers(segment, &self.files, 0, bytes, ReadMode::MayBlock);
-        let mut order = Order::new(segment, end);
+        let mut order = BatchOrder::new(segment, end);
         while let Some(found) = scan.next_whole()? {
             order.check(&found.header, segment)?;
         }

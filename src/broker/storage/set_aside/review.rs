@@ -15,7 +15,7 @@ use protocol::ids::{LeaderEpoch, TimestampMs};
 
 use super::registry::{DAMAGED, REPLACED, TORN};
 use super::{PendingFile, TRUNCATED, extended, move_aside, pending_files};
-use crate::damage_scan::{DamageScan, DamagedFile, Expectation, Part};
+use crate::damage_scan::{DamageScan, DamagedFile, Expectation, FilePart};
 use crate::disk::{Disk, ReadMode};
 use crate::error::Error;
 use crate::open_files::Files;
@@ -108,8 +108,8 @@ impl Review {
         let mut scan = DamageScan::new(content, file.base, expectation);
         while let Some(part) = scan.next()? {
             let batch = match part {
-                Part::Intact(_, batch) => Some(batch),
-                Part::Damaged(damage) => damage.with_restored_prefix(),
+                FilePart::Intact(_, batch) => Some(batch),
+                FilePart::Damaged(damage) => damage.with_restored_prefix(),
             };
             if let Some(batch) = batch
                 && !self.log_has(&batch.header)?

@@ -8,17 +8,22 @@
 
 use std::sync::Arc;
 
-use super::{Writer, leased_log};
+use super::{LogWriter, leased_log};
 use crate::background::Job;
-use crate::lease::{Append, Appended, Lease, Reply};
+use crate::lease::{Appended, Lease, LogAppend, LogReply};
 use crate::origin::Origin;
 use crate::pending_write::PendingWrite;
 
 /// Smaller appends take less time than handing them to another thread and back.
 const BACKGROUND_BYTES_MIN: usize = 128 << 10;
 
-impl Writer {
-    pub(super) fn on_append(&mut self, lease: &Lease, append: Append, reply: Reply<Appended>) {
+impl LogWriter {
+    pub(super) fn on_append(
+        &mut self,
+        lease: &Lease,
+        append: LogAppend,
+        reply: LogReply<Appended>,
+    ) {
         let log = match leased_log(&mut self.logs, lease) {
             Ok(log) => log,
             Err(error) => return reply(Err(error)),

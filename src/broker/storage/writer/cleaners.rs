@@ -5,24 +5,24 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
 
-use crate::background::Outcome;
-use crate::command::{Command, Queue};
+use crate::background::JobOutcome;
+use crate::command::{CommandQueue, WriterCommand};
 
 /// Which threads are busy, and which writers wait for one.
 #[derive(Default)]
 pub(super) struct Cleaners {
     busy: BTreeSet<usize>,
     /// Writers by their index, in the order of their turns.
-    waiting: VecDeque<(usize, Weak<Queue>)>,
+    waiting: VecDeque<(usize, Weak<CommandQueue>)>,
 }
 
 impl Cleaners {
     /// Claims one of `threads`. If there is none, or another writer is first, `queue` gets
-    /// [`Outcome::CleanerFree`] at this writer's turn. It must then claim or withdraw.
+    /// [`JobOutcome::CleanerFree`] at this writer's turn. It must then claim or withdraw.
     pub(super) fn claim(
         &mut self,
         writer: usize,
-        queue: Weak<Queue>,
+        queue: Weak<CommandQueue>,
         threads: usize,
     ) -> Option<usize> {
         let is_next = self.waiting.front().is_none_or(|(first, _)| *first == writer);
@@ -54,7 +54,7 @@ impl Cleaners {
     fn notify_next(&self) {
         if let Some(queue) = self.waiting.front().and_then(|(_, queue)| queue.upgrade()) {
             // If the queue is closed, so is the directory.
-            drop(queue.push(Command::Done(Outcome::CleanerFree)));
+            drop(queue.push(WriterCommand::Done(JobOutcome::CleanerFree)));
         }
     }
 }
@@ -68,7 +68,7 @@ mod tests {
     #[test]
     fn writers_get_a_busy_thread_in_turn() {
         let mut cleaners = Cleaners::default();
-        let queues = [(); 3].map(|()| Arc::<Queue>::default());
+        let queues = [(); 3].map(|()| Arc::<CommandQueue>::default());
         let claim = |cleaners: &mut Cleaners, writer: usize| {
             cleaners.claim(writer, Arc::downgrade(&queues[writer]), 1)
         };

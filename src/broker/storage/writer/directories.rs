@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, TimestampMs, TopicId};
 
-use super::{DELETE_SUFFIX, Writer, standby};
+use super::{DELETE_SUFFIX, LogWriter, standby};
 use crate::background::Job;
-use crate::command::{Command, LeaseRequest};
+use crate::command::{LeaseRequest, WriterCommand};
 use crate::config::LogConfig;
 use crate::error::Error;
 use crate::lease::{Lease, is_damaged_id};
@@ -16,7 +16,7 @@ use crate::partition_log::PartitionLog;
 use crate::standby::Lineage;
 use crate::strays;
 
-impl Writer {
+impl LogWriter {
     pub(super) fn on_lease(&mut self, lease: LeaseRequest) {
         if let Some(lease) = standby::intercept_lease(self, lease) {
             self.grant(lease);
@@ -33,7 +33,7 @@ impl Writer {
         if log.closed_because().is_some() {
             let recovery = log.recovery(slot, config.clone());
             let lease = Box::new(LeaseRequest { id, config, lineage, reply });
-            self.waiting.insert(slot, vec![Command::Lease(lease)]);
+            self.waiting.insert(slot, vec![WriterCommand::Lease(lease)]);
             self.start(Job::Recover(Box::new(recovery)));
             return;
         }

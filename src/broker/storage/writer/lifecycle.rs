@@ -10,7 +10,7 @@ use protocol::ids::{BrokerEpoch, Offset, TopicPartition};
 
 use super::assignment::writer_of;
 use super::sync_timers::RunningTimers;
-use super::{SharedState, Writer};
+use super::{LogWriter, SharedState};
 use crate::background::{Background, for_each_on_threads};
 use crate::checkpoint::mark_clean_shutdown;
 use crate::checkpoints::{Checkpoints, SharedCheckpoints};
@@ -46,7 +46,7 @@ pub(crate) struct WriterParts {
 }
 
 /// Creates the writers, divides the logs among them, and writes the checkpoints if they are due.
-pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
+pub(crate) fn create_writers(parts: WriterParts) -> Vec<LogWriter> {
     let count = parts.backgrounds.len();
     let found: BTreeSet<_> = parts.logs.iter().map(|log| log.id.key()).collect();
     let is_gone = |log: &&TopicPartition| !parts.missing.contains_key(*log);
@@ -72,7 +72,7 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
         let files = parts.files.clone();
         let timers = Arc::clone(&parts.timers);
         let shared = Arc::clone(&shared);
-        let mut writer = Writer::new(index, path, files, timers, background, shared);
+        let mut writer = LogWriter::new(index, path, files, timers, background, shared);
         writer.logs.reserve(found.len().div_ceil(count));
         writers.push(writer);
     }
@@ -89,7 +89,7 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
     }
     writers[0].deleted = parts.deleted.into_iter().map(|directory| (directory, 0)).collect();
     // All writers must publish first, or the checkpoint files would omit some logs.
-    writers.iter().for_each(Writer::publish_checkpoints);
+    writers.iter().for_each(LogWriter::publish_checkpoints);
     for writer in &mut writers {
         writer.checkpoints_due = checkpoints_due;
         writer.flush();
@@ -100,7 +100,7 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<Writer> {
 /// Records the machine's boot id in the lock file. After a kill within the same boot, a log that
 /// ends below its checkpoints has lost records, so the checkpoints are first updated to what
 /// recovery found.
-pub(crate) fn record_boot(writers: &mut [Writer], is_registered: bool) {
+pub(crate) fn record_boot(writers: &mut [LogWriter], is_registered: bool) {
     let is_unknown = writers.iter().any(has_unopened_log);
     for writer in writers.iter_mut() {
         writer.must_record_registration = !is_registered || is_unknown;
@@ -114,7 +114,7 @@ pub(crate) fn record_boot(writers: &mut [Writer], is_registered: bool) {
 
 /// Updates a writer's checkpoints once the node has registered and the writer's logs are open. The
 /// last writer to do so records the registration in the lock file.
-pub(super) fn record_registration(writer: &mut Writer) {
+pub(super) fn record_registration(writer: &mut LogWriter) {
     let broker_epoch = BrokerEpoch(writer.shared.broker_epoch.load(Ordering::Acquire));
     if broker_epoch == BrokerEpoch::NONE || has_unopened_log(writer) {
         return;
@@ -128,11 +128,11 @@ pub(super) fn record_registration(writer: &mut Writer) {
 }
 
 /// What a power cut took from an unopened log is not known yet.
-fn has_unopened_log(writer: &Writer) -> bool {
+fn has_unopened_log(writer: &LogWriter) -> bool {
     writer.logs.iter().flatten().any(PartitionLog::is_unopened)
 }
 
-fn write_lock_file(writer: &Writer, is_registered: bool) -> Result<(), Error> {
+fn write_lock_file(writer: &LogWriter, is_registered: bool) -> Result<(), Error> {
     let sync_failed = writer.files.sync_failed.lock();
     last_use::record(&writer.files.disk, &writer.path, is_registered, *sync_failed)
 }
@@ -145,10 +145,10 @@ fn warn_if_unrecorded(recorded: Result<(), Error>) {
 
 /// Makes every log durable and saves their states, then writes the clean-shutdown file. All
 /// writers must have run their last command.
-pub(crate) fn stop_cleanly(writers: &mut [Writer]) -> Result<(), Error> {
+pub(crate) fn stop_cleanly(writers: &mut [LogWriter]) -> Result<(), Error> {
     // A closed log prevents the clean-shutdown file, but the others are still synced.
     let stopped = stop_logs(writers);
-    writers[1..].iter().for_each(Writer::publish_checkpoints);
+    writers[1..].iter().for_each(LogWriter::publish_checkpoints);
     writers[0].write_checkpoints()?;
     stopped?;
     let disk = &writers[0].files.disk;
@@ -165,7 +165,7 @@ pub(crate) fn stop_cleanly(writers: &mut [Writer]) -> Result<(), Error> {
 }
 
 /// Completes and syncs the logs that have changed; returns one of the errors.
-fn stop_logs(writers: &mut [Writer]) -> Result<(), Error> {
+fn stop_logs(writers: &mut [LogWriter]) -> Result<(), Error> {
     let shared = Arc::clone(&writers[0].shared);
     let path = writers[0].path.clone();
     let lock = &shared.lock;

@@ -1,13 +1,13 @@
 //! Runs the steps of a repair, one after the other. Never decides what is repaired.
 
-use super::{Writer, leased_log};
+use super::{LogWriter, leased_log};
 use crate::background::Job;
 use crate::error::Error;
-use crate::lease::{Lease, Reply};
+use crate::lease::{Lease, LogReply};
 use crate::partition_log::repair::RepairPlan;
 use crate::partition_log::repair::job::{RepairJob, RepairStep, apply_repair_step, begin_repair};
 
-pub(super) fn begin(writer: &mut Writer, lease: Lease, plan: RepairPlan, reply: Reply<()>) {
+pub(super) fn begin(writer: &mut LogWriter, lease: Lease, plan: RepairPlan, reply: LogReply<()>) {
     let begun = leased_log(&mut writer.logs, &lease).and_then(|log| begin_repair(log, &plan));
     let begun = begun.and_then(|()| writer.write_checkpoints());
     let is_stopping = writer.background.is_stopping();
@@ -21,7 +21,7 @@ pub(super) fn begin(writer: &mut Writer, lease: Lease, plan: RepairPlan, reply: 
 }
 
 pub(super) fn on_step_prepared(
-    writer: &mut Writer,
+    writer: &mut LogWriter,
     mut job: Box<RepairJob>,
     step: Result<RepairStep, Error>,
 ) {

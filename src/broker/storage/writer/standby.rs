@@ -10,8 +10,8 @@ use protocol::ids::TopicPartition;
 
 use self::seeds::PendingSeed;
 use self::takeovers::Takeover;
-use super::Writer;
-use crate::command::{Command, LeaseRequest};
+use super::LogWriter;
+use crate::command::{LeaseRequest, WriterCommand};
 use crate::error::Error;
 use crate::log_id::LogId;
 use crate::standby::{Lineage, OldLogFate};
@@ -21,7 +21,7 @@ pub(super) use self::takeovers::{dispose_of_old_log, run_takeovers};
 
 /// What a writer remembers of its staging logs and swapped logs.
 #[derive(Default)]
-pub(super) struct StandbyState {
+pub(super) struct WriterStandby {
     /// Staging logs whose seeds are being built.
     seeds: BTreeMap<TopicPartition, PendingSeed>,
     /// Takeovers that wait until no more leases are queued, by the name of the live log.
@@ -30,7 +30,7 @@ pub(super) struct StandbyState {
     old_logs: BTreeMap<LogId, OldLogFate>,
 }
 
-impl StandbyState {
+impl WriterStandby {
     pub(super) fn logs_being_seeded(&self) -> impl Iterator<Item = &LogId> {
         self.seeds.values().map(|seed| &seed.leases[0].id)
     }
@@ -52,7 +52,10 @@ impl StandbyState {
 
 /// Takes over the lease of a log that may get its records from another one. Returns the lease of
 /// an ordinary log.
-pub(super) fn intercept_lease(writer: &mut Writer, lease: LeaseRequest) -> Option<LeaseRequest> {
+pub(super) fn intercept_lease(
+    writer: &mut LogWriter,
+    lease: LeaseRequest,
+) -> Option<LeaseRequest> {
     match lease.lineage.clone() {
         Lineage::None => return Some(lease),
         Lineage::Staging { live, divergence } => writer.lease_seeded(lease, &live, divergence),
@@ -64,14 +67,14 @@ pub(super) fn intercept_lease(writer: &mut Writer, lease: LeaseRequest) -> Optio
 }
 
 /// Runs the queued takeovers if a command needs their outcome.
-pub(super) fn before_command(writer: &mut Writer, command: &Command) {
+pub(super) fn before_command(writer: &mut LogWriter, command: &WriterCommand) {
     if !writer.standby.takeovers.is_empty() && writer.follows_takeover(command) {
         run_takeovers(writer);
     }
 }
 
 /// Tries again to dispose of the logs that swaps have replaced.
-pub(super) fn on_tick(writer: &mut Writer) {
+pub(super) fn on_tick(writer: &mut LogWriter) {
     for (id, fate) in take(&mut writer.standby.old_logs) {
         dispose_of_old_log(writer, id, fate);
     }

@@ -1,15 +1,15 @@
 //! Commands to a log in which a background thread is replacing segments: they wait, and those to
 //! other logs do not. Never replaces a segment.
 
-use super::Writer;
+use super::LogWriter;
 use crate::background::Job;
-use crate::command::Command;
+use crate::command::WriterCommand;
 
-impl Writer {
+impl LogWriter {
     /// Returns the command if it can run now. One that removes segments waits until a compaction
     /// has replaced others in the same log, and a truncation until a large shared file is copied.
     /// Later commands to that log queue behind it.
-    pub(super) fn after_swap(&mut self, command: Command) -> Option<Command> {
+    pub(super) fn after_swap(&mut self, command: WriterCommand) -> Option<WriterCommand> {
         let removes = command.removes_segments();
         if !removes && self.swapping.is_empty() {
             return Some(command);
@@ -30,7 +30,7 @@ impl Writer {
         let sealed = log.sealed_lock();
         let job = if sealed.is_locked() {
             Job::AwaitSwap(slot, sealed)
-        } else if let Command::Truncate { to, .. } = &command
+        } else if let WriterCommand::Truncate { to, .. } = &command
             && let Some(segment) = log.segment_to_unshare(*to)
         {
             Job::Unshare(slot, segment, sealed)

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use protocol::ids::Offset;
 
-use super::Writer;
+use super::LogWriter;
 use crate::background::Job;
 use crate::error::Error;
-use crate::lease::Reply;
+use crate::lease::LogReply;
 use crate::log_id::LogId;
 use crate::read_view::ReadView;
 
@@ -15,11 +15,11 @@ use crate::read_view::ReadView;
 pub(super) struct SyncRequest {
     view: Arc<ReadView>,
     end: Offset,
-    pub(super) reply: Reply<Offset>,
+    pub(super) reply: LogReply<Offset>,
 }
 
-impl Writer {
-    pub(super) fn on_sync(&mut self, id: &LogId, end: Offset, reply: Reply<Offset>) {
+impl LogWriter {
+    pub(super) fn on_sync(&mut self, id: &LogId, end: Offset, reply: LogReply<Offset>) {
         let Some(log) = self.log_named(id).filter(|log| log.id.is_same_log(id)) else {
             return reply(Err(Error::StaleLease { log: id.to_string(), held: 0, current: 0 }));
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Writer;
+use super::LogWriter;
 use crate::background::Job;
 use crate::partition_log::PartitionLog;
 
@@ -56,7 +56,7 @@ impl SyncTimers {
     }
 }
 
-impl Writer {
+impl LogWriter {
     /// A log whose previous sync is still running is skipped, and watched again when that ends.
     pub(super) fn on_sync_due(&mut self, delay: Duration) {
         self.write_dirty();

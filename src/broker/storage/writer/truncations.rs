@@ -8,29 +8,29 @@
 
 use protocol::ids::Offset;
 
-use super::{Writer, leased_log};
-use crate::command::Command;
+use super::{LogWriter, leased_log};
+use crate::command::WriterCommand;
 use crate::error::Error;
-use crate::lease::{Follows, Lease, Reply, Truncated};
+use crate::lease::{Follows, Lease, LogReply, Truncated};
 use crate::partition_log::PartitionLog;
 
 /// A truncation that waits for the checkpoints.
 pub(super) struct PendingTruncation {
-    command: Command,
+    command: WriterCommand,
     /// The log will not end below.
     pub(super) end: Offset,
 }
 
-impl Writer {
+impl LogWriter {
     /// Returns the command if it can run now. A truncation below the log's checkpoints waits until
     /// the end of the group, or until another command needs its outcome.
-    pub(super) fn after_checkpoints(&mut self, command: Command) -> Option<Command> {
+    pub(super) fn after_checkpoints(&mut self, command: WriterCommand) -> Option<WriterCommand> {
         let slot = command.lease().map(|lease| lease.slot);
         if slot.is_none_or(|slot| self.truncations.contains_key(&slot)) {
             self.run_truncations();
         }
         // First: once the high watermark is lowered, nothing shows that they were committed.
-        if let Command::Truncate { lease, to, follows, .. } = &command
+        if let WriterCommand::Truncate { lease, to, follows, .. } = &command
             && let Err(error) =
                 leased_log(&mut self.logs, lease).and_then(|log| log.set_aside_from(*to, *follows))
         {
@@ -47,39 +47,41 @@ impl Writer {
     }
 
     /// Where a truncation may end its log, if that is below the log's checkpoints.
-    fn end_below_checkpoints(&mut self, command: &Command) -> Option<Offset> {
+    fn end_below_checkpoints(&mut self, command: &WriterCommand) -> Option<Offset> {
         let (log, end) = match command {
-            Command::Truncate { lease, to, follows, .. } => {
+            WriterCommand::Truncate { lease, to, follows, .. } => {
                 let log = leased_log(&mut self.logs, lease).ok()?;
                 let end = log.end_after_truncation(*to, *follows).ok()?;
                 (log, end)
             }
-            Command::Reset { lease, start, follows: Follows::Source, .. } => {
+            WriterCommand::Reset { lease, start, follows: Follows::Source, .. } => {
                 let log = leased_log(&mut self.logs, lease).ok()?;
                 let end = log.view.log_start().min(*start);
                 (log, end)
             }
             // A follower whose emptying is interrupted does lack records that it had.
-            Command::Reset { follows: Follows::Leader | Follows::IncompleteLeader, .. }
-            | Command::DropDamaged { .. }
-            | Command::Repair { .. }
-            | Command::Lease(_)
-            | Command::Configure { .. }
-            | Command::Settle { .. }
-            | Command::Append { .. }
-            | Command::SetLogStart { .. }
-            | Command::StartLeaderEpoch { .. }
-            | Command::Delete { .. }
-            | Command::SetAside { .. }
-            | Command::Done(_)
-            | Command::SyncDue(_)
-            | Command::DisposeOfOldLog(..)
-            | Command::MeasureSpace
-            | Command::Sync { .. }
-            | Command::Clean { .. }
-            | Command::Tick { .. }
-            | Command::List { .. }
-            | Command::Close { .. } => return None,
+            WriterCommand::Reset {
+                follows: Follows::Leader | Follows::IncompleteLeader, ..
+            }
+            | WriterCommand::DropDamaged { .. }
+            | WriterCommand::Repair { .. }
+            | WriterCommand::Lease(_)
+            | WriterCommand::Configure { .. }
+            | WriterCommand::Settle { .. }
+            | WriterCommand::Append { .. }
+            | WriterCommand::SetLogStart { .. }
+            | WriterCommand::StartLeaderEpoch { .. }
+            | WriterCommand::Delete { .. }
+            | WriterCommand::SetAside { .. }
+            | WriterCommand::Done(_)
+            | WriterCommand::SyncDue(_)
+            | WriterCommand::DisposeOfOldLog(..)
+            | WriterCommand::MeasureSpace
+            | WriterCommand::Sync { .. }
+            | WriterCommand::Clean { .. }
+            | WriterCommand::Tick { .. }
+            | WriterCommand::List { .. }
+            | WriterCommand::Close { .. } => return None,
         };
         (end < log.recovery_point().max(log.view.high_watermark())).then_some(end)
     }
@@ -141,7 +143,7 @@ impl Writer {
 
     /// Raises a log's start. Replies once that is durable: clients were told that the records are
     /// deleted.
-    pub(super) fn on_log_start(&mut self, lease: &Lease, start: Offset, reply: Reply<Offset>) {
+    pub(super) fn on_log_start(&mut self, lease: &Lease, start: Offset, reply: LogReply<Offset>) {
         let result = self.remove_records(lease, |log| log.set_log_start(start));
         self.unconfirmed.push(Box::new(move |durable| reply(durable.and(result))));
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use protocol::ids::{Offset, TimestampMs};
 
 use super::lifecycle::record_registration;
-use super::{Writer, standby};
+use super::{LogWriter, standby};
 use crate::background::Job;
 use crate::cleaning::{Cleaning, CleaningKind};
 use crate::compaction::pace::Pace;
@@ -15,7 +15,7 @@ use crate::compaction::{CompactionMemory, CompactionOutcome, Interruption};
 use crate::config::CleanupConfig;
 use crate::disk_space::WritePriority;
 use crate::error::Error;
-use crate::lease::Reply;
+use crate::lease::LogReply;
 use crate::partition_log::PartitionLog;
 use crate::set_aside::review;
 use crate::strays;
@@ -36,12 +36,12 @@ pub(super) struct Upkeep {
     retention_checked_at: Option<TimestampMs>,
     compaction_checked_at: Option<TimestampMs>,
     /// Requested compactions by thread: how far each must get, and who waits for it.
-    requested: BTreeMap<usize, (Offset, Reply<bool>)>,
+    requested: BTreeMap<usize, (Offset, LogReply<bool>)>,
     /// Files and directories to remove, by time.
     removals: BTreeMap<TimestampMs, Vec<Job>>,
 }
 
-impl Writer {
+impl LogWriter {
     pub(super) fn on_tick(
         &mut self,
         now: TimestampMs,
@@ -98,7 +98,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: Reply<bool>) {
+    pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: LogReply<bool>) {
         let &Cleaning { kind, end, now, cleanup, .. } = cleaning;
         (self.upkeep.now, self.upkeep.cleanup) = (now, cleanup);
         let Some(&slot) = self.slots.get(&cleaning.id.key()) else { return reply(Ok(false)) };
@@ -123,7 +123,7 @@ impl Writer {
         self.sync_sealed(slot);
     }
 
-    fn compact_on_request(&mut self, slot: usize, end: Offset, reply: Reply<bool>) {
+    fn compact_on_request(&mut self, slot: usize, end: Offset, reply: LogReply<bool>) {
         let Some(thread) = self.claim_cleaner() else { return reply(Ok(false)) };
         self.upkeep.requested.insert(thread, (end, reply));
         if let Err(error) = self.start_compaction(slot, thread)

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use chaos_api::Command;
 use clap::Parser;
 
-use crate::chaos::action::Action;
+use crate::chaos::action::ChaosAction;
 use crate::chaos::consumers::millis;
 
 const PLAN_BYTES_MAX: u64 = 16 << 20;
@@ -26,7 +26,7 @@ pub struct PlannedFault {
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 struct Line {
     #[command(subcommand)]
-    action: Action,
+    action: ChaosAction,
 }
 
 impl PlannedFault {

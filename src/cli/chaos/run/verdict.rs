@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::workload::{Entry, History};
+use crate::workload::{WorkloadEntry, WorkloadHistory};
 
 const EXAMPLES_MAX: usize = 5;
 const PASSED: &str = "\
@@ -44,7 +44,7 @@ impl Verdict {
     }
 
     /// Judges one partition. `log` is its final content, by offset.
-    pub fn add(&mut self, partition: i32, history: &History, log: &[Entry]) {
+    pub fn add(&mut self, partition: i32, history: &WorkloadHistory, log: &[WorkloadEntry]) {
         let mut stored = BTreeSet::new();
         let [mut lost, mut duplicated, mut reordered, mut corrupt] = [const { Vec::new() }; 4];
         for &(offset, number) in log {
@@ -56,7 +56,7 @@ impl Verdict {
                 reordered.push(offset);
             }
         }
-        let is_gone = |entry: &&Entry| log.binary_search(entry).is_err();
+        let is_gone = |entry: &&WorkloadEntry| log.binary_search(entry).is_err();
         for (offset, number) in history.acknowledged.iter().filter(is_gone) {
             let violations = if stored.contains(number) { &mut reordered } else { &mut lost };
             violations.push(*offset);
@@ -119,10 +119,15 @@ mod tests {
     use super::*;
 
     /// Lost, duplicated, reordered, dirty reads and corrupt, of three records sent.
-    fn violations(acknowledged: &[Entry], consumed: &[Entry], log: &[u64]) -> [usize; 5] {
+    fn violations(
+        acknowledged: &[WorkloadEntry],
+        consumed: &[WorkloadEntry],
+        log: &[u64],
+    ) -> [usize; 5] {
         let acknowledged = acknowledged.to_vec();
         let consumed = consumed.to_vec();
-        let history = History { sent: 3, acknowledged, consumed, ..History::default() };
+        let history =
+            WorkloadHistory { sent: 3, acknowledged, consumed, ..WorkloadHistory::default() };
         let mut verdict = Verdict::new("topic");
         verdict.add(0, &history, &(0..).zip(log.iter().copied()).collect::<Vec<_>>());
         let Verdict { lost, duplicated, reordered, dirty_reads, corrupt, passed, .. } = verdict;

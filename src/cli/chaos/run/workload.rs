@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::verdict::Verdict;
 use crate::chaos::processes::CLIENT_ID;
-use crate::workload::{Entry, History, Writer, entries, read_back};
+use crate::workload::{WorkloadEntry, WorkloadHistory, WorkloadWriter, entries, read_back};
 
 const BATCH_RECORDS: u8 = 2;
 /// Values are not padded.
@@ -35,7 +35,7 @@ pub struct Workload {
     settings: ClientSettings,
     name: String,
     finishing: CancellationToken,
-    partitions: JoinSet<(i32, History)>,
+    partitions: JoinSet<(i32, WorkloadHistory)>,
     _leader_trackers: JoinSet<()>,
 }
 
@@ -58,7 +58,7 @@ impl Workload {
         let finishing = CancellationToken::new();
         let mut partitions = JoinSet::new();
         for partition in 0..count {
-            let writer = Writer::new(&writing, partition, VALUE_BYTES);
+            let writer = WorkloadWriter::new(&writing, partition, VALUE_BYTES);
             let producer = Producer { writer, id, epoch, sequence: Sequence(0) };
             partitions.spawn(observe(producer, reading.clone(), finishing.clone()));
         }
@@ -118,18 +118,18 @@ async fn observe(
     mut producer: Producer,
     reading: Topic,
     finishing: CancellationToken,
-) -> (i32, History) {
+) -> (i32, WorkloadHistory) {
     let partition = producer.writer.partition;
     let mut consumed = Vec::new();
     tokio::select! {
         () = producer.run(&finishing) => {}
         () = consume(&reading, partition, &mut consumed) => {}
     }
-    (partition, History { consumed, ..producer.writer.history })
+    (partition, WorkloadHistory { consumed, ..producer.writer.history })
 }
 
 /// Follows the end of a partition for ever.
-async fn consume(topic: &Topic, partition: i32, consumed: &mut Vec<Entry>) {
+async fn consume(topic: &Topic, partition: i32, consumed: &mut Vec<WorkloadEntry>) {
     let mut reader = PartitionReader::new(topic, partition, 0..i64::MAX, Isolation::Uncommitted);
     loop {
         match topic.unless_leader_moves(partition, reader.next()).await {
@@ -142,7 +142,7 @@ async fn consume(topic: &Topic, partition: i32, consumed: &mut Vec<Entry>) {
 
 /// Has one batch in flight.
 struct Producer {
-    writer: Writer,
+    writer: WorkloadWriter,
     id: ProducerId,
     epoch: ProducerEpoch,
     sequence: Sequence,

@@ -10,7 +10,7 @@ use mirror::MirroringState;
 use operations::admin::{MirrorAdmin, NOT_COMPARABLE_NOW};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::{PartitionRow, Retries};
-use operations::start::{self, Verdict};
+use operations::start::{self, StartVerdict};
 use protocol::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ async fn start(admin: &MirrorAdmin, source: &str) -> Result<bool> {
     let mut last_problem = String::new();
     loop {
         let problem = match start::if_allowed(admin, &request, LocalRecordsPolicy::Keep).await {
-            Ok(Verdict::Allowed(outcomes))
+            Ok(StartVerdict::Allowed(outcomes))
                 if outcomes
                     .iter()
                     .all(|outcome| outcome.code != ErrorCode::InconsistentTopicId.code()) =>
@@ -77,14 +77,14 @@ async fn start(admin: &MirrorAdmin, source: &str) -> Result<bool> {
                 let (_started, absent) = started_and_absent(source, outcomes).context(advice)?;
                 return Ok(absent.is_empty());
             }
-            Ok(Verdict::Blocked(previews))
+            Ok(StartVerdict::Blocked(previews))
                 if previews
                     .iter()
                     .any(|preview| preview.outcome.code == NOT_COMPARABLE_NOW.code()) =>
             {
                 format!("{TOPIC} cannot be compared with the source's yet")
             }
-            Ok(Verdict::Allowed(_) | Verdict::Blocked(_)) => bail!(
+            Ok(StartVerdict::Allowed(_) | StartVerdict::Blocked(_)) => bail!(
                 "--mirror-from {source}: this directory has its own topic {TOPIC}, whose ids \
                  could conflict with the source's: choose another --dir"
             ),

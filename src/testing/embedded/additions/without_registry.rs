@@ -11,7 +11,7 @@ use anyhow::Result;
 use tokio::sync::RwLockWriteGuard;
 
 use super::{NotBuilt, REGISTRY};
-use crate::file::{self, Entry, Node, Place, Schemas};
+use crate::file::{self, FilePlace, Schemas, YamlEntry, YamlNode};
 use crate::security::Security;
 
 /// A directory can have this topic from a run of a build with the registry.
@@ -27,7 +27,7 @@ pub struct Registry(Infallible);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
-    pub source: Option<Place>,
+    pub source: Option<FilePlace>,
 }
 
 impl Registry {
@@ -64,8 +64,8 @@ pub(crate) async fn register(
 }
 
 pub(crate) fn read_subjects(
-    root: &Node,
-    topics: &[Entry],
+    root: &YamlNode,
+    topics: &[YamlEntry],
 ) -> Result<(Vec<Subject>, Schemas), file::Error> {
     if root.parsed("schema_registry", "true or false")? == Some(true) {
         refuse_key(root, "schema_registry")?;
@@ -78,7 +78,7 @@ pub(crate) fn read_subjects(
     Ok((Vec::new(), Schemas::new()))
 }
 
-fn refuse_key(map: &Node, key: &str) -> Result<(), file::Error> {
+fn refuse_key(map: &YamlNode, key: &str) -> Result<(), file::Error> {
     match map.get(key) {
         Some(value) => Err(value.place.error(NotBuilt::new(&format!("'{key}'"), REGISTRY.name))),
         None => Ok(()),

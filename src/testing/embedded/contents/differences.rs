@@ -2,7 +2,7 @@
 
 use actors::process::chaos::test_client::{Deadline, TestClient, not_yet};
 use anyhow::{Context, Result};
-use client::admin::configs::Resource;
+use client::admin::configs::SettingsResource;
 use client::admin::fetch::Isolation;
 use client::admin::offsets::OffsetSpec;
 use client::text::plural;
@@ -79,7 +79,7 @@ async fn apply_settings(client: &TestClient, declared: &DeclaredTopic) -> Result
         }
     }
     if !changes.is_empty() {
-        client.admin.ensure_configs(&[(Resource::topic(name), changes)]).await?;
+        client.admin.ensure_configs(&[(SettingsResource::topic(name), changes)]).await?;
     }
     Ok(kept)
 }

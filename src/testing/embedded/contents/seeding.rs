@@ -14,7 +14,7 @@ use protocol::ids::{Offset, TimestampMs, TopicPartition};
 use protocol::record::Record;
 
 use super::ledger::{Ledger, PendingWrite};
-use crate::file::{DeclaredTopic, Part, SeedRecord};
+use crate::file::{DeclaredTopic, EncodedPart, SeedRecord};
 
 /// Partitions that are written at a time.
 const WRITES_MAX: usize = 16;
@@ -147,7 +147,7 @@ fn compare<'a>(declared: &'a [SeedRecord], seeded: &[u64]) -> (Vec<(&'a SeedReco
 
 fn record(seed: &SeedRecord, schema_ids: &BTreeMap<String, i32>) -> Record {
     // The id takes the four bytes that follow the magic byte.
-    let with_id = |Part { bytes, subject }: &Part| match subject {
+    let with_id = |EncodedPart { bytes, subject }: &EncodedPart| match subject {
         Some(subject) => {
             [&bytes[..1], &schema_ids[subject].to_be_bytes(), &bytes[5..]].concat().into()
         }

@@ -18,18 +18,18 @@ pub struct Error(pub(super) String);
 
 /// A line of a file, counted from 1.
 #[derive(Debug, Clone)]
-pub struct Place {
+pub struct FilePlace {
     file: Arc<Path>,
     line: usize,
 }
 
-impl Place {
-    pub(super) fn start_of(file: &Path) -> Place {
-        Place { file: file.into(), line: 1 }
+impl FilePlace {
+    pub(super) fn start_of(file: &Path) -> FilePlace {
+        FilePlace { file: file.into(), line: 1 }
     }
 
-    pub(crate) fn at_line(&self, line: usize) -> Place {
-        Place { file: Arc::clone(&self.file), line }
+    pub(crate) fn at_line(&self, line: usize) -> FilePlace {
+        FilePlace { file: Arc::clone(&self.file), line }
     }
 
     pub fn error(&self, problem: impl fmt::Display) -> Error {
@@ -37,10 +37,10 @@ impl Place {
     }
 
     /// Reads a file that is named here, relative to this file. Returns its start and its text.
-    pub(crate) fn read(&self, name: &str) -> Result<(Place, String), Error> {
+    pub(crate) fn read(&self, name: &str) -> Result<(FilePlace, String), Error> {
         let path = self.file.parent().map_or_else(|| PathBuf::from(name), |dir| dir.join(name));
         let text = read_text(&path).map_err(|error| self.error(error))?;
-        Ok((Place::start_of(&path), text))
+        Ok((FilePlace::start_of(&path), text))
     }
 
     /// Reads a file that `importer` imports. It is beside `importer`, or in one of the directories
@@ -48,7 +48,11 @@ impl Place {
     ///
     /// # Errors
     /// The file is in none of these directories, or cannot be read.
-    pub fn read_import(&self, importer: &Place, name: &str) -> Result<(Place, String), Error> {
+    pub fn read_import(
+        &self,
+        importer: &FilePlace,
+        name: &str,
+    ) -> Result<(FilePlace, String), Error> {
         let root = self.file.parent().unwrap_or(&self.file);
         let is_inside =
             |parent: &&Path| parent.starts_with(root) && parent.has_root() == root.has_root();
@@ -61,11 +65,11 @@ impl Place {
             let tried = tried.join(" or ");
             return Err(self.error(format!("{importer} imports '{name}': expected it at {tried}")));
         };
-        Ok((Place::start_of(path), read_text(path).map_err(|error| self.error(error))?))
+        Ok((FilePlace::start_of(path), read_text(path).map_err(|error| self.error(error))?))
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for FilePlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.file.display(), self.line)
     }
@@ -76,9 +80,9 @@ impl fmt::Display for Place {
 pub struct Sources(BTreeMap<Arc<Path>, Option<SystemTime>>);
 
 impl Sources {
-    pub(super) fn of<'a>(places: impl Iterator<Item = &'a Place>) -> Sources {
+    pub(super) fn of<'a>(places: impl Iterator<Item = &'a FilePlace>) -> Sources {
         let mut files = BTreeMap::new();
-        for Place { file, .. } in places {
+        for FilePlace { file, .. } in places {
             files.entry(Arc::clone(file)).or_insert_with(|| modified(file));
         }
         Sources(files)

@@ -13,8 +13,8 @@ use schemas::Schema;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::place::{Error, Place};
-use super::yaml::Node;
+use super::place::{Error, FilePlace};
+use super::yaml::YamlNode;
 use crate::additions::REGISTRY;
 
 const KEYS: [&str; 4] = ["key", "value", "headers", "partition"];
@@ -42,20 +42,20 @@ pub struct TopicSchema {
 pub struct SeedRecord {
     pub key: Value,
     pub value: Value,
-    pub(crate) key_part: Option<Part>,
-    pub(crate) value_part: Option<Part>,
+    pub(crate) key_part: Option<EncodedPart>,
+    pub(crate) value_part: Option<EncodedPart>,
     pub(crate) headers: Vec<RecordHeader>,
     pub(crate) partition: Option<u16>,
     /// By default the time of seeding.
     pub(crate) timestamp_ms: Option<i64>,
     /// What the record has for the [`EXTRA_KEYS`], as it was written.
     extras: Vec<(&'static str, String)>,
-    pub(crate) place: Place,
+    pub(crate) place: FilePlace,
 }
 
 /// An encoded key or value.
 #[derive(Debug, Clone)]
-pub(crate) struct Part {
+pub(crate) struct EncodedPart {
     /// If they have a subject, the schema's id in these bytes is still 0.
     pub bytes: Bytes,
     pub subject: Option<String>,
@@ -71,7 +71,7 @@ impl SeedRecord {
         u64::from_be_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
     }
 
-    pub(crate) fn parts(&self) -> impl Iterator<Item = &Part> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &EncodedPart> {
         self.key_part.iter().chain(&self.value_part)
     }
 
@@ -82,7 +82,7 @@ impl SeedRecord {
 
     fn parse(
         text: &str,
-        place: Place,
+        place: FilePlace,
         topic: &str,
         schemas: &Schemas,
     ) -> Result<SeedRecord, Error> {
@@ -142,14 +142,14 @@ fn encode_part(
     name: &str,
     topic: &str,
     schemas: &Schemas,
-) -> anyhow::Result<(Value, Option<Part>)> {
+) -> anyhow::Result<(Value, Option<EncodedPart>)> {
     let chosen_subject = scalar(members, &format!("{name}_subject"));
     if let Some(digits) = scalar(members, &format!("{name}_hex")) {
         let is_alone = !members.contains_key(name) && chosen_subject.is_none();
         ensure!(is_alone, "expected neither '{name}' nor '{name}_subject' with '{name}_hex'");
         let bytes =
             parse_hex(&digits).context("expected pairs of hexadecimal digits, such as 00 ff")?;
-        return Ok((Value::Null, Some(Part { bytes, subject: None })));
+        return Ok((Value::Null, Some(EncodedPart { bytes, subject: None })));
     }
     let schema = schemas.get(&chosen_subject.clone().unwrap_or_else(|| format!("{topic}-{name}")));
     if let (Some(subject), None) = (chosen_subject, schema) {
@@ -158,7 +158,7 @@ fn encode_part(
     }
     let (value, bytes) = encode(members.get(name).map_or("null", |raw| raw.get()), schema)?;
     let subject = schema.map(|schema| schema.subject.clone());
-    Ok((value, bytes.map(|bytes| Part { bytes, subject })))
+    Ok((value, bytes.map(|bytes| EncodedPart { bytes, subject })))
 }
 
 fn parse_hex(text: &str) -> Option<Bytes> {
@@ -189,7 +189,11 @@ fn headers(text: &str) -> anyhow::Result<Vec<RecordHeader>> {
 }
 
 /// Reads a list of records and files of records, or the name of one such file.
-pub(super) fn read(list: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<SeedRecord>, Error> {
+pub(super) fn read(
+    list: &YamlNode,
+    topic: &str,
+    schemas: &Schemas,
+) -> Result<Vec<SeedRecord>, Error> {
     if list.is_scalar() {
         return read_file(list, topic, schemas);
     }
@@ -206,7 +210,7 @@ pub(super) fn read(list: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<Se
 }
 
 /// Reads a JSON array of records, or records that follow each other, as in JSON Lines.
-fn read_file(name: &Node, topic: &str, schemas: &Schemas) -> Result<Vec<SeedRecord>, Error> {
+fn read_file(name: &YamlNode, topic: &str, schemas: &Schemas) -> Result<Vec<SeedRecord>, Error> {
     let (start, text) = name.place.read(name.text("a file name")?)?;
     let items: Result<Vec<&RawValue>, _> = if text.trim_start().starts_with('[') {
         serde_json::from_str(&text)

@@ -8,7 +8,7 @@ use actors::process::dev::{DevSpec, NODES_MAX};
 use actors::runtime::clock::Clock;
 use anyhow::{Result, bail, ensure};
 use client::text::plural;
-use config::Fault;
+use config::ConfigFault;
 use protocol::ids::NodeId;
 
 use super::{ClusterFile, DeclaredTopic, Error, SeedRecord};
@@ -81,7 +81,7 @@ impl ClusterFile {
             if faults.is_empty() {
                 match spec.check(node, strict) {
                     Ok(warning) => warnings.extend(warning.filter(|new| !warnings.contains(new))),
-                    Err(error) => faults.extend(error.faults().iter().map(Fault::to_string)),
+                    Err(error) => faults.extend(error.faults().iter().map(ConfigFault::to_string)),
                 }
             }
             let faults: Vec<_> =

@@ -12,7 +12,7 @@ use std::str::FromStr;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 use serde_json::Value;
 
-use super::place::{Error, Place};
+use super::place::{Error, FilePlace};
 
 const DEPTH_MAX: usize = 64;
 
@@ -24,8 +24,8 @@ const MERGE_KEY: &str = "<<";
 
 /// A value of the document.
 #[derive(Debug, Clone)]
-pub struct Node {
-    pub place: Place,
+pub struct YamlNode {
+    pub place: FilePlace,
     content: Content,
 }
 
@@ -33,22 +33,22 @@ pub struct Node {
 enum Content {
     Null,
     Scalar { text: String, is_quoted: bool },
-    List(Vec<Node>),
-    Map(Vec<Entry>),
+    List(Vec<YamlNode>),
+    Map(Vec<YamlEntry>),
 }
 
 /// A key of a map with its value.
 #[derive(Debug, Clone)]
-pub struct Entry {
+pub struct YamlEntry {
     pub key: String,
     /// The key's line.
-    pub place: Place,
-    pub value: Node,
+    pub place: FilePlace,
+    pub value: YamlNode,
 }
 
-impl Node {
+impl YamlNode {
     /// Parses the only document of a file.
-    pub fn parse(text: &str, start: Place) -> Result<Node, Error> {
+    pub fn parse(text: &str, start: FilePlace) -> Result<YamlNode, Error> {
         let mut loader = Loader {
             parser: Parser::new_from_str(text),
             place: start.clone(),
@@ -56,7 +56,7 @@ impl Node {
             copied_bytes: 0,
         };
         let Some(document) = loader.node(0)? else {
-            return Ok(Node { place: start, content: Content::Null });
+            return Ok(YamlNode { place: start, content: Content::Null });
         };
         match loader.node(0)? {
             Some(second) => Err(second.place.error("expected one document, but found a second")),
@@ -69,7 +69,7 @@ impl Node {
     }
 
     /// The entries of a map, in their order. An empty value counts as an empty map.
-    pub fn entries(&self, expected: &str) -> Result<&[Entry], Error> {
+    pub fn entries(&self, expected: &str) -> Result<&[YamlEntry], Error> {
         match &self.content {
             Content::Map(entries) => Ok(entries),
             Content::Null => Ok(&[]),
@@ -81,7 +81,9 @@ impl Node {
     /// As in a Compose file, those are a place for anchors.
     pub fn check_keys(&self, known: &[&str]) -> Result<(), Error> {
         let listed = known.join(", ");
-        for Entry { key, place, .. } in self.entries(&format!("a map with the keys {listed}"))? {
+        for YamlEntry { key, place, .. } in
+            self.entries(&format!("a map with the keys {listed}"))?
+        {
             if !known.contains(&key.as_str()) && !key.starts_with("x-") {
                 return Err(place.error(format!("unknown key '{key}': expected one of {listed}")));
             }
@@ -89,18 +91,18 @@ impl Node {
         Ok(())
     }
 
-    pub fn get(&self, key: &str) -> Option<&Node> {
+    pub fn get(&self, key: &str) -> Option<&YamlNode> {
         let Content::Map(entries) = &self.content else { return None };
         entries.iter().find(|entry| entry.key == key).map(|entry| &entry.value)
     }
 
     /// The entries of the map under `key`, which may be absent.
-    pub fn entries_of(&self, key: &str, expected: &str) -> Result<&[Entry], Error> {
+    pub fn entries_of(&self, key: &str, expected: &str) -> Result<&[YamlEntry], Error> {
         self.get(key).map_or(Ok(&[]), |map| map.entries(expected))
     }
 
     /// The items of a list. Any other value counts as a list of one.
-    pub fn items(&self) -> &[Node] {
+    pub fn items(&self) -> &[YamlNode] {
         match &self.content {
             Content::List(items) => items,
             Content::Null => &[],
@@ -143,10 +145,10 @@ impl Node {
             Content::Scalar { text, is_quoted: false } if is_literal(text) => text.clone(),
             Content::Scalar { text, .. } => Value::from(text.as_str()).to_string(),
             Content::List(items) => {
-                format!("[{}]", items.iter().map(Node::json).collect::<Vec<_>>().join(","))
+                format!("[{}]", items.iter().map(YamlNode::json).collect::<Vec<_>>().join(","))
             }
             Content::Map(entries) => {
-                let member = |entry: &Entry| {
+                let member = |entry: &YamlEntry| {
                     format!("{}:{}", Value::from(entry.key.as_str()), entry.value.json())
                 };
                 format!("{{{}}}", entries.iter().map(member).collect::<Vec<_>>().join(","))
@@ -175,7 +177,7 @@ impl Node {
                 .map(|entry| Some(entry.key.len() + entry.value.copy_bytes(depth + 1)?))
                 .sum(),
         };
-        content.filter(|_| depth <= DEPTH_MAX).map(|bytes| bytes + size_of::<Entry>())
+        content.filter(|_| depth <= DEPTH_MAX).map(|bytes| bytes + size_of::<YamlEntry>())
     }
 }
 
@@ -183,14 +185,14 @@ impl Node {
 struct Loader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     /// Where the latest event began.
-    place: Place,
-    anchors: BTreeMap<usize, Node>,
+    place: FilePlace,
+    anchors: BTreeMap<usize, YamlNode>,
     copied_bytes: usize,
 }
 
 impl Loader<'_> {
     /// The next node, or `None` at the end of a list, a map or the file.
-    fn node(&mut self, depth: usize) -> Result<Option<Node>, Error> {
+    fn node(&mut self, depth: usize) -> Result<Option<YamlNode>, Error> {
         let Some(parsed) = self.parser.next_event() else { return Ok(None) };
         let (event, span) = parsed.map_err(|error| {
             let place = self.place.at_line(error.marker().line());
@@ -219,7 +221,7 @@ impl Loader<'_> {
             }
             Event::MappingStart(anchor, None) => (anchor, Content::Map(self.entries(depth + 1)?)),
         };
-        let node = Node { place, content };
+        let node = YamlNode { place, content };
         if anchor == 0 {
             return Ok(Some(node));
         }
@@ -227,7 +229,7 @@ impl Loader<'_> {
         self.copy(anchor, depth).map(Some)
     }
 
-    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node, Error> {
+    fn copy(&mut self, anchor: usize, depth: usize) -> Result<YamlNode, Error> {
         let node = self.anchors.get(&anchor);
         let node = node.ok_or_else(|| self.place.error("an alias cannot be inside its anchor"))?;
         let bytes = node.copy_bytes(depth).map(|bytes| self.copied_bytes + bytes);
@@ -237,7 +239,7 @@ impl Loader<'_> {
         Ok(node.clone())
     }
 
-    fn entries(&mut self, depth: usize) -> Result<Vec<Entry>, Error> {
+    fn entries(&mut self, depth: usize) -> Result<Vec<YamlEntry>, Error> {
         let mut entries = Vec::new();
         let mut merged = Vec::new();
         let mut keys = BTreeSet::new();
@@ -254,7 +256,7 @@ impl Loader<'_> {
                     merged.extend_from_slice(map.entries("a map to merge")?);
                 }
             } else if keys.insert(key.clone()) {
-                entries.push(Entry { key, place, value });
+                entries.push(YamlEntry { key, place, value });
             } else {
                 return Err(place.error(format!("expected '{key}' only once, but found it again")));
             }

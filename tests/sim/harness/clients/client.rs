@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actors::api;
-use actors::host::controller_client::{Forwarding, forward};
+use actors::host::controller_client::{ForwardingInfo, forward};
 use actors::request::broker::Broker;
 use actors::request::context::RequestContext;
-use actors::request::started::Reply;
+use actors::request::started::ClientReply;
 use actors::runtime::entropy::Entropy;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -117,8 +117,8 @@ impl Client {
         let context = RequestContext::of_peer(Arc::clone(&broker), NO_NODE, version);
         let serve = Box::pin(async {
             match api::begin(context, request).await.finish().await {
-                Reply::Response(response) => Some(response),
-                Reply::Nothing | Reply::Close => None,
+                ClientReply::Response(response) => Some(response),
+                ClientReply::Nothing | ClientReply::Close => None,
             }
         });
         tokio::select! {
@@ -162,7 +162,7 @@ impl Client {
             ..CreateTopicsRequest::default()
         });
         let node = self.any_node().await;
-        let result = Box::pin(forward(&node.host, Forwarding::default(), &request)).await;
+        let result = Box::pin(forward(&node.host, ForwardingInfo::default(), &request)).await;
         let Response::CreateTopics(response) = result.unwrap() else {
             panic!("the response is not for this request");
         };

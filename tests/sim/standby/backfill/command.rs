@@ -10,9 +10,9 @@ use operations::export::sink::{Sink, SinkError};
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
-use standby::backfill::{self, Cluster, Group, PartitionReport};
-use standby::failback::error::{Error, Failure};
-use standby::failback::operator::{Event, Operator, Question};
+use standby::backfill::{self, BackfillCluster, BackfillGroup, PartitionReport};
+use standby::failback::error::{Error, RunFailure};
+use standby::failback::operator::{FailbackEvent, Operator, Question};
 use standby::failback::options::{Drain, Goal, Options};
 use standby::failback::phases::Phase;
 use standby::failback::{self, Ending};
@@ -71,7 +71,7 @@ impl Command {
             acls: None,
             shifts_offsets: false,
             shifted_topics: Vec::new(),
-            preferred_offsets: Some(Cluster::Standby),
+            preferred_offsets: Some(BackfillCluster::Standby),
             is_forced: false,
             rate_mb: None,
             drain: Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT },
@@ -124,7 +124,7 @@ impl Command {
     pub async fn failure_in_partition(&self) -> backfill::Error {
         let error = self.run().await.expect_err("the run fails");
         let Error::Failed(failure) = error else { panic!("{error:?}") };
-        let Failure::Backfill(backfill::Error::InPartition { cause, .. }) = *failure else {
+        let RunFailure::Backfill(backfill::Error::InPartition { cause, .. }) = *failure else {
             panic!("{failure:?}");
         };
         *cause
@@ -164,7 +164,7 @@ impl Operator for Command {
         if self.is_dry_run.get() { Err(Declined) } else { Ok(()) }
     }
 
-    fn open_sink(&self, _: Cluster) -> Result<Box<dyn Sink>, SinkError> {
+    fn open_sink(&self, _: BackfillCluster) -> Result<Box<dyn Sink>, SinkError> {
         Ok(Box::new(ExportFile { values: Vec::new(), saved: Rc::clone(&self.exported) }))
     }
 
@@ -172,25 +172,25 @@ impl Operator for Command {
         WaitOptions::silent(WAIT_TIMEOUT)
     }
 
-    fn show(&self, event: Event<'_>) {
-        if let Event::Entered(phase) = event {
+    fn show(&self, event: FailbackEvent<'_>) {
+        if let FailbackEvent::Entered(phase) = event {
             self.phase.set(phase);
             if phase == Phase::Swapping && self.ends_before_swap {
                 self.interruption.notify_waiters();
             }
-        } else if let Event::BacklogGrowing { .. } = event {
+        } else if let FailbackEvent::BacklogGrowing { .. } = event {
             self.backlog_warnings.update(|count| count + 1);
             if self.ends_at_backlog_warning {
                 self.interruption.notify_waiters();
             }
-        } else if let Event::Previewed(report)
-        | Event::GroupsMoved(report)
-        | Event::BackfillFailed(report) = event
+        } else if let FailbackEvent::Previewed(report)
+        | FailbackEvent::GroupsMoved(report)
+        | FailbackEvent::BackfillFailed(report) = event
         {
             self.report.replace(Report {
                 partitions: report.partitions.clone(),
                 records_exported: report.records_exported,
-                repeats_stranded: report.groups.iter().any(Group::repeats_stranded),
+                repeats_stranded: report.groups.iter().any(BackfillGroup::repeats_stranded),
             });
         }
     }

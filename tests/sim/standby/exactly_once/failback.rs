@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::clusters::{COPIES, Clusters, STATUS, partitions, reader};
 use super::history::Contents;
-use super::story::{Event, Story};
+use super::story::{Story, StoryEvent};
 use crate::harness::mirroring::connection::group_coordinator;
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::operator::MIRROR;
@@ -70,7 +70,7 @@ pub async fn run(story: &Story<'_>) {
         missing.retain(|_, value| !at_source.has(&target, *value));
         unsaved += missing.len();
         if missing.range(..common_end).next().is_some() {
-            story.record(Event::CommittedOnlyOnStandby);
+            story.record(StoryEvent::CommittedOnlyOnStandby);
             groups.extend(Group::place_around(clusters, &target, records, common_end).await);
         }
     }
@@ -108,7 +108,7 @@ pub async fn run_after_work_at_source(story: &Story<'_>) {
     let tool = Arc::new(Tool::new(pair));
     let result = Box::pin(fail_back_with_faults(story, &tool, &command)).await;
     if result["discardedFile"].is_string() {
-        story.record(Event::RepeatedAtSource);
+        story.record(StoryEvent::RepeatedAtSource);
     }
     story.clusters.wait_for_copy().await;
     assert_eq!(story.application.check(&pair.source).await.records, before.records);

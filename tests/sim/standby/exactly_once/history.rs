@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::TopicPartition;
 
 use super::clusters::{COPIES, COUNTS, INPUTS, partitions, reader, wait_for_transactions};
-use super::story::Event;
+use super::story::StoryEvent;
 use crate::harness::clients::transactional_producer::Output;
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::site::{Records, Site, TOPIC};
@@ -52,7 +52,7 @@ pub struct Transaction {
 pub struct History {
     /// By number.
     pub transactions: BTreeMap<u64, Transaction>,
-    pub events: BTreeSet<Event>,
+    pub events: BTreeSet<StoryEvent>,
 }
 
 /// What consumers get from a cluster on which no application runs.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::clusters::{COPIES, COUNTS, STATUS};
 use super::history::{Commit, History, Transaction, Value};
-use super::story::Event;
+use super::story::StoryEvent;
 use crate::harness::clients::transactional_producer::{Member, Output};
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::connection::{Connection, Producer};
@@ -72,7 +72,7 @@ impl Instance {
                 && let Err(code) = Box::pin(self.process(&mut producer, inputs)).await
             {
                 assert!(is_fencing(code), "{code:?} is fatal to {}", self.connection.name);
-                self.record(Event::ProducerFenced);
+                self.record(StoryEvent::ProducerFenced);
                 self.tasks.clear();
                 producer = Producer::start(self.connection.clone()).await;
             }
@@ -89,7 +89,7 @@ impl Instance {
         self.shared.lock().unwrap()
     }
 
-    fn record(&self, event: Event) {
+    fn record(&self, event: StoryEvent) {
         self.shared().history.events.insert(event);
     }
 
@@ -119,7 +119,7 @@ impl Instance {
             let previous =
                 self.shared().owners.insert(input.clone(), self.connection.name.clone());
             if position > 0 && previous.is_some_and(|name| name != self.connection.name) {
-                self.record(Event::TaskMoved);
+                self.record(StoryEvent::TaskMoved);
             }
         }
     }
@@ -186,7 +186,7 @@ impl Instance {
             Ok(()) if !aborts => return self.commit(producer, number).await,
             Ok(()) | Err(ErrorCode::RequestTimedOut | ErrorCode::IllegalGeneration) => {}
             Err(code) if is_loss_of_membership(code) => {
-                self.record(Event::ZombieRefused);
+                self.record(StoryEvent::ZombieRefused);
             }
             Err(code) => return Err(code),
         }
@@ -222,10 +222,14 @@ impl Instance {
         set(Commit::Acknowledged);
         self.connection.note(&format!("transaction {number} is committed"));
         // A failover changes the id too.
-        let has_ended =
-            self.shared().history.events.iter().any(|event| matches!(event, Event::Ending(_)));
+        let has_ended = self
+            .shared()
+            .history
+            .events
+            .iter()
+            .any(|event| matches!(event, StoryEvent::Ending(_)));
         if producer.id != id && !has_ended {
-            self.record(Event::EpochsExhausted);
+            self.record(StoryEvent::EpochsExhausted);
         }
         Ok(())
     }

@@ -12,12 +12,12 @@ mod story;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use self::story::{Event, Story};
+use self::story::{LossEvent, Story};
 use super::{SEEDS_FOR_ALL_EVENTS, clusters};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::trace::Trace;
 
-fn run(seed: u64) -> (Trace, BTreeSet<Event>) {
+fn run(seed: u64) -> (Trace, BTreeSet<LossEvent>) {
     clusters::run(seed, Story::run)
 }
 
@@ -30,7 +30,7 @@ fn groups_continue_where_they_were_after_the_standby_fails() {
 #[test]
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_standby_losses() {
-    let counts = Mutex::new(BTreeMap::<Event, usize>::new());
+    let counts = Mutex::new(BTreeMap::<LossEvent, usize>::new());
     check_seeds(seeds(2_000), |seed| {
         for event in run(seed).1 {
             *counts.lock().unwrap().entry(event).or_default() += 1;
@@ -39,7 +39,8 @@ fn many_seeds_of_standby_losses() {
     let counts = counts.into_inner().unwrap();
     eprintln!("the number of seeds with each event: {counts:?}");
     if seeds(2_000).count() >= SEEDS_FOR_ALL_EVENTS {
-        let missing: Vec<_> = Event::all().filter(|event| !counts.contains_key(event)).collect();
+        let missing: Vec<_> =
+            LossEvent::all().filter(|event| !counts.contains_key(event)).collect();
         assert!(missing.is_empty(), "no seed had {missing:?}");
     }
 }

@@ -25,7 +25,7 @@ use crate::standby::forwarding::break_node;
 
 /// What happens while a message is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
+pub enum StoryFault {
     LostMessage,
     /// A request arrives after its retry, in the middle of a later transaction.
     LateMessage,
@@ -45,21 +45,21 @@ pub enum Fault {
     StaleOffsets,
 }
 
-impl Fault {
-    pub const ALL: [Fault; 13] = [
-        Fault::LostMessage,
-        Fault::LateMessage,
-        Fault::SlowMessage,
-        Fault::Zombie,
-        Fault::Timeout,
-        Fault::KilledInstance,
-        Fault::FenceAtSource,
-        Fault::SourceNode,
-        Fault::SourceCoordinators,
-        Fault::StandbyNode,
-        Fault::StandbyCoordinators,
-        Fault::CutLink,
-        Fault::StaleOffsets,
+impl StoryFault {
+    pub const ALL: [StoryFault; 13] = [
+        StoryFault::LostMessage,
+        StoryFault::LateMessage,
+        StoryFault::SlowMessage,
+        StoryFault::Zombie,
+        StoryFault::Timeout,
+        StoryFault::KilledInstance,
+        StoryFault::FenceAtSource,
+        StoryFault::SourceNode,
+        StoryFault::SourceCoordinators,
+        StoryFault::StandbyNode,
+        StoryFault::StandbyCoordinators,
+        StoryFault::CutLink,
+        StoryFault::StaleOffsets,
     ];
 }
 
@@ -76,8 +76,8 @@ impl Ending {
 
 /// Something that a run has been seen to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
-    Fault(Fault),
+pub enum StoryEvent {
+    Fault(StoryFault),
     Window(Window),
     Ending(Ending),
     TaskMoved,
@@ -105,7 +105,7 @@ pub struct Story<'a> {
 
 impl Story<'_> {
     /// The application runs through the standby.
-    pub async fn run(clusters: &mut Clusters, ending: Ending) -> BTreeSet<Event> {
+    pub async fn run(clusters: &mut Clusters, ending: Ending) -> BTreeSet<StoryEvent> {
         let mut story = Box::pin(Story::begin(clusters, false)).await;
         for _ in 0..=story.clusters.pair.below(3) {
             let window = story.pick_window();
@@ -124,7 +124,9 @@ impl Story<'_> {
     /// The application runs on one cluster, which tests the application and the checks themselves.
     pub async fn run_directly(clusters: &mut Clusters) {
         let mut story = Box::pin(Story::begin(clusters, true)).await;
-        for fault in Fault::ALL.into_iter().take_while(|fault| *fault != Fault::StandbyNode) {
+        for fault in
+            StoryFault::ALL.into_iter().take_while(|fault| *fault != StoryFault::StandbyNode)
+        {
             Box::pin(story.cause(fault, story.pick(&Window::OF_CLIENTS))).await;
         }
         story.application.finish(&story.clusters.pair.source).await;
@@ -167,14 +169,14 @@ impl Story<'_> {
     }
 
     /// A cluster of three nodes is costly, so it should also have an election.
-    fn pick_fault(&self) -> Fault {
+    fn pick_fault(&self) -> StoryFault {
         let is_due = |site: &Site| site.cluster.nodes().len() > 1 && self.happens(2);
         if is_due(&self.clusters.pair.standby) {
-            Fault::StandbyNode
+            StoryFault::StandbyNode
         } else if is_due(&self.clusters.pair.source) {
-            Fault::SourceNode
+            StoryFault::SourceNode
         } else {
-            self.pick(&Fault::ALL)
+            self.pick(&StoryFault::ALL)
         }
     }
 
@@ -192,7 +194,7 @@ impl Story<'_> {
         self.clusters.pair.standby.sleep_up_to(limit_ms).await;
     }
 
-    pub fn record(&self, event: Event) {
+    pub fn record(&self, event: StoryEvent) {
         self.clusters.note(&format!("story: {event:?}"));
         self.application.shared().history.events.insert(event);
     }
@@ -215,57 +217,66 @@ impl Story<'_> {
         self.application.shared().aborts_all = window == Window::AbortRequest;
         self.application.work_until(hold.reached()).await;
         self.application.shared().aborts_all = false;
-        self.record(Event::Window(window));
+        self.record(StoryEvent::Window(window));
         self.pause(80).await;
         hold
     }
 
-    async fn cause(&mut self, fault: Fault, window: Window) {
+    async fn cause(&mut self, fault: StoryFault, window: Window) {
         let window = match fault {
-            Fault::Zombie => Window::ClientOffsetsRequest,
-            Fault::StaleOffsets => Window::SyncResponse,
+            StoryFault::Zombie => Window::ClientOffsetsRequest,
+            StoryFault::StaleOffsets => Window::SyncResponse,
             _ => window,
         };
         let hold = self.reach(window).await;
-        self.record(Event::Fault(fault));
+        self.record(StoryEvent::Fault(fault));
         match fault {
-            Fault::LostMessage => hold.lose(),
-            Fault::LateMessage => {
+            StoryFault::LostMessage => hold.lose(),
+            StoryFault::LateMessage => {
                 hold.disconnect();
                 let later = self.reach(self.pick(&Window::OF_CLIENTS)).await;
                 drop(hold);
                 self.pause(60).await;
                 drop(later);
             }
-            Fault::SlowMessage | Fault::StaleOffsets => {
+            StoryFault::SlowMessage | StoryFault::StaleOffsets => {
                 self.application.supply();
                 self.pause(2_000).await;
                 drop(hold);
                 self.pause(200).await;
                 self.restart_instance();
             }
-            Fault::Timeout => self.wait_for_timeout(window).await,
-            Fault::Zombie => sleep(TRANSACTION_TIMEOUT * 2 / 3).await,
+            StoryFault::Timeout => self.wait_for_timeout(window).await,
+            StoryFault::Zombie => sleep(TRANSACTION_TIMEOUT * 2 / 3).await,
             _ => Box::pin(self.break_part(fault, hold)).await,
         }
     }
 
-    async fn break_part(&mut self, fault: Fault, hold: Hold) {
+    async fn break_part(&mut self, fault: StoryFault, hold: Hold) {
         let hold = self.maybe_release(hold).await;
         match fault {
-            Fault::KilledInstance => self.restart_instance(),
-            Fault::FenceAtSource => self.clusters.fence_at_source(self.pick(&INSTANCES)).await,
-            Fault::SourceNode | Fault::StandbyNode => {
+            StoryFault::KilledInstance => self.restart_instance(),
+            StoryFault::FenceAtSource => {
+                self.clusters.fence_at_source(self.pick(&INSTANCES)).await
+            }
+            StoryFault::SourceNode | StoryFault::StandbyNode => {
                 let pair = &mut self.clusters.pair;
-                let site =
-                    if fault == Fault::SourceNode { &mut pair.source } else { &mut pair.standby };
+                let site = if fault == StoryFault::SourceNode {
+                    &mut pair.source
+                } else {
+                    &mut pair.standby
+                };
                 for event in Box::pin(break_any_node(site)).await {
                     self.record(event);
                 }
             }
-            Fault::SourceCoordinators => reload_coordinators(&self.clusters.pair.source).await,
-            Fault::StandbyCoordinators => reload_coordinators(&self.clusters.pair.standby).await,
-            Fault::CutLink => {
+            StoryFault::SourceCoordinators => {
+                reload_coordinators(&self.clusters.pair.source).await
+            }
+            StoryFault::StandbyCoordinators => {
+                reload_coordinators(&self.clusters.pair.standby).await
+            }
+            StoryFault::CutLink => {
                 self.clusters.pair.standby.cluster.to_source.cut();
                 self.pause(1_000).await;
                 self.clusters.pair.standby.cluster.to_source.heal();
@@ -283,7 +294,7 @@ impl Story<'_> {
         sleep(TRANSACTION_TIMEOUT + Duration::from_millis(100)).await;
         let after = Markers::of(&self.clusters.pair.source).await;
         if window == Window::CommitRequest && !before.missing.is_subset(&after.missing) {
-            self.record(Event::TimeoutAtSource);
+            self.record(StoryEvent::TimeoutAtSource);
         }
     }
 
@@ -310,7 +321,7 @@ impl Story<'_> {
         }
         let markers = Markers::of(&self.clusters.pair.standby).await;
         if !markers.missing.is_disjoint(&markers.written) {
-            self.record(Event::DisasterBetweenMarkers);
+            self.record(StoryEvent::DisasterBetweenMarkers);
         }
         if Window::OF_CLIENTS.contains(&window) {
             // The client's request races with the disaster and the stop.
@@ -329,7 +340,7 @@ impl Story<'_> {
 
     async fn end(&mut self, ending: Ending) {
         let holds = Box::pin(self.aim_disaster(ending)).await;
-        self.record(Event::Ending(ending));
+        self.record(StoryEvent::Ending(ending));
         match ending {
             Ending::SourceLost => {
                 lose(&mut self.clusters.pair.source).await;
@@ -409,14 +420,17 @@ async fn lose(site: &mut Site) {
 }
 
 /// Breaks a node for a while, and returns which roles have moved to another one.
-async fn break_any_node(site: &mut Site) -> Vec<Event> {
+async fn break_any_node(site: &mut Site) -> Vec<StoryEvent> {
     let reader = reader(site);
     let node = one_of(&site.cluster);
     let coordinators =
         INSTANCES.map(transaction_coordinator).into_iter().chain([group_coordinator()]);
-    let mut roles: Vec<_> = coordinators.map(|target| (target, Event::CoordinatorMoved)).collect();
+    let mut roles: Vec<_> =
+        coordinators.map(|target| (target, StoryEvent::CoordinatorMoved)).collect();
     roles.extend(
-        partitions(&[COPIES, COUNTS]).into_iter().map(|partition| (partition, Event::LeaderMoved)),
+        partitions(&[COPIES, COUNTS])
+            .into_iter()
+            .map(|partition| (partition, StoryEvent::LeaderMoved)),
     );
     roles.retain(|(target, _)| reader.leader(target).is_some_and(|(_, leader)| leader == node));
     break_node(site, node).await;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use actors::runtime::entropy::Entropy;
 use bytes::Bytes;
-use client::admin::group::Group;
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::GroupClient;
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use client::admin::{Admin, TIMEOUT};
 use protocol::batch::BatchBuilder;
 use protocol::control::TransactionEnd;
@@ -73,17 +73,17 @@ impl Clients {
     pub async fn clear_outdated_epoch(&self, id: &TopicPartition, name: &str) {
         let group = self.group(name);
         let commits = Box::pin(group.committed(false)).await.unwrap();
-        if let Some(&Commit { offset, leader_epoch }) = commits.get(id)
+        if let Some(&GroupCommit { offset, leader_epoch }) = commits.get(id)
             && leader_epoch >= 0
             && (0..offset).contains(&self.epoch_end(id, leader_epoch, -1).await)
         {
-            let commits = [(id.clone(), Commit { offset, leader_epoch: -1 })].into();
+            let commits = [(id.clone(), GroupCommit { offset, leader_epoch: -1 })].into();
             Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
         }
     }
 
     /// Goes back to the end of the commit's leader epoch, as Java's consumer does (KIP-320).
-    async fn validate(&self, id: &TopicPartition, group: &str, commit: Commit) -> i64 {
+    async fn validate(&self, id: &TopicPartition, group: &str, commit: GroupCommit) -> i64 {
         let mut end = self.epoch_end(id, commit.leader_epoch, -1).await;
         if end < 0 {
             // An empty copy answers only those who name the current epoch, as consumers do.
@@ -112,19 +112,19 @@ impl Clients {
         response.topics[0].partitions[0].end_offset
     }
 
-    fn group(&self, name: &str) -> Group {
+    fn group(&self, name: &str) -> GroupClient {
         self.admin.group(name).of_type(if name == SHARE { "share" } else { "classic" })
     }
 
     /// Commits an offset with the leader epoch of the record before it.
-    pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) -> Commit {
+    pub async fn commit(&self, id: &TopicPartition, group: &str, offset: i64) -> GroupCommit {
         let group = self.group(group);
         let log = batches(&*self.connection.log(id).await);
         let last =
             log.iter().map(|batch| batch.header).rfind(|header| header.base_offset.0 < offset);
         let last = last.filter(|header| header.next_offset().0 >= offset);
         let leader_epoch = last.map_or(-1, |header| header.leader_epoch.0);
-        let commits = Commits::from([(id.clone(), Commit { offset, leader_epoch })]);
+        let commits = Commits::from([(id.clone(), GroupCommit { offset, leader_epoch })]);
         Box::pin(group.commit(&Committer::OUTSIDER, &commits)).await.unwrap();
         commits[id]
     }
@@ -172,7 +172,7 @@ pub struct Applications {
     last_value: u64,
     producer_id: ProducerId,
     sequences: BTreeMap<TopicPartition, i32>,
-    last_commits: BTreeMap<(TopicPartition, &'static str), Commit>,
+    last_commits: BTreeMap<(TopicPartition, &'static str), GroupCommit>,
     /// Started on first use.
     transactional: Option<Producer>,
 }

@@ -141,15 +141,15 @@ pub struct Trip {
 }
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct StoryPlan {
     pub setup: Setup,
     pub trips: Vec<Trip>,
     /// Whether the story ends as soon as Kafka is lost. Otherwise Kafka returns each time.
     pub is_loss_final: bool,
 }
 
-impl Plan {
-    pub fn of_seed(seed: u64) -> Plan {
+impl StoryPlan {
+    pub fn of_seed(seed: u64) -> StoryPlan {
         let dice = Dice(Entropy::seeded(!seed));
         let setup = Setup {
             // Three nodes cost several times as much.
@@ -161,12 +161,12 @@ impl Plan {
             starts_above_zero: false,
         };
         let trips = (0..=u64::from(dice.one_in(5))).map(|_| dice.trip(setup)).collect();
-        Plan { setup, trips, is_loss_final: dice.one_in(2) }
+        StoryPlan { setup, trips, is_loss_final: dice.one_in(2) }
     }
 
     /// The same plan, in which every disaster is a [`Loss`].
-    pub fn with_losses(seed: u64) -> Plan {
-        let mut plan = Plan::of_seed(seed);
+    pub fn with_losses(seed: u64) -> StoryPlan {
+        let mut plan = StoryPlan::of_seed(seed);
         let dice = Dice(Entropy::seeded(seed.rotate_left(32)));
         plan.setup.starts_above_zero = dice.one_in(2);
         for trip in &mut plan.trips {

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::applications::{COMPACTED, IDLE, OUTPUT};
 use super::losses::NOTICE_TIME;
-use super::plan::{Disaster, Extent, Incident, Loss, Outage, Plan, PowerCut, Setup, Trigger};
+use super::plan::{Disaster, Extent, Incident, Loss, Outage, PowerCut, Setup, StoryPlan, Trigger};
 use super::story::{self, Story, create_internal_topics};
 use super::{at_each_step, complete, run_plan};
 use crate::harness::clients::transactional_producer::Output;
@@ -38,7 +38,7 @@ const VARIED: Setup = Setup {
 };
 
 fn run(seed: u64) -> Trace {
-    run_plan(seed, &Plan::with_losses(seed))
+    run_plan(seed, &StoryPlan::with_losses(seed))
 }
 
 fn without_failover(extent: Extent) -> Loss {

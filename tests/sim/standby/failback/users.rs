@@ -16,7 +16,7 @@ use super::applications::{ACTIVE, LAGGING};
 use super::complete;
 use super::incidents::STOP_APPLICATIONS;
 use super::losses::NOTICE_TIME;
-use super::plan::{Incident, Plan, Setup, Trigger};
+use super::plan::{Incident, Setup, StoryPlan, Trigger};
 use super::preparation::{run_with_change, until_shown};
 use super::story::{self, LAST_RESPONSES, Story};
 use crate::harness::faults::holds::Message;
@@ -383,7 +383,7 @@ async fn interrupt_a_run(story: &mut Story) -> Option<Value> {
 }
 
 fn run(seed: u64) {
-    let setup = Setup { has_share_group: false, ..Plan::of_seed(seed).setup };
+    let setup = Setup { has_share_group: false, ..StoryPlan::of_seed(seed).setup };
     story::run(seed, setup, async |story| {
         Box::pin(fail_over_in_vain(story)).await;
         match seed % 5 {

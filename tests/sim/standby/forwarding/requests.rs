@@ -7,7 +7,7 @@ mod samples;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use actors::api::standby::effects::{Effect, effect};
+use actors::api::standby::effects::{RequestEffect, effect};
 use client::admin::Admin;
 use client::admin::quotas::{Entity, Quotas};
 use protocol::api::{ApiKey, Request};
@@ -173,7 +173,7 @@ async fn create_mirror(pair: &Pair) {
     assert_eq!(source, standby);
 }
 
-fn apis_with(wanted: Effect) -> impl Iterator<Item = ApiKey> {
+fn apis_with(wanted: RequestEffect) -> impl Iterator<Item = ApiKey> {
     ApiKey::ALL.iter().copied().filter(move |api| effect(*api) == wanted)
 }
 
@@ -228,7 +228,7 @@ fn change_of_copy(api: ApiKey) -> Request {
 #[ignore = "slow: seconds of processor time"]
 fn every_forwarded_api_changes_both_clusters_alike() {
     run(async |pair| {
-        for api in apis_with(Effect::Forwarded) {
+        for api in apis_with(RequestEffect::Forwarded) {
             let before = contents(&pair.source).await;
             Box::pin(change_through(&pair.standby, api)).await;
             let [source, standby] = settled(pair).await;
@@ -242,7 +242,7 @@ fn every_forwarded_api_changes_both_clusters_alike() {
 fn every_refused_api_changes_neither_cluster_until_a_failover() {
     run(async |pair| {
         let before = settled(pair).await;
-        let mut requests: Vec<_> = apis_with(Effect::Refused).map(change_of_copy).collect();
+        let mut requests: Vec<_> = apis_with(RequestEffect::Refused).map(change_of_copy).collect();
         // The copy has this value, but the source might not.
         requests.push(samples::setting("retention.ms", "-1"));
         for request in &requests {

@@ -28,7 +28,7 @@ const WAIT_MS: u16 = 1_000;
 /// the return to the session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) struct Reader {
+pub(super) struct AheadReader {
     pub(super) client: Client,
     pub(super) link: Arc<Reconnecting>,
     pub(super) client_id: String,
@@ -38,7 +38,7 @@ pub(super) struct Reader {
     pub(super) timeout: Duration,
 }
 
-impl Reader {
+impl AheadReader {
     /// Delivers the `forwarded` batches as the source has stored them after `last_copied`. Returns
     /// as soon as the source responds with anything else.
     pub(super) async fn run(
@@ -114,7 +114,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for AheadReader {
     fn drop(&mut self) {
         self.link.disconnect();
     }

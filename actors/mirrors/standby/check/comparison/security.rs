@@ -160,7 +160,7 @@ impl Comparer<'_> {
             return Ok(Differences::NoDestinationAuthorizer);
         };
         let all = AclRules::parse(&["*".to_owned()])?;
-        let acls::Selection { selected, invalid, .. } = acls::select(described, &all)?;
+        let acls::AclSelection { selected, invalid, .. } = acls::select(described, &all)?;
         let topics = self.image.protected_topics(self.context.mirror());
         let topics: BTreeSet<_> = topics.map(|topic| topic.name.as_str()).collect();
         let mut missing: Vec<_> =

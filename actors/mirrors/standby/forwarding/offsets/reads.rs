@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinator::standby::offset_call::{
-    LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Position, Positions,
+    GroupPosition, LocalPositions, OffsetFailure, OffsetReport, OffsetResult, Positions,
 };
 use mirror::standby::watermarks::Watermark;
 use net::Connection;
@@ -124,7 +124,7 @@ impl SourceGroup<'_> {
                     compared.overriding.insert(*id, copy.position.clone());
                 } else {
                     let metadata = result.metadata.unwrap_or_default();
-                    compared.at_source.insert(*id, Position { offset, metadata });
+                    compared.at_source.insert(*id, GroupPosition { offset, metadata });
                 }
             }
         }

@@ -57,7 +57,7 @@ fn project_keeps_no_name_port_volume_or_image_of_the_team() {
     assert_eq!(model.services["db"]["container_name"], "own-db");
     let names = &model.services["db"]["networks"]["default"]["aliases"];
     assert_eq!(*names, json!(["db", "rows", "team-db"]));
-    let kafka = Endpoint { names: vec!["kafka".to_owned()], ports: vec![29092] };
+    let kafka = ServiceEndpoint { names: vec!["kafka".to_owned()], ports: vec![29092] };
     assert_eq!(model.brokers, Some(kafka));
     assert_eq!(model.conditions, [("db".to_owned(), "service_healthy".to_owned())]);
     assert!(model.copies.is_empty() && model.warnings.len() == 1);
@@ -69,7 +69,7 @@ fn brokers_with_the_same_port_become_one_endpoint() {
     let panda = json!({"image": "redpandadata/redpanda", "command": command});
     let model = isolated(|file| file["services"]["panda"] = panda).unwrap();
     let names = ["kafka", "panda"].map(str::to_owned).into();
-    assert_eq!(model.brokers, Some(Endpoint { names, ports: vec![29092] }));
+    assert_eq!(model.brokers, Some(ServiceEndpoint { names, ports: vec![29092] }));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use super::Checkpoint;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::{Error, Result};
 use crate::backfill::options::Options;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackFailure;
 use crate::requests::checkpoints::{self, PARTITIONS_MAX};
 use crate::requests::staging::is_fenced;
@@ -41,7 +41,7 @@ const TAKEOVER_ATTEMPTS: usize = 100;
 type Update = (TopicPartition, BackfillUpdate);
 
 /// The checkpoints of one mirror.
-pub struct Store<'a> {
+pub struct CheckpointStore<'a> {
     admin: &'a MirrorAdmin,
     mirror: String,
     /// Whether this is a restore. The controller refuses a restore's updates after a failover.
@@ -49,24 +49,24 @@ pub struct Store<'a> {
     saves: Batcher<Update, StoredBackfill>,
 }
 
-impl<'a> Store<'a> {
-    pub fn new(admin: &'a MirrorAdmin, options: &Options) -> Store<'a> {
+impl<'a> CheckpointStore<'a> {
+    pub fn new(admin: &'a MirrorAdmin, options: &Options) -> CheckpointStore<'a> {
         let mirror = options.mirror.clone();
         let are_frozen = options.are_frozen;
-        Store { admin, mirror, are_frozen, saves: Batcher::new(PARTITIONS_MAX) }
+        CheckpointStore { admin, mirror, are_frozen, saves: Batcher::new(PARTITIONS_MAX) }
     }
 
     /// Reads what earlier runs have stored.
-    pub async fn load(&self, partitions: &mut [Partition]) -> Result<()> {
+    pub async fn load(&self, partitions: &mut [PartitionPair]) -> Result<()> {
         // An update with version 0 is never stored, so it only reads.
-        let read = |partition: &Partition| (partition.id.clone(), BackfillUpdate::default());
+        let read = |partition: &PartitionPair| (partition.id.clone(), BackfillUpdate::default());
         let reads: Vec<_> = partitions.iter().map(read).collect();
         let stored = checkpoints::update_backfill(self.admin, &self.mirror, &reads).await?;
         partitions.iter_mut().try_for_each(|partition| adopt(stored.get(&partition.id), partition))
     }
 
     /// Fences earlier runs, and gives their last requests time to arrive.
-    pub async fn take_over(&self, partitions: &mut [Partition], run_id: i64) -> Result<()> {
+    pub async fn take_over(&self, partitions: &mut [PartitionPair], run_id: i64) -> Result<()> {
         for _ in 0..TAKEOVER_ATTEMPTS {
             let mut of_other_runs: Vec<_> = partitions
                 .iter_mut()
@@ -89,7 +89,7 @@ impl<'a> Store<'a> {
     }
 
     /// Stores the checkpoints and phases. Fails if this run has been fenced.
-    pub async fn save(&self, partitions: &mut [Partition]) -> Result<()> {
+    pub async fn save(&self, partitions: &mut [PartitionPair]) -> Result<()> {
         let updates: Vec<_> = partitions.iter().map(next_update).collect();
         let stored = self.update(&updates).await?;
         for (partition, (id, sent)) in partitions.iter_mut().zip(&updates) {
@@ -98,8 +98,9 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Like [`Store::save`]. Concurrent calls share a request, and so a write to the metadata log.
-    pub async fn save_one(&self, partition: &mut Partition) -> Result<()> {
+    /// Like [`CheckpointStore::save`]. Concurrent calls share a request, and so a write to the
+    /// metadata log.
+    pub async fn save_one(&self, partition: &mut PartitionPair) -> Result<()> {
         let (id, sent) = next_update(partition);
         let send = |updates| self.send_batch(updates);
         match Box::pin(self.saves.call((id, sent.clone()), send)).await? {
@@ -110,7 +111,7 @@ impl<'a> Store<'a> {
     }
 
     /// Stores the checkpoint again if the partition's write lease has expired.
-    pub async fn renew_write_lease(&self, partition: &mut Partition) -> Result<()> {
+    pub async fn renew_write_lease(&self, partition: &mut PartitionPair) -> Result<()> {
         if partition.saved_at.elapsed() < WRITE_LEASE {
             return Ok(());
         }
@@ -137,7 +138,7 @@ impl<'a> Store<'a> {
 
 /// Waits until the source's logs stop growing where an earlier run was writing. Partitions share
 /// connections, so a filler of that run may be queued behind many batches.
-async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
+async fn wait_for_last_writes(partitions: &[PartitionPair]) -> Result<()> {
     let writing = partitions.iter().filter(|partition| partition.checkpoint.may_be_writing());
     let writing: Vec<_> = writing.filter(|partition| partition.existed_at_source()).collect();
     if writing.is_empty() {
@@ -156,7 +157,7 @@ async fn wait_for_last_writes(partitions: &[Partition]) -> Result<()> {
 }
 
 /// The update that stores the partition's checkpoint and phase under the next version.
-fn next_update(partition: &Partition) -> Update {
+fn next_update(partition: &PartitionPair) -> Update {
     let checkpoint = &partition.checkpoint;
     let update = BackfillUpdate {
         partition_index: partition.index(),
@@ -177,7 +178,7 @@ fn next_update(partition: &Partition) -> Update {
 fn confirm(
     sent: &BackfillUpdate,
     stored: &StoredBackfill,
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
 ) -> Result<()> {
     if stored.version != sent.version
         || stored.phase != sent.phase
@@ -192,7 +193,7 @@ fn confirm(
 }
 
 /// Replaces the partition's checkpoint and phase with the stored ones, if there are any.
-fn adopt(stored: Option<&StoredBackfill>, partition: &mut Partition) -> Result<()> {
+fn adopt(stored: Option<&StoredBackfill>, partition: &mut PartitionPair) -> Result<()> {
     let Some(stored) = stored else { return Ok(()) };
     partition.version = stored.version;
     // The failback of an unused standby stores only a phase.

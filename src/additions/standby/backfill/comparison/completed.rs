@@ -8,19 +8,19 @@ use protocol::ids::ProducerEpoch;
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::options::Cluster;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::options::BackfillCluster;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// What a completed transaction has written to one partition.
 pub struct CompletedPart {
     pub epoch: ProducerEpoch,
     pub offsets: Vec<StandbyOffset>,
-    pub at_source: Outcome,
+    pub at_source: CompletedOutcome,
 }
 
 /// What the source's log says about those records.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CompletedOutcome {
     /// Its consumers get at least one of them.
     Committed,
     Aborted,
@@ -32,7 +32,7 @@ pub enum Outcome {
 
 /// The parts by producer id. The partition must have its disagreements.
 pub async fn find(
-    partition: &Partition,
+    partition: &PartitionPair,
     source_stable_end: SourceOffset,
 ) -> Result<BTreeMap<i64, CompletedPart>> {
     let mut parts = BTreeMap::new();
@@ -44,13 +44,13 @@ pub async fn find(
         let part = parts.entry(batch.header.producer_id.0).or_insert(CompletedPart {
             epoch: batch.header.producer_epoch,
             offsets: Vec::new(),
-            at_source: Outcome::Unknown,
+            at_source: CompletedOutcome::Unknown,
         });
         for record in batch.records()? {
             let offset = StandbyOffset::from(record?.offset);
             part.offsets.push(offset);
             if offset.same_at_source() >= source_stable_end {
-                part.at_source = Outcome::Unstable;
+                part.at_source = CompletedOutcome::Unstable;
             }
         }
     }
@@ -66,14 +66,14 @@ pub async fn find(
             && batch.records()?.next().is_some()
             && let Some(part) = parts.get_mut(&batch.header.producer_id.0)
         {
-            part.at_source = Outcome::Committed;
+            part.at_source = CompletedOutcome::Committed;
         }
     }
     for disagreement in &partition.disagreements {
-        if disagreement.committed_on == Cluster::Standby
+        if disagreement.committed_on == BackfillCluster::Standby
             && let Some(part) = parts.get_mut(&disagreement.producer_id)
         {
-            part.at_source = Outcome::Aborted;
+            part.at_source = CompletedOutcome::Aborted;
         }
     }
     Ok(parts)

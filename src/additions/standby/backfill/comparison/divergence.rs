@@ -3,17 +3,17 @@
 //! decide.
 
 use client::topic::Isolation;
-use mirror::overlap::{self, Conclusion, Overlap, Probe, Sample, Search};
+use mirror::overlap::{self, Conclusion, Overlap, OverlapSearch, Probe, ProbeSample};
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// The first batch decides, unless compaction has removed its records from one of the logs.
 const FETCH_BYTES: i32 = 64 << 10;
 
 /// The offset up to which the source, which ends at `source_end`, still has what was mirrored.
-pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<StandbyOffset> {
+pub async fn find(partition: &PartitionPair, source_end: SourceOffset) -> Result<StandbyOffset> {
     let end = partition.mirrored_end.min(source_end.same_on_standby());
     let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > StandbyOffset::ZERO) else {
         return Ok(end);
@@ -25,7 +25,7 @@ pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<Sta
     );
     let start = our_start?.max(their_start?.same_on_standby());
     let end = end?;
-    let mut search = Search::new(start.into()..end.into());
+    let mut search = OverlapSearch::new(start.into()..end.into());
     while let Some(probe) = search.probe() {
         search.record(Some(Box::pin(compare(partition, probe)).await?));
     }
@@ -37,7 +37,7 @@ pub async fn find(partition: &Partition, source_end: SourceOffset) -> Result<Sta
 
 /// Lowers `end` to the end of the newest leader epoch, from `epoch` down, that both logs have.
 async fn end_of_common_epochs(
-    partition: &Partition,
+    partition: &PartitionPair,
     mut epoch: i32,
     mut end: StandbyOffset,
 ) -> Result<StandbyOffset> {
@@ -68,11 +68,11 @@ async fn end_of_common_epochs(
 }
 
 /// Compares the first batches from the probe's offset on that have an offset in common.
-async fn compare(partition: &Partition, probe: Probe) -> Result<Sample> {
+async fn compare(partition: &PartitionPair, probe: Probe) -> Result<ProbeSample> {
     let end = probe.offsets.end;
     let reader = partition.standby.reader(probe.from.into()..end.into(), Isolation::Uncommitted);
     let mut reader = reader.with_fetch_bytes(FETCH_BYTES);
-    let mut sample = Sample { overlap: Overlap::Nothing, first_batch: None };
+    let mut sample = ProbeSample { overlap: Overlap::Nothing, first_batch: None };
     let mut next = probe.from;
     while let Some(ours) = reader.next().await? {
         let offsets = ours.header.base_offset..ours.header.next_offset();

@@ -11,26 +11,26 @@ use protocol::batch::{BatchHeader, RecordBatch};
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{LogOffset, SourceOffset};
-use crate::backfill::options::Cluster;
-use crate::backfill::topics::log::Log;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::options::BackfillCluster;
+use crate::backfill::topics::log::BackfillLog;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// A transaction that only one cluster has committed in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Disagreement {
     pub producer_id: i64,
     pub first_offset: i64,
-    pub committed_on: Cluster,
+    pub committed_on: BackfillCluster,
 }
 
 /// `at_source` has the source's markers from the divergence on. The `hanging` transactions count
 /// as aborted, while other open ones have no outcome yet.
 pub async fn compare(
-    partition: &Partition,
+    partition: &PartitionPair,
     at_source: &LostRecords,
     hanging: &[OpenTransaction],
 ) -> Result<Vec<Disagreement>> {
-    let Partition { id, standby, source, spanning, checkpoint, .. } = partition;
+    let PartitionPair { id, standby, source, spanning, checkpoint, .. } = partition;
     if SourceOffset::new(at_source.range.start) > checkpoint.start.same_at_source() {
         // The source has deleted the markers that would show how its transactions ended.
         return Ok(Vec::new());
@@ -51,7 +51,9 @@ pub async fn compare(
     let ours = first_offsets(standby, spanning.offsets(), only_ours).await?;
     let theirs = first_offsets(source, before_divergence, only_theirs).await?;
     let mut found = Vec::new();
-    for (committed_on, transactions) in [(Cluster::Standby, ours), (Cluster::Source, theirs)] {
+    for (committed_on, transactions) in
+        [(BackfillCluster::Standby, ours), (BackfillCluster::Source, theirs)]
+    {
         for (producer_id, first_offset) in transactions {
             found.push(Disagreement { producer_id, first_offset, committed_on });
         }
@@ -61,7 +63,7 @@ pub async fn compare(
 
 /// For each producer id, the first of its transactional batches at `offsets` that is wanted.
 async fn first_offsets<const ON_STANDBY: bool>(
-    log: &Log<ON_STANDBY>,
+    log: &BackfillLog<ON_STANDBY>,
     offsets: Range<LogOffset<ON_STANDBY>>,
     is_wanted: impl Fn(&BatchHeader) -> bool,
 ) -> Result<BTreeMap<i64, i64>> {

@@ -9,14 +9,17 @@ use crate::backfill::checkpoint::rewind::Fingerprint;
 use crate::backfill::checkpoint::{Fillers, Shift};
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::padding::{self, Content};
+use crate::backfill::padding::{self, SourceContent};
 use crate::backfill::records::steps;
-use crate::backfill::topics::partition::{Partition, RestorationObstacle};
+use crate::backfill::topics::partition::{PartitionPair, RestorationObstacle};
 use crate::backfill::{Blocker, Permission};
 
 /// Whether the padding must be planned again: it is unfinished, or the standby's log now begins
 /// later.
-pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -> Result<bool> {
+pub async fn must_begin_again(
+    partition: &PartitionPair,
+    source_end: SourceOffset,
+) -> Result<bool> {
     let checkpoint = &partition.checkpoint;
     Ok(checkpoint.pending_padding.is_some()
         || (checkpoint.has_sent_only_padding()
@@ -27,7 +30,7 @@ pub async fn must_begin_again(partition: &Partition, source_end: SourceOffset) -
 /// Gives the partition a checkpoint that restores its whole log, and returns true. Returns false
 /// instead if the source's log, as it was `seen`, can be compared with the standby's. Even a topic
 /// that has kept its id may have lost all records, together with the brokers' disks.
-pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool> {
+pub async fn begin(partition: &mut PartitionPair, seen: Fingerprint) -> Result<bool> {
     let topic = &partition.topic;
     if !topic.is_lost
         && seen.end > SourceOffset::ZERO
@@ -36,14 +39,15 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
         return Ok(false);
     }
     let content = Box::pin(padding::content_below(partition, seen.end)).await?;
-    let has_records = matches!(content, Content::Records | Content::Mixed);
+    let has_records = matches!(content, SourceContent::Records | SourceContent::Mixed);
     let log_start = partition.standby.start().await?;
     let needs_padding = !has_records
         && seen.end < log_start.same_at_source()
         && topic.accepts_padding()
         && topic.fillers != Fillers::Never(Shift::Requested);
     let pads = needs_padding && topic.source.may_delete_records().await?;
-    let is_comparable = content == Content::Records || (seen.end == SourceOffset::ZERO && !pads);
+    let is_comparable =
+        content == SourceContent::Records || (seen.end == SourceOffset::ZERO && !pads);
     if !topic.is_lost && is_comparable {
         return Ok(false);
     }
@@ -61,7 +65,7 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
     if pads {
         checkpoint.pending_padding = Some(log_start.same_at_source());
         partition.totals.padding = log_start.same_at_source() - seen.end;
-    } else if content == Content::Padding {
+    } else if content == SourceContent::Padding {
         // Delete the padding that an earlier run has left, and write none.
         checkpoint.pending_padding = Some(seen.end);
     }
@@ -75,7 +79,7 @@ pub async fn begin(partition: &mut Partition, seen: Fingerprint) -> Result<bool>
 /// Applications have written newer records to the source. Returns why that prevents restoring the
 /// lost records, if there are any to restore.
 pub async fn obstacle_of_newer_records(
-    partition: &Partition,
+    partition: &PartitionPair,
 ) -> Result<Option<RestorationObstacle>> {
     let topic = &partition.topic;
     let lacks_history = (topic.is_lost || partition.is_frozen)
@@ -92,7 +96,7 @@ pub async fn obstacle_of_newer_records(
 }
 
 /// The refusals for the obstacles that the comparison has found.
-pub fn blockers(partitions: &[Partition], is_forced: bool) -> Vec<Blocker> {
+pub fn blockers(partitions: &[PartitionPair], is_forced: bool) -> Vec<Blocker> {
     let obstacles: BTreeSet<_> =
         partitions.iter().filter_map(|partition| partition.obstacle).collect();
     let blockers = obstacles.into_iter().filter_map(|obstacle| {

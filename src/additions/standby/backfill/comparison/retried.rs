@@ -18,7 +18,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::retries;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::content_hash;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::topics::topic_pair::TopicPair;
 
 /// The most ranges of retried records that fit into a checkpoint.
@@ -120,8 +120,12 @@ impl RetrySearch {
 }
 
 /// Continues the partition's search up to `end`. No record may be announced before it is examined.
-pub async fn search(partition: &mut Partition, end: StandbyOffset, slot: &ReadSlot) -> Result<()> {
-    let Partition { standby, retries, checkpoint, .. } = partition;
+pub async fn search(
+    partition: &mut PartitionPair,
+    end: StandbyOffset,
+    slot: &ReadSlot,
+) -> Result<()> {
+    let PartitionPair { standby, retries, checkpoint, .. } = partition;
     if retries.originals.is_empty() || end <= retries.next {
         return Ok(());
     }

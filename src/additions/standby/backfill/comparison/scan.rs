@@ -10,7 +10,7 @@ use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::tail::Tail;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{losses, padding};
 
 /// What the source's log holds beyond a checkpoint.
@@ -24,7 +24,7 @@ pub struct SourceScan {
 }
 
 /// Advances the checkpoint to the source's end. Fails if another writer has added records there.
-pub async fn reconcile(partition: &mut Partition) -> Result<()> {
+pub async fn reconcile(partition: &mut PartitionPair) -> Result<()> {
     let end = partition.source.end_after_writes().await?;
     let scan = Box::pin(scan_source(partition, end, &[])).await?;
     if scan.foreign_records > 0 {
@@ -39,7 +39,7 @@ pub async fn reconcile(partition: &mut Partition) -> Result<()> {
 /// Reads the source's log from the checkpoint to `end`. The `hanging` transactions count as
 /// aborted.
 pub async fn scan_source(
-    partition: &Partition,
+    partition: &PartitionPair,
     end: SourceOffset,
     hanging: &[OpenTransaction],
 ) -> Result<SourceScan> {
@@ -48,7 +48,7 @@ pub async fn scan_source(
 }
 
 /// Opens the source's log from the checkpoint to `end`.
-pub async fn source_tail(partition: &Partition, end: SourceOffset) -> Result<Tail<'_>> {
+pub async fn source_tail(partition: &PartitionPair, end: SourceOffset) -> Result<Tail<'_>> {
     if end < partition.checkpoint.source_end || !losses::has_verified_epoch(partition).await? {
         return Err(Error::SourceLostRecords);
     }
@@ -59,7 +59,7 @@ pub async fn source_tail(partition: &Partition, end: SourceOffset) -> Result<Tai
 
 /// Reads a tail from [`source_tail`], and writes the records of other writers to `sink`.
 pub async fn scan_tail(
-    partition: &Partition,
+    partition: &PartitionPair,
     tail: Tail<'_>,
     hanging: &[OpenTransaction],
     sink: &mut dyn Sink,
@@ -99,7 +99,7 @@ pub async fn scan_tail(
 /// Sequences are missing at the source if it has cleaned their records up, which leaves their
 /// offsets unused. But they are also missing if it has refused a batch, forgotten the producer at
 /// that moment, and so accepted the next batch. Such records must not count as backfilled.
-async fn check_skipped_sequences(partition: &Partition, advanced: &Checkpoint) -> Result<()> {
+async fn check_skipped_sequences(partition: &PartitionPair, advanced: &Checkpoint) -> Result<()> {
     let first = partition.checkpoint.source_end;
     let retained = partition.source.start().await?.max(first)..advanced.after_last;
     let mut reader = partition.source.reader(retained, Isolation::Uncommitted);

@@ -14,7 +14,7 @@ use protocol::batch::BatchHeader;
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// How the standby has ended the transactions that were open where the logs diverge.
 #[derive(Default)]
@@ -39,7 +39,7 @@ enum Outcomes {
 impl SpanningTransactions {
     /// Reads their markers. A failover ends every transaction, so later records are not read.
     pub async fn find(
-        partition: &Partition,
+        partition: &PartitionPair,
         forwards_transactions: bool,
     ) -> Result<SpanningTransactions> {
         let divergence = partition.checkpoint.start;
@@ -97,7 +97,7 @@ impl SpanningTransactions {
 /// source's last stable offset. Only a dry run can have records beyond it, and counts them as
 /// stranded.
 pub async fn find(
-    partition: &Partition,
+    partition: &PartitionPair,
     from: StandbyOffset,
     source_stable_end: SourceOffset,
 ) -> Result<BTreeSet<StandbyOffset>> {
@@ -125,10 +125,10 @@ pub async fn find(
 }
 
 async fn committed_on_standby(
-    partition: &Partition,
+    partition: &PartitionPair,
     from: StandbyOffset,
 ) -> Result<BTreeSet<StandbyOffset>> {
-    let Partition { topic, spanning, .. } = partition;
+    let PartitionPair { topic, spanning, .. } = partition;
     let mut offsets = spanning.offsets();
     offsets.start = offsets.start.max(from);
     let mut reader = partition.standby.reader(offsets.clone(), Isolation::Committed);

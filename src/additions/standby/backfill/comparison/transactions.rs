@@ -13,11 +13,11 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Event;
+use crate::backfill::event::BackfillEvent;
 use crate::backfill::offsets::{SourceOffset, SourceOffsets};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{Blocker, OFFSETS_TOPIC, Permission};
 use crate::codes::FailbackFailure;
 
@@ -57,12 +57,15 @@ impl SourceEnds {
 }
 
 /// How long a run waits for the source's transactions.
-pub fn timeout(context: &Context<'_>) -> Duration {
+pub fn timeout(context: &BackfillContext<'_>) -> Duration {
     context.options.timeout.clamp(TRANSACTION_TIMEOUT, TRANSACTION_TIMEOUT_MAX)
 }
 
 /// Reads the ends, and counts no transaction as hanging.
-pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Result<SourceEnds> {
+pub async fn source_ends(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+) -> Result<SourceEnds> {
     // A run adds the missing partitions before it stores its checkpoints.
     let existing = partitions.iter().filter(|partition| {
         partition.existed_at_source() || partition.topic.source.has_leader(partition.index())
@@ -80,8 +83,8 @@ pub async fn source_ends(context: &Context<'_>, partitions: &[Partition]) -> Res
 
 /// Finds the hanging transactions for a dry run, and warns of them. It waits for none.
 pub async fn preview_transactions(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<SourceEnds> {
     let (ends, is_incomplete) = Box::pin(find_hanging(context, partitions)).await?;
     let mut warnings = context.warnings.borrow_mut();
@@ -93,8 +96,8 @@ pub async fn preview_transactions(
 /// Waits until only hanging transactions are open, or the time is up. Fails unless the
 /// operator has `confirmed` the abort of those.
 pub async fn wait_for_transactions(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     confirmed: &[OpenTransaction],
 ) -> Result<SourceEnds> {
     let began = Instant::now();
@@ -107,7 +110,9 @@ pub async fn wait_for_transactions(
         }
         let open = ends.open_transaction().filter(|_| !wait.is_over());
         if let Some(partition) = open.as_ref().filter(|_| began.elapsed() >= next_notice) {
-            context.events.send(Event::WaitingForTransaction { partition, waited: next_notice });
+            context
+                .events
+                .send(BackfillEvent::WaitingForTransaction { partition, waited: next_notice });
             next_notice += NOTICE_PERIOD;
         }
         if open.is_none() || !wait.pause().await {
@@ -117,7 +122,10 @@ pub async fn wait_for_transactions(
 }
 
 /// Aborts those of the `confirmed` transactions that still hang.
-pub async fn abort_hanging(context: &Context<'_>, confirmed: &[OpenTransaction]) -> Result<()> {
+pub async fn abort_hanging(
+    context: &BackfillContext<'_>,
+    confirmed: &[OpenTransaction],
+) -> Result<()> {
     let round = || async {
         let hanging = Box::pin(context.source.hanging_transactions(confirmed)).await;
         let hanging = hanging.map_err(Error::at_source)?.found;
@@ -129,7 +137,7 @@ pub async fn abort_hanging(context: &Context<'_>, confirmed: &[OpenTransaction])
     Wait::new(timeout(context), PAUSE).try_until(round, Vec::is_empty).await.map(drop)
 }
 
-async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()> {
+async fn abort(context: &BackfillContext<'_>, transaction: OpenTransaction) -> Result<()> {
     match context.source.abort_transaction(&transaction).await {
         Err(error) if !error.is_retriable() => {
             return Err(Error::at_source(error).in_partition(&transaction.partition));
@@ -146,8 +154,8 @@ async fn abort(context: &Context<'_>, transaction: OpenTransaction) -> Result<()
 
 /// Also returns whether the search is incomplete, because the login may not see all transactions.
 async fn find_hanging(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<(SourceEnds, bool)> {
     let (ends, mut open) = tokio::try_join!(
         Box::pin(source_ends(context, partitions)),
@@ -162,7 +170,7 @@ async fn find_hanging(
 
 /// The open transactions where the source keeps the offsets of the standby's groups, if the
 /// user may see them. A group whose commit hangs could neither be moved, nor resume.
-async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
+async fn open_commits(context: &BackfillContext<'_>) -> Result<Vec<OpenTransaction>> {
     let groups = context.standby.groups().await?;
     let search = async {
         let topics = context.source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
@@ -180,7 +188,7 @@ async fn open_commits(context: &Context<'_>) -> Result<Vec<OpenTransaction>> {
 }
 
 pub async fn missing_permission_to_abort(
-    partitions: &[Partition],
+    partitions: &[PartitionPair],
     hanging: &[OpenTransaction],
 ) -> Result<Option<Blocker>> {
     // The permission applies to the whole cluster, so any topic can test it.

@@ -19,22 +19,22 @@ use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::choice::OffsetPair;
-use crate::backfill::topics::log::Log;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::log::BackfillLog;
+use crate::backfill::topics::partition::PartitionPair;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// A group, and a partition that it reads.
-pub type Reader = (String, TopicPartition);
+pub type ReadingGroup = (String, TopicPartition);
 
 /// Those of the `readers` for which the source has stored a commit since `time_ms`. No API of
 /// Kafka reports the time of a commit, so this reads the end of its offsets topic. Returns `None`
 /// if the user may not read that topic, or if the source hides it.
 pub async fn committed_since(
     source: &Admin,
-    readers: &BTreeSet<Reader>,
+    readers: &BTreeSet<ReadingGroup>,
     time_ms: i64,
-) -> Result<Option<BTreeSet<Reader>>> {
+) -> Result<Option<BTreeSet<ReadingGroup>>> {
     match Box::pin(read_commits(source, readers, time_ms)).await {
         Err(Error::Client(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
             Ok(None)
@@ -45,16 +45,17 @@ pub async fn committed_since(
 
 async fn read_commits(
     source: &Admin,
-    readers: &BTreeSet<Reader>,
+    readers: &BTreeSet<ReadingGroup>,
     time_ms: i64,
-) -> Result<Option<BTreeSet<Reader>>> {
+) -> Result<Option<BTreeSet<ReadingGroup>>> {
     let topics = source.topics(&[OFFSETS_TOPIC.to_owned()]).await?;
     let count = i32::try_from(topics.first().map_or(0, |topic| topic.partitions.len()))?;
     if count == 0 {
         return Ok(None);
     }
-    let log_of =
-        |(group, _): &Reader| TopicPartition::new(OFFSETS_TOPIC, coordinator_of(group, count).0);
+    let log_of = |(group, _): &ReadingGroup| {
+        TopicPartition::new(OFFSETS_TOPIC, coordinator_of(group, count).0)
+    };
     let logs: Vec<_> = readers.iter().map(log_of).collect::<BTreeSet<_>>().into_iter().collect();
     let starts = Box::pin(source.offsets(&logs, OffsetSpec::Timestamp(time_ms))).await?;
     if starts.len() < logs.len() {
@@ -85,14 +86,14 @@ async fn read_commits(
 /// A transaction's offsets count only once it has committed. The standby may have forwarded them
 /// just before the failover, and they can arrive after it, in a transaction that never commits.
 struct CommitSearch<'a> {
-    wanted: BTreeSet<&'a Reader>,
+    wanted: BTreeSet<&'a ReadingGroup>,
     /// The wanted readers that have offsets in each producer's open transaction.
-    pending: BTreeMap<ProducerId, BTreeSet<Reader>>,
-    found: BTreeSet<Reader>,
+    pending: BTreeMap<ProducerId, BTreeSet<ReadingGroup>>,
+    found: BTreeSet<ReadingGroup>,
 }
 
 impl<'a> CommitSearch<'a> {
-    fn new(wanted: impl Iterator<Item = &'a Reader>) -> Self {
+    fn new(wanted: impl Iterator<Item = &'a ReadingGroup>) -> Self {
         Self { wanted: wanted.collect(), pending: BTreeMap::new(), found: BTreeSet::new() }
     }
 
@@ -127,7 +128,7 @@ impl<'a> CommitSearch<'a> {
 
 /// The key of a commit has the record type 0 or 1, the group, the topic and the partition. Strings
 /// begin with their length in two bytes.
-pub fn parse_commit_key(key: &[u8]) -> Option<Reader> {
+pub fn parse_commit_key(key: &[u8]) -> Option<ReadingGroup> {
     fn string(bytes: &[u8]) -> Option<(&str, &[u8])> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
@@ -141,8 +142,8 @@ pub fn parse_commit_key(key: &[u8]) -> Option<Reader> {
 }
 
 /// Counts what each choice costs a group in one partition.
-pub async fn describe(partition: &Partition, pair: &OffsetPair<'_>) -> Result<OffsetConflict> {
-    let Partition { id, standby, source, checkpoint, .. } = partition;
+pub async fn describe(partition: &PartitionPair, pair: &OffsetPair<'_>) -> Result<OffsetConflict> {
+    let PartitionPair { id, standby, source, checkpoint, .. } = partition;
     let &OffsetPair { group, on_standby, at_source, divergence, .. } = pair;
     let own_end = checkpoint.exported_end.max(divergence.same_at_source());
     // The next two counts both begin at the first record that was written to the standby: one in
@@ -170,7 +171,7 @@ pub async fn describe(partition: &Partition, pair: &OffsetPair<'_>) -> Result<Of
 
 /// The number of committed records that a log still has at these offsets.
 async fn count<const ON_STANDBY: bool>(
-    log: &Log<ON_STANDBY>,
+    log: &BackfillLog<ON_STANDBY>,
     offsets: Range<LogOffset<ON_STANDBY>>,
 ) -> Result<u64> {
     if offsets.is_empty() {

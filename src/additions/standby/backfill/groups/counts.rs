@@ -18,7 +18,7 @@ use protocol::record::Record;
 
 use crate::backfill::error::Result;
 use crate::backfill::offsets::StandbyOffset;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// The number of bytes between two marks. It is also the fetch size for reading an interval again.
 const INTERVAL_BYTES: u16 = u16::MAX;
@@ -28,7 +28,7 @@ const MARKS_PER_SIZE: usize = 1_000;
 
 /// Where a group's committed offset lies among the backfilled records. If the standby removed
 /// records before they were counted, both counts are lower limits.
-pub struct Position {
+pub struct OffsetPosition {
     pub offset: StandbyOffset,
     /// How many of the counted records lie below the offset.
     pub records_before: i64,
@@ -55,7 +55,7 @@ impl Counts {
     /// last mark, or starts again if `from` lies below the first one.
     pub async fn extend(
         &mut self,
-        partition: &Partition,
+        partition: &PartitionPair,
         from: StandbyOffset,
         log_start: StandbyOffset,
     ) -> Result<()> {
@@ -88,12 +88,12 @@ impl Counts {
     /// It reads only the intervals that contain such an offset, or the next record after one.
     pub async fn locate(
         &self,
-        partition: &Partition,
+        partition: &PartitionPair,
         offsets: BTreeSet<StandbyOffset>,
         log_start: StandbyOffset,
-    ) -> Result<Vec<Position>> {
+    ) -> Result<Vec<OffsetPosition>> {
         let mut offsets = offsets.into_iter().peekable();
-        let mut positions: Vec<Position> = Vec::new();
+        let mut positions: Vec<OffsetPosition> = Vec::new();
         // The positions from this index on still lack their next record, which may be in a later
         // interval.
         let mut complete = 0;
@@ -108,7 +108,12 @@ impl Counts {
             };
             while let Some(offset) = offsets.next_if(|offset| *offset < high.offset) {
                 let records_before = low.records_before + i64::try_from(below(offset))?;
-                positions.push(Position { offset, records_before, next_record: None, unread: 0 });
+                positions.push(OffsetPosition {
+                    offset,
+                    records_before,
+                    next_record: None,
+                    unread: 0,
+                });
             }
             // The records after this interval need not be read, because the marks count them.
             let later = self.end().records_before - high.records_before;
@@ -123,7 +128,12 @@ impl Counts {
         // A group at or beyond the last mark has read every counted record.
         let records_before = self.end().records_before;
         for offset in offsets {
-            positions.push(Position { offset, records_before, next_record: None, unread: 0 });
+            positions.push(OffsetPosition {
+                offset,
+                records_before,
+                next_record: None,
+                unread: 0,
+            });
         }
         Ok(positions)
     }
@@ -134,7 +144,10 @@ impl Counts {
 }
 
 /// The backfilled records at these offsets.
-async fn read(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<Vec<Rc<Record>>> {
+async fn read(
+    partition: &PartitionPair,
+    offsets: Range<StandbyOffset>,
+) -> Result<Vec<Rc<Record>>> {
     let mut chunks = partition.chunks(offsets).with_fetch_bytes(INTERVAL_BYTES.into());
     let mut records = Vec::new();
     while let Some(chunk) = chunks.next().await? {

@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use protocol::error_code::ErrorCode;
 
 use super::search::{PendingOffsets, find_groups};
-use super::{Group, source_offset_in};
+use super::{BackfillGroup, source_offset_in};
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
-use crate::backfill::event::Event;
+use crate::backfill::event::BackfillEvent;
 use crate::backfill::rules::lowering::lowered;
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
 
 /// The groups that this run has found beyond the end of a log at the source.
@@ -31,7 +31,7 @@ pub struct GroupsBeyondEnd {
 
 /// The offsets of one group that have to be lowered.
 struct Lowering<'g> {
-    group: &'g Group,
+    group: &'g BackfillGroup,
     from: Commits,
     to: Commits,
 }
@@ -40,8 +40,8 @@ impl GroupsBeyondEnd {
     /// Moves such groups to the end of the source's log, before any record is appended to it.
     pub async fn lower(
         &mut self,
-        context: &Context<'_>,
-        partitions: &mut [Partition],
+        context: &BackfillContext<'_>,
+        partitions: &mut [PartitionPair],
     ) -> Result<()> {
         if !partitions.iter().any(has_offsets_to_lower) {
             return Ok(());
@@ -53,7 +53,7 @@ impl GroupsBeyondEnd {
             return Ok(());
         }
         // This is stored first, so that no run mistakes these commits for those of clients.
-        for Partition { id, checkpoint, .. } in &mut *partitions {
+        for PartitionPair { id, checkpoint, .. } in &mut *partitions {
             let moved = plans.iter().filter_map(|plan| {
                 Some((plan.group.id.as_str(), source_offset_in(&plan.to, id)?))
             });
@@ -79,13 +79,13 @@ impl GroupsBeyondEnd {
         }
         // An interrupted run has no report, and these offsets will look valid to the next run.
         if !newly_refused.is_empty() {
-            context.events.send(Event::OffsetsNotLowered(&newly_refused));
+            context.events.send(BackfillEvent::OffsetsNotLowered(&newly_refused));
         }
         Ok(())
     }
 
     /// Names the groups that were lowered, and those that not even MovingGroups could move.
-    pub fn warnings(&self, groups: &[Group]) -> Vec<FailbackNote> {
+    pub fn warnings(&self, groups: &[BackfillGroup]) -> Vec<FailbackNote> {
         let GroupsBeyondEnd { lowered, refused } = self;
         let is_moved =
             |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
@@ -105,9 +105,9 @@ impl GroupsBeyondEnd {
 
 /// Finds the groups that are beyond the end of a log.
 async fn plan_lowering<'g>(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    groups: &'g [Group],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    groups: &'g [BackfillGroup],
 ) -> Result<Vec<Lowering<'g>>> {
     let offsets =
         concurrently(groups.iter().map(|group| context.commits_at_source(group))).await?;
@@ -122,11 +122,11 @@ async fn plan_lowering<'g>(
         let commits = group.commits.keys().filter_map(|id| {
             let partition = partitions.get(id)?;
             let log = *starts.get(id)?..*ends.get(id)?;
-            let Partition { checkpoint, mirrored_end, .. } = partition;
+            let PartitionPair { checkpoint, mirrored_end, .. } = partition;
             let offset = source_offset_in(&from, id)?;
             let offset =
                 lowered(checkpoint, *mirrored_end, partition.fillers(), log, offset)?.get();
-            Some((id.clone(), Commit { offset, leader_epoch: -1 }))
+            Some((id.clone(), GroupCommit { offset, leader_epoch: -1 }))
         });
         let to: Commits = commits.collect();
         from.retain(|id, _| to.contains_key(id));
@@ -138,7 +138,9 @@ async fn plan_lowering<'g>(
 /// Whether groups may have offsets beyond the source's end that must be lowered. A frozen copy has
 /// the lost records themselves, so its restore makes those offsets right. If the whole log is
 /// written again, a lowered offset would not stay valid, because the padding is deleted.
-fn has_offsets_to_lower(Partition { topic, checkpoint, is_frozen, .. }: &Partition) -> bool {
+fn has_offsets_to_lower(
+    PartitionPair { topic, checkpoint, is_frozen, .. }: &PartitionPair,
+) -> bool {
     let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
     checkpoint.known_offsets.has_lost_offsets() && !is_frozen && !is_rewritten
 }

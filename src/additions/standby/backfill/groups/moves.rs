@@ -2,23 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::group::commits::{Commit, Commits, Committer};
+use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
 use super::lost_offsets::GroupsBeyondEnd;
 use super::pending::wait_for_pending_offsets;
 use super::translate::{ShiftedOffsets, translate};
-use super::{Group, Obstacle, source_offset_in};
+use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::rules::placement::{LogStarts, TranslatedOffset, place};
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::Blocker;
 
 /// What is needed to place groups in one partition.
@@ -35,9 +35,9 @@ type Translations<'a> = BTreeMap<&'a TopicPartition, TranslatedPartition<'a>>;
 /// Places the groups that will move once their members on the standby have left, and commits
 /// nothing.
 pub async fn preview_moves(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    groups: &mut [Group],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    groups: &mut [BackfillGroup],
 ) -> Result<()> {
     let groups = groups
         .iter_mut()
@@ -56,9 +56,9 @@ pub async fn preview_moves(
 
 /// Places the groups that have no obstacle, and commits their offsets at the source.
 pub async fn move_groups(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
-    groups: &mut [Group],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
+    groups: &mut [BackfillGroup],
     beyond_end: &GroupsBeyondEnd,
 ) -> Result<()> {
     let moving = groups.iter().filter(|group| group.obstacle.is_none());
@@ -109,7 +109,11 @@ pub async fn move_groups(
 
 /// Whether the move would replace an offset that a client has committed since the run chose the
 /// group's offsets. A late request of an earlier run does not count.
-fn has_new_commit(group: &Group, theirs: &Commits, translations: &Translations<'_>) -> bool {
+fn has_new_commit(
+    group: &BackfillGroup,
+    theirs: &Commits,
+    translations: &Translations<'_>,
+) -> bool {
     group.placements.keys().any(|id| {
         source_offset_in(theirs, id).is_some_and(|offset| {
             Some(offset) != source_offset_in(&group.compared_with, id)
@@ -121,9 +125,9 @@ fn has_new_commit(group: &Group, theirs: &Commits, translations: &Translations<'
 /// Stores what this run is about to commit, so that the next run does not mistake it for the
 /// commits of clients. Fails if another run has fenced this one, which must then move nothing.
 async fn save_placements(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
-    groups: &[&mut Group],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
+    groups: &[&mut BackfillGroup],
 ) -> Result<()> {
     for partition in &mut *partitions {
         let placed = groups.iter().filter_map(|group| {
@@ -136,8 +140,8 @@ async fn save_placements(
 
 /// Commits the placements of a group that has the offsets `theirs` at the source.
 async fn move_group(
-    context: &Context<'_>,
-    group: &mut Group,
+    context: &BackfillContext<'_>,
+    group: &mut BackfillGroup,
     theirs: &Commits,
     has_lost_records: bool,
 ) -> Result<()> {
@@ -149,16 +153,16 @@ async fn move_group(
         }
         // The leader epoch is left out, because the standby's epochs are higher than the
         // source's.
-        commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
+        commits.insert(id.clone(), GroupCommit { offset, leader_epoch: -1 });
     }
     // A source that has gone back in time can have the right offset with the leader epoch of
     // records that were backfilled since. A consumer would go back to that epoch's end.
     let mut requested = commits.clone();
     if has_lost_records {
-        for (id, &Commit { offset, leader_epoch }) in theirs {
+        for (id, &GroupCommit { offset, leader_epoch }) in theirs {
             let is_same = group.commits.get(id).is_some_and(|ours| ours.offset == offset);
             if is_same && leader_epoch >= 0 {
-                requested.entry(id.clone()).or_insert(Commit { offset, leader_epoch: -1 });
+                requested.entry(id.clone()).or_insert(GroupCommit { offset, leader_epoch: -1 });
             }
         }
     }
@@ -172,9 +176,9 @@ async fn move_group(
 }
 
 async fn translate_commits<'p>(
-    context: &Context<'_>,
-    partitions: &'p [Partition],
-    groups: &[&mut Group],
+    context: &BackfillContext<'_>,
+    partitions: &'p [PartitionPair],
+    groups: &[&mut BackfillGroup],
     shifted: ShiftedOffsets,
 ) -> Result<Translations<'p>> {
     let mut translations = Translations::new();
@@ -205,7 +209,7 @@ async fn translate_commits<'p>(
 }
 
 /// Fills in the placements of a group that has the offsets `theirs` at the source.
-fn place_group(group: &mut Group, theirs: &Commits, translations: &Translations<'_>) {
+fn place_group(group: &mut BackfillGroup, theirs: &Commits, translations: &Translations<'_>) {
     for (id, ours) in &group.commits.clone() {
         let TranslatedPartition { checkpoint, starts, has_lost_records, offsets } =
             &translations[id];

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use client::admin::group::Group as GroupClient;
+use client::admin::group::GroupClient;
 use client::wait::Wait;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -12,22 +12,22 @@ use protocol::messages::offset_fetch_request::{
 };
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
-use super::Group;
+use super::BackfillGroup;
 use crate::backfill::comparison::transactions;
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::Blocker;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Refuses the run if such a transaction does not end in time.
 pub async fn wait_for_pending_offsets(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    groups: impl Iterator<Item = &Group>,
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    groups: impl Iterator<Item = &BackfillGroup>,
 ) -> Result<()> {
     let _step = context.events.begin(ProgressStep::AwaitingOffsets);
     let wait = Wait::new(transactions::timeout(context), PAUSE);
@@ -55,7 +55,7 @@ pub async fn wait_for_pending_offsets(
 
 /// The partitions must be named. Among "all offsets" of a group, Kafka omits a partition whose
 /// first commit is pending.
-fn query(group: &Group, partitions: &[Partition]) -> OffsetFetchRequestGroup {
+fn query(group: &BackfillGroup, partitions: &[PartitionPair]) -> OffsetFetchRequestGroup {
     let inputs = partitions.iter().filter(|partition| group.moves_in(&partition.id));
     let inputs: Vec<_> = inputs.collect();
     let topics =

@@ -11,15 +11,15 @@ use protocol::ids::TopicPartition;
 
 use super::search::{PendingOffsets, find_groups, group_patterns};
 use super::translate::{ShiftedOffsets, translate};
-use super::{Group, Obstacle, source_offset_in};
+use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::options::Cluster;
-use crate::backfill::rules::resumption::{Offsets, after_swap};
+use crate::backfill::options::BackfillCluster;
+use crate::backfill::rules::resumption::{SwapOffsets, after_swap};
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// What a swap needs to know about the groups.
 #[derive(Debug)]
@@ -44,17 +44,17 @@ type GroupOffsets = BTreeMap<String, StoredOffsets>;
 
 /// A group's offsets on both clusters.
 struct GroupAtSwap<'a> {
-    group: &'a Group,
+    group: &'a BackfillGroup,
     stored: &'a StoredOffsets,
     /// The same group as this run's MovingGroups has left it.
-    after_move: Option<&'a Group>,
+    after_move: Option<&'a BackfillGroup>,
     /// The group's offsets at the source; empty if the mirror does not copy this group's offsets.
     at_source: Commits,
 }
 
 /// Looks up the groups' current offsets, so that little is left to read once the applications
 /// have stopped.
-pub async fn locate(partitions: &[Partition], groups: &[Group]) -> Result<()> {
+pub async fn locate(partitions: &[PartitionPair], groups: &[BackfillGroup]) -> Result<()> {
     let lookups = partitions.iter().map(async |partition| {
         // A group that has caught up for now may still stop in front of its last records.
         let last_record =
@@ -70,9 +70,9 @@ pub async fn locate(partitions: &[Partition], groups: &[Group]) -> Result<()> {
 /// Finds the groups' positions in all partitions. `moved` has the groups as their move has left
 /// them. It reads the logs, so it must run before the topics are sealed.
 pub async fn find(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    moved: &[Group],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    moved: &[BackfillGroup],
 ) -> Result<Positions> {
     let ids = topics::ids(partitions);
     // These are read first, so that the check after the seal notices any later commit.
@@ -105,7 +105,7 @@ pub async fn find(
 
 /// Whether no group has committed since its move. It works while the topics are sealed, and
 /// without the source. Groups that cannot move are ignored, because they need not stop.
-pub async fn are_current(context: &Context<'_>, positions: &Positions) -> Result<bool> {
+pub async fn are_current(context: &BackfillContext<'_>, positions: &Positions) -> Result<bool> {
     let Some(before) = &positions.translated else { return Ok(false) };
     let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
     let can_move = |id: &str| patterns.matches(id) && !positions.unsupported.contains(id);
@@ -115,7 +115,7 @@ pub async fn are_current(context: &Context<'_>, positions: &Positions) -> Result
 }
 
 async fn stored_offsets(
-    context: &Context<'_>,
+    context: &BackfillContext<'_>,
     ids: &BTreeSet<&TopicPartition>,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<GroupOffsets> {
@@ -131,9 +131,9 @@ async fn stored_offsets(
 }
 
 async fn readers<'a>(
-    context: &Context<'_>,
-    groups: &'a [Group],
-    moved: &'a [Group],
+    context: &BackfillContext<'_>,
+    groups: &'a [BackfillGroup],
+    moved: &'a [BackfillGroup],
     stored: &'a GroupOffsets,
 ) -> Result<Vec<GroupAtSwap<'a>>> {
     let after_move: BTreeMap<_, _> = moved.iter().map(|group| (&group.id, group)).collect();
@@ -153,12 +153,12 @@ async fn readers<'a>(
 /// The translation of a partition, and whether any group is further at the source than on the
 /// standby.
 async fn translation(
-    partition: &Partition,
+    partition: &PartitionPair,
     readers: &[GroupAtSwap<'_>],
     source_end: SourceOffset,
-    preferred: Option<Cluster>,
+    preferred: Option<BackfillCluster>,
 ) -> Result<(Translation, bool)> {
-    let Partition { id, checkpoint, .. } = partition;
+    let PartitionPair { id, checkpoint, .. } = partition;
     let commits = readers.iter().filter_map(|reader| reader.group.offset_in(id));
     // The ends are translated too, because a group that keeps running will probably commit one
     // of them next.
@@ -171,7 +171,7 @@ async fn translation(
     let mut has_gone_on = false;
     for reader in readers {
         if let Some((offset, stored)) = reader.group.offset_in(id).zip(reader.stored.get(id)) {
-            let offsets = Offsets {
+            let offsets = SwapOffsets {
                 group: &reader.group.id,
                 on_standby: StandbyOffset::new(stored.offset),
                 origin: stored.origin,
@@ -182,7 +182,7 @@ async fn translation(
             };
             // An earlier run may have made this choice.
             let repeats = checkpoint.repeating_groups.contains(offsets.group);
-            let preferred = repeats.then_some(Cluster::Source).or(preferred);
+            let preferred = repeats.then_some(BackfillCluster::Source).or(preferred);
             let new = after_swap(&offsets, &checkpoint.known_offsets, preferred);
             has_gone_on |= new > offsets.translated;
             groups.push((reader.group.id.as_str(), Point { old: stored.offset, new: new.get() }));
@@ -199,11 +199,11 @@ async fn translation(
 impl GroupAtSwap<'_> {
     /// Whether MovingGroups has dealt with the group's current offsets in these partitions, and
     /// the source still has the result.
-    fn is_moved(&self, partitions: &[Partition]) -> bool {
+    fn is_moved(&self, partitions: &[PartitionPair]) -> bool {
         let movable =
             self.after_move.filter(|group| group.obstacle.is_none() || group.is_left_out());
         self.group.is_left_out()
-            || partitions.iter().all(|Partition { id, .. }| {
+            || partitions.iter().all(|PartitionPair { id, .. }| {
                 !movable.is_some_and(|group| group.is_move_lost(id, &self.at_source))
                     && self.group.commits.get(id)
                         == movable.and_then(|group| group.commits.get(id))

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use client::admin::Admin;
-use client::admin::configs::{MIRROR, Resource};
+use client::admin::configs::{MIRROR, SettingsResource};
 use client::admin::group::commits::{CommitMetadata, Commits};
 use client::admin::group::description::is_absent;
-use client::admin::group::{Group as GroupClient, GroupListing};
+use client::admin::group::{GroupClient, GroupListing};
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
 use protocol::commit_metadata::may_count_offsets;
@@ -14,12 +14,12 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::{Group, Obstacle};
+use super::{BackfillGroup, Obstacle};
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::rules::choice::is_progress;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 const INCLUDE_KEY: &str = "mirror.groups.include";
 const EXCLUDE_KEY: &str = "mirror.groups.exclude";
@@ -33,7 +33,7 @@ pub enum PendingOffsets {
 
 /// What is needed to examine each group.
 struct Search<'a> {
-    partitions: &'a [Partition],
+    partitions: &'a [PartitionPair],
     pending: PendingOffsets,
     patterns: TopicPatterns,
     backfilled: BTreeSet<&'a TopicPartition>,
@@ -42,10 +42,10 @@ struct Search<'a> {
 
 /// The groups that have offsets or members in the backfilled partitions now.
 pub async fn find_groups(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     pending: PendingOffsets,
-) -> Result<Vec<Group>> {
+) -> Result<Vec<BackfillGroup>> {
     let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
     let at_source = context.source.groups().await.map_err(Error::at_source)?;
     let active_at_source = at_source.into_iter().filter(GroupListing::has_members);
@@ -63,10 +63,10 @@ pub async fn find_groups(
 
 /// Returns `None` if the group has nothing to do with the backfilled partitions.
 async fn examine_group(
-    context: &Context<'_>,
+    context: &BackfillContext<'_>,
     listing: &GroupListing,
     search: &Search<'_>,
-) -> Result<Option<Group>> {
+) -> Result<Option<BackfillGroup>> {
     let on_standby = context.standby_groups.get(&listing.id, &listing.group_type);
     let description = if listing.has_members() { on_standby.describe().await? } else { None };
     let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
@@ -81,12 +81,12 @@ async fn examine_group(
         assigned.any(|id| search.backfilled.contains(id))
             || (is_rebalancing && !commits.is_empty())
     });
-    let mut group = Group {
+    let mut group = BackfillGroup {
         id: listing.id.clone(),
         group_type: listing.group_type.clone(),
         commits,
         metadata,
-        ..Group::default()
+        ..BackfillGroup::default()
     };
 
     let at_source = context.group_at_source(&group);
@@ -121,10 +121,10 @@ async fn examine_group(
 /// other copy, its stop has done that.
 async fn remove_metadata_beyond_copy(
     group: &GroupClient,
-    partitions: &[Partition],
+    partitions: &[PartitionPair],
     metadata: &mut CommitMetadata,
 ) -> Result<()> {
-    let frozen: Vec<&Partition> = partitions
+    let frozen: Vec<&PartitionPair> = partitions
         .iter()
         .filter(|partition| partition.is_frozen)
         .filter(|partition| {
@@ -135,7 +135,7 @@ async fn remove_metadata_beyond_copy(
         return Ok(());
     }
     let origins = group.origins().await?;
-    for Partition { id, mirrored_end, .. } in frozen {
+    for PartitionPair { id, mirrored_end, .. } in frozen {
         if origins.get(id).is_none_or(|origin| origin.metadata_end > mirrored_end.get()) {
             metadata.remove(id);
         }
@@ -146,12 +146,12 @@ async fn remove_metadata_beyond_copy(
 /// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
 /// member, which needs the same permission as a commit, and changes nothing.
 pub async fn denied_groups(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<Vec<String>> {
     let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
     groups.retain(|group| !group.is_left_out());
-    let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
+    let denied = concurrently(groups.into_iter().map(async |BackfillGroup { id, .. }| {
         let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
         let response: HeartbeatResponse = context.source.send(request).await?;
         Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))
@@ -161,7 +161,7 @@ pub async fn denied_groups(
 
 /// Selects the groups whose offsets the mirror copies.
 pub async fn group_patterns(standby: &Admin, mirror: &str) -> client::Result<TopicPatterns> {
-    let mirror = Resource { kind: MIRROR, name: mirror.to_owned() };
+    let mirror = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
     let settings = standby.settings(&mirror, &[INCLUDE_KEY, EXCLUDE_KEY]).await?;
     let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
     Ok(TopicPatterns::new(&list(INCLUDE_KEY), &list(EXCLUDE_KEY))?)

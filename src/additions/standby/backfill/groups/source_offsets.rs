@@ -4,17 +4,17 @@ use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
 
-use super::conflicts::{self, Reader};
-use super::{Group, Obstacle, source_offset_in};
+use super::conflicts::{self, ReadingGroup};
+use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
-use crate::backfill::options::Cluster;
+use crate::backfill::options::BackfillCluster;
 use crate::backfill::report::OffsetConflict;
-use crate::backfill::rules::choice::{self, CommitTime, Finding, OffsetPair};
+use crate::backfill::rules::choice::{self, CommitTime, GroupFinding, OffsetPair};
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
 
 /// What both clusters know about a group's offsets.
@@ -29,22 +29,26 @@ struct BothOffsets {
 
 /// A group's offsets in a partition where both clusters have one.
 struct Compared<'a> {
-    partition: &'a Partition,
+    partition: &'a PartitionPair,
     pair: OffsetPair<'a>,
-    finding: Finding,
+    finding: GroupFinding,
     has_worked_on_both: bool,
 }
 
 impl Compared<'_> {
-    fn reader(&self) -> Reader {
+    fn reader(&self) -> ReadingGroup {
         (self.pair.group.to_owned(), self.partition.id.clone())
     }
 }
 
 impl BothOffsets {
     /// Returns `None` unless the source has an offset that refers to the partition's records.
-    fn compare<'a>(&self, group: &'a Group, partition: &'a Partition) -> Option<Compared<'a>> {
-        let Partition { id, topic, checkpoint, .. } = partition;
+    fn compare<'a>(
+        &self,
+        group: &'a BackfillGroup,
+        partition: &'a PartitionPair,
+    ) -> Option<Compared<'a>> {
+        let PartitionPair { id, topic, checkpoint, .. } = partition;
         let known = &checkpoint.known_offsets;
         let at_source = source_offset_in(&self.at_source, id)?;
         let pair = OffsetPair {
@@ -69,8 +73,8 @@ impl BothOffsets {
 
     /// Notes the offsets that the source lacks. They are always committed there, or a consumer
     /// might skip to the end of the log.
-    fn note_missing(&self, group: &mut Group, partitions: &[Partition]) {
-        for Partition { id, topic, checkpoint, .. } in partitions {
+    fn note_missing(&self, group: &mut BackfillGroup, partitions: &[PartitionPair]) {
+        for PartitionPair { id, topic, checkpoint, .. } in partitions {
             let Some(ours) = group.offset_in(id) else { continue };
             let is_missing = !self.at_source.contains_key(id);
             group.is_ahead_of_source |= is_missing;
@@ -87,9 +91,9 @@ impl BothOffsets {
 /// Marks the offsets to leave alone at the source. Returns the partitions in which groups have
 /// worked on both clusters.
 pub async fn compare_offsets(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
-    groups: &mut [Group],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
+    groups: &mut [BackfillGroup],
 ) -> Result<Vec<OffsetConflict>> {
     Box::pin(warn_of_other_lost_offsets(context, partitions, groups)).await?;
     let mut groups: Vec<_> = groups.iter_mut().filter(|group| !group.is_local()).collect();
@@ -97,7 +101,7 @@ pub async fn compare_offsets(
     let comparisons = Box::pin(concurrently(reads)).await?;
     Box::pin(note_offsets_before_first_backfill(context, partitions, &comparisons)).await?;
 
-    let before: Vec<_> = groups.iter().map(|group| Group::clone(group)).collect();
+    let before: Vec<_> = groups.iter().map(|group| BackfillGroup::clone(group)).collect();
     let compare = |(group, comparison): (_, &BothOffsets)| {
         partitions
             .iter()
@@ -127,7 +131,8 @@ pub async fn compare_offsets(
     // The plan that leaves a transaction out must say what that costs its groups.
     let on_both = all.iter().flatten().filter(|compared| {
         compared.has_worked_on_both
-            || (compared.finding == Finding::MustRepeat && preferred == Some(Cluster::Source))
+            || (compared.finding == GroupFinding::MustRepeat
+                && preferred == Some(BackfillCluster::Source))
     });
     Box::pin(concurrently(
         on_both.map(|compared| conflicts::describe(compared.partition, &compared.pair)),
@@ -138,12 +143,12 @@ pub async fn compare_offsets(
 /// Among the offsets that have moved on both clusters, marks those that have moved at the
 /// source since the failover. Without a failover, there are none.
 async fn find_work_on_both<'c, 'p: 'c>(
-    context: &Context<'_>,
+    context: &BackfillContext<'_>,
     all: impl Iterator<Item = &'c mut Compared<'p>>,
 ) -> Result<()> {
     let failover_ms = |compared: &Compared<'_>| compared.partition.failover.time_ms;
     let moved = all.filter(|compared| {
-        compared.finding == Finding::MovedOnBoth && failover_ms(compared).is_some()
+        compared.finding == GroupFinding::MovedOnBoth && failover_ms(compared).is_some()
     });
     let moved: Vec<_> = moved.collect();
     let Some(time_ms) = moved.iter().filter_map(|compared| failover_ms(compared)).min() else {
@@ -166,9 +171,9 @@ async fn find_work_on_both<'c, 'p: 'c>(
 /// Names the source's groups that are beyond the end of its log, and have no offset on the
 /// standby that could replace theirs. That shows only before the first record is backfilled.
 async fn warn_of_other_lost_offsets(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    ours: &[Group],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    ours: &[BackfillGroup],
 ) -> Result<()> {
     if partitions.iter().all(|partition| partition.is_stored) {
         return Ok(());
@@ -195,7 +200,10 @@ async fn warn_of_other_lost_offsets(
     Ok(())
 }
 
-async fn read_offsets(context: &Context<'_>, group: &Group) -> Result<BothOffsets> {
+async fn read_offsets(
+    context: &BackfillContext<'_>,
+    group: &BackfillGroup,
+) -> Result<BothOffsets> {
     let origins = context.standby_groups.get(&group.id, &group.group_type).origins().await?;
     let at_source = context.commits_at_source(group).await?;
     let mut read_at_source = SourceOffsets::new();
@@ -212,8 +220,8 @@ async fn read_offsets(context: &Context<'_>, group: &Group) -> Result<BothOffset
 
 /// Notes which of the source's offsets follow records that it has lost.
 async fn note_offsets_before_first_backfill(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
     comparisons: &[BothOffsets],
 ) -> Result<()> {
     if partitions.iter().all(|partition| partition.is_stored) {
@@ -223,7 +231,7 @@ async fn note_offsets_before_first_backfill(
     let ends = context.source_ends(&topics::ids_at_source(partitions)).await?;
     for partition in partitions.iter_mut().filter(|partition| !partition.is_stored) {
         let has_lost_records = partition.source_lost_mirrored_records();
-        let Partition { id, checkpoint, .. } = partition;
+        let PartitionPair { id, checkpoint, .. } = partition;
         let (intact_end, valid_end) = if has_lost_records {
             (checkpoint.start.same_at_source(), None)
         } else {
@@ -240,29 +248,30 @@ async fn note_offsets_before_first_backfill(
 }
 
 /// Notes in a group what follows from the finding in one of its partitions.
-fn apply(group: &mut Group, compared: &Compared<'_>, cluster: Cluster) {
-    let Compared { partition: Partition { id, checkpoint, .. }, pair, finding, .. } = compared;
+fn apply(group: &mut BackfillGroup, compared: &Compared<'_>, cluster: BackfillCluster) {
+    let Compared { partition: PartitionPair { id, checkpoint, .. }, pair, finding, .. } = compared;
     let &OffsetPair { on_standby, at_source, .. } = pair;
-    if cluster == Cluster::Source {
+    if cluster == BackfillCluster::Source {
         group.left_alone.insert(id.clone());
         group.stays_before_second_copies |= checkpoint.first_stranded.is_some_and(|first| {
             first.same_at_source() < at_source && at_source <= checkpoint.origin
         });
     }
-    if let Finding::Forgotten(copied) = finding {
+    if let GroupFinding::Forgotten(copied) = finding {
         group.forgotten.insert(id.clone(), *copied);
     }
     let may_differ = at_source != on_standby.same_at_source() || pair.origin.has_new_metadata;
-    group.is_ahead_of_source |= cluster == Cluster::Standby && may_differ;
+    group.is_ahead_of_source |= cluster == BackfillCluster::Standby && may_differ;
 }
 
 /// Whether a group that runs at the source must leave it after all, because its offset there is
 /// wrong. A restarted source lists even dead members for a while.
-fn must_leave_source(compared: &Compared<'_>, cluster: Cluster) -> bool {
+fn must_leave_source(compared: &Compared<'_>, cluster: BackfillCluster) -> bool {
     let Compared { partition, pair, finding, .. } = compared;
     // Once records are backfilled, a running group passes through the lost offsets.
     let is_lost =
         !partition.is_stored && partition.checkpoint.known_offsets.is_lost(pair.at_source);
-    let is_behind = matches!(finding, Finding::Forgotten(_) | Finding::CommittedOnlyOnStandby);
-    is_lost || (is_behind && cluster == Cluster::Standby)
+    let is_behind =
+        matches!(finding, GroupFinding::Forgotten(_) | GroupFinding::CommittedOnlyOnStandby);
+    is_lost || (is_behind && cluster == BackfillCluster::Standby)
 }

@@ -11,7 +11,7 @@ use std::ops::{Range, RangeInclusive};
 use client::topic::Isolation;
 use protocol::record::Record;
 
-use super::counts::{Counts, Position};
+use super::counts::{Counts, OffsetPosition};
 use super::retries;
 use crate::backfill::checkpoint::{Checkpoint, SEQUENCES, records_between};
 use crate::backfill::concurrency::concurrently;
@@ -19,7 +19,7 @@ use crate::backfill::error::Result;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::rules::placement::TranslatedOffset;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackFailure;
 
 /// Fetches are small, because the searches usually end in the first batch.
@@ -77,7 +77,7 @@ struct Candidates {
 
 /// Translates committed offsets of one partition.
 pub async fn translate(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
 ) -> Result<BTreeMap<StandbyOffset, TranslatedOffset>> {
@@ -85,7 +85,7 @@ pub async fn translate(
 }
 
 async fn try_translate(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: BTreeSet<StandbyOffset>,
     shifted: ShiftedOffsets,
 ) -> Result<BTreeMap<StandbyOffset, TranslatedOffset>> {
@@ -128,7 +128,7 @@ async fn try_translate(
 
 /// Moves each group in front of the source's copies of the retried records that it has not read.
 async fn lower_to_retries(
-    partition: &Partition,
+    partition: &PartitionPair,
     translations: &mut BTreeMap<StandbyOffset, TranslatedOffset>,
     shifted: ShiftedOffsets,
 ) -> Result<()> {
@@ -152,7 +152,7 @@ async fn lower_to_retries(
 }
 
 /// The lowest offset on the standby that may have a record to backfill, but at most `end`.
-async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<StandbyOffset> {
+async fn first_backfilled(partition: &PartitionPair, end: StandbyOffset) -> Result<StandbyOffset> {
     let checkpoint = &partition.checkpoint;
     if let Some(stranded) = checkpoint.first_stranded {
         return Ok(stranded);
@@ -168,7 +168,7 @@ async fn first_backfilled(partition: &Partition, end: StandbyOffset) -> Result<S
 /// A group at such an offset has caught up, so it also skips the records that only the source has,
 /// and the second copies of stranded records.
 async fn lowest_caught_up(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: &BTreeSet<StandbyOffset>,
     lookups: &mut Lookups,
 ) -> Result<StandbyOffset> {
@@ -196,7 +196,7 @@ async fn lowest_caught_up(
 
 /// Translates offsets by reading both logs.
 async fn look_up(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: BTreeSet<StandbyOffset>,
     counts: &mut Counts,
 ) -> Result<Vec<(StandbyOffset, TranslatedOffset)>> {
@@ -222,7 +222,10 @@ async fn look_up(
 }
 
 /// How many of these offsets have neither a record nor a marker on the standby any more.
-pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset>) -> Result<i64> {
+pub async fn removed_offsets(
+    partition: &PartitionPair,
+    offsets: Range<StandbyOffset>,
+) -> Result<i64> {
     let kept = offsets.start.max(partition.standby.start().await?)..offsets.end;
     let mut reader = partition
         .standby
@@ -241,13 +244,13 @@ pub async fn removed_offsets(partition: &Partition, offsets: Range<StandbyOffset
 
 /// Searches a partition's log at the source for backfilled records.
 struct SourceSearch<'a> {
-    partition: &'a Partition,
+    partition: &'a PartitionPair,
     log_start: SourceOffset,
 }
 
 impl SourceSearch<'_> {
     /// Finds the source's copy of the record that a group at `position` reads next.
-    async fn find_next(&self, position: &Position) -> Result<BackfilledRecord> {
+    async fn find_next(&self, position: &OffsetPosition) -> Result<BackfilledRecord> {
         let checkpoint = &self.partition.checkpoint;
         let highest = checkpoint.records - position.unread;
         let Some(record) = position.next_record.as_deref() else {
@@ -270,7 +273,7 @@ impl SourceSearch<'_> {
     /// by one record for each offset that is empty on the standby.
     async fn step_back(
         &self,
-        position: &Position,
+        position: &OffsetPosition,
         next: BackfilledRecord,
     ) -> Result<TranslatedOffset> {
         let checkpoint = &self.partition.checkpoint;
@@ -343,7 +346,7 @@ impl SourceSearch<'_> {
         numbers: RangeInclusive<i64>,
         wanted: Option<&Record>,
     ) -> Result<Candidates> {
-        let Partition { source, checkpoint, .. } = self.partition;
+        let PartitionPair { source, checkpoint, .. } = self.partition;
         let mut reader =
             source.reader(offsets, Isolation::Committed).with_fetch_bytes(FETCH_BYTES);
         let mut candidates = Candidates::default();

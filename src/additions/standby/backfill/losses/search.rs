@@ -16,7 +16,7 @@ use crate::backfill::error::{Error, Result};
 use crate::backfill::groups::translate::removed_offsets;
 use crate::backfill::offsets::{LogOffset, SourceOffset, StandbyOffset};
 use crate::backfill::records::{LocalRecord, content_hash};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// Each step back in a log is this many times longer than the one before, up to the maximum.
 const STEP_GROWTH: i64 = 16;
@@ -26,10 +26,10 @@ const FETCH_BYTES: i32 = 1 << 20;
 /// The backfilled records that the source, whose log ends at `end`, has kept or has deleted
 /// itself; `None` if there are none.
 pub async fn intact_records(
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
     end: SourceOffset,
 ) -> Result<Option<IntactRecords>> {
-    let Partition { source, checkpoint, .. } = partition;
+    let PartitionPair { source, checkpoint, .. } = partition;
     // A snapshot may be older than the partition.
     let log_start =
         if end > SourceOffset::ZERO { source.start().await? } else { SourceOffset::ZERO };
@@ -65,7 +65,7 @@ pub async fn intact_records(
 
 /// The offset on the standby from which records have to be backfilled again.
 pub async fn first_lost(
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
     intact: IntactRecords,
 ) -> Result<StandbyOffset> {
     let checkpoint = &partition.checkpoint;
@@ -94,7 +94,7 @@ pub async fn first_lost(
 
 /// Where the last `count` backfilled records at these offsets begin; `None` if there are fewer.
 async fn count_back(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: Range<StandbyOffset>,
     count: usize,
 ) -> Result<Option<StandbyOffset>> {
@@ -116,11 +116,11 @@ async fn count_back(
 /// Counting goes back too far if compaction has removed lost records on the standby. Returns the
 /// end of the first records at `offsets` that the source has kept, if there are any.
 async fn end_of_kept(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: Range<StandbyOffset>,
     intact: IntactRecords,
 ) -> Result<Option<StandbyOffset>> {
-    let Partition { topic, checkpoint, .. } = partition;
+    let PartitionPair { topic, checkpoint, .. } = partition;
     let removed = usize::try_from(removed_offsets(partition, offsets.clone()).await?.max(0))?;
     let mut chunks = partition.chunks(offsets);
     let mut candidates = Vec::new();

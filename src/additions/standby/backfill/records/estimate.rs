@@ -10,7 +10,7 @@ use super::meter::Meter;
 use crate::backfill::checkpoint::Fillers;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::StandbyOffset;
-use crate::backfill::topics::partition::{Partition, Totals};
+use crate::backfill::topics::partition::{PartitionPair, Totals};
 
 /// A dry run reads at least this many bytes or records of a log before it extrapolates.
 const SAMPLE_BYTES: usize = 3 << 20;
@@ -29,8 +29,8 @@ const PROBES: usize = 3;
 
 /// Whether a dry run that has read from the offset `first` knows enough about the log below `end`.
 /// A whole log may take hours to read, which is needed only to see whether its offsets shift.
-pub fn has_enough(partition: &Partition, first: StandbyOffset, end: StandbyOffset) -> bool {
-    let Partition { topic, checkpoint, totals, .. } = partition;
+pub fn has_enough(partition: &PartitionPair, first: StandbyOffset, end: StandbyOffset) -> bool {
+    let PartitionPair { topic, checkpoint, totals, .. } = partition;
     topic.is_lost
         && (checkpoint.shift.is_some() || partition.fillers() == Fillers::Always)
         && (totals.bytes >= SAMPLE_BYTES || totals.records >= SAMPLE_RECORDS)
@@ -39,13 +39,13 @@ pub fn has_enough(partition: &Partition, first: StandbyOffset, end: StandbyOffse
 
 /// Advances to `end`, as if the rest of the log were like the part from `first` that was read.
 pub fn extrapolate(
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
     first: StandbyOffset,
     end: StandbyOffset,
     meter: &Meter<'_>,
 ) -> Result<()> {
     let rest = partition.backlog(end);
-    let Partition { checkpoint, totals, .. } = partition;
+    let PartitionPair { checkpoint, totals, .. } = partition;
     let read = u128::try_from(checkpoint.next - first)?;
     let scaled = |count: usize| -> Result<u128> {
         Ok(u128::try_from(count)? * u128::try_from(rest)? / read.max(1))

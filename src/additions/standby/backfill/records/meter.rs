@@ -7,7 +7,7 @@ use protocol::ids::TopicPartition;
 use tokio::time::Instant;
 
 use crate::backfill::error::Error;
-use crate::backfill::event::{Event, Events, Progress};
+use crate::backfill::event::{BackfillEvent, Events, PassProgress};
 
 /// Measures one pass over the partitions.
 pub struct Meter<'a> {
@@ -15,12 +15,12 @@ pub struct Meter<'a> {
     rate_mb: Option<u32>,
     /// When the throttle lets the next batch through.
     next_turn: Cell<Instant>,
-    progress: Cell<Progress>,
+    progress: Cell<PassProgress>,
 }
 
 impl<'a> Meter<'a> {
     pub fn new(events: Events<'a>, offsets_total: i64, rate_mb: Option<u32>) -> Meter<'a> {
-        let progress = Cell::new(Progress { offsets_done: 0, offsets_total, bytes: 0 });
+        let progress = Cell::new(PassProgress { offsets_done: 0, offsets_total, bytes: 0 });
         Meter { events, rate_mb, next_turn: Cell::new(Instant::now()), progress }
     }
 
@@ -43,11 +43,15 @@ impl<'a> Meter<'a> {
             progress.offsets_total = progress.offsets_total.max(progress.offsets_done);
             progress.bytes += bytes;
             self.progress.set(progress);
-            self.events.send(Event::Progress(progress));
+            self.events.send(BackfillEvent::Progress(progress));
         }
     }
 
     pub fn report_retry(&self, partition: &TopicPartition, cause: &Error) {
-        self.events.send(Event::Retrying { progress: self.progress.get(), partition, cause });
+        self.events.send(BackfillEvent::Retrying {
+            progress: self.progress.get(),
+            partition,
+            cause,
+        });
     }
 }

@@ -6,18 +6,18 @@ use futures_util::FutureExt;
 
 use super::meter::Meter;
 use super::steps;
-use super::writer::Writer;
+use super::writer::BackfillWriter;
 use crate::applications::SCHEMAS_TOPIC;
 use crate::backfill::comparison::scan::reconcile;
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::StandbyOffsets;
 use crate::backfill::padding::pad;
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{Backfill, Blocker};
 
 /// Backfills what is committed now. Returns whether there was anything.
@@ -42,7 +42,7 @@ pub async fn make_pass(backfill: &mut Backfill<'_>) -> Result<bool> {
     let due = partitions.iter_mut().filter(|partition| partition.is_due(ends[&partition.id]));
     let backfills = due.map(async |partition| {
         let end = ends[&partition.id];
-        let backfilled = Writer { partition, store, meter }.backfill(end).await;
+        let backfilled = BackfillWriter { partition, store, meter }.backfill(end).await;
         backfilled.map_err(|error| error.in_partition(&partition.id))?;
         store.save_one(partition).await
     });
@@ -53,7 +53,7 @@ pub async fn make_pass(backfill: &mut Backfill<'_>) -> Result<bool> {
 
 /// Refuses a pass up to `ends` that would add schemas to the source's own. They may have been
 /// registered after the plan was made.
-async fn check_schemas(partitions: &[Partition], ends: &StandbyOffsets) -> Result<()> {
+async fn check_schemas(partitions: &[PartitionPair], ends: &StandbyOffsets) -> Result<()> {
     for partition in partitions {
         if partition.id.topic.as_str() == SCHEMAS_TOPIC
             && partition.checkpoint.has_exported()
@@ -66,7 +66,10 @@ async fn check_schemas(partitions: &[Partition], ends: &StandbyOffsets) -> Resul
 }
 
 /// Counts what a pass would backfill now.
-pub async fn count_all(context: &Context<'_>, partitions: &mut [Partition]) -> Result<()> {
+pub async fn count_all(
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
+) -> Result<()> {
     partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
     let ends = committed_ends(context, partitions).await?;
     let _step = context.events.begin(ProgressStep::Counting);
@@ -83,8 +86,8 @@ pub async fn count_all(context: &Context<'_>, partitions: &mut [Partition]) -> R
 
 /// Notices another writer or a loss at the source, even where there was nothing to backfill.
 async fn check_for_other_writers(
-    context: &Context<'_>,
-    partitions: &mut [Partition],
+    context: &BackfillContext<'_>,
+    partitions: &mut [PartitionPair],
 ) -> Result<()> {
     let ends = context.source_ends(&topics::ids(partitions)).await?;
     let store = &context.store;
@@ -102,8 +105,8 @@ async fn check_for_other_writers(
 /// Fails if one of the `selected` partitions has lost records on the standby that a run has
 /// read. Other records may have their offsets now, and would never be backfilled.
 pub async fn check_standby_logs(
-    partitions: &[Partition],
-    selected: impl Fn(&Partition) -> bool,
+    partitions: &[PartitionPair],
+    selected: impl Fn(&PartitionPair) -> bool,
 ) -> Result<()> {
     let partitions = partitions.iter().filter(|partition| selected(partition));
     let checks = partitions.map(async |partition| {
@@ -118,8 +121,8 @@ pub async fn check_standby_logs(
 }
 
 async fn committed_ends(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<StandbyOffsets> {
     let stable = OffsetSpec::Latest(Isolation::Committed);
     let ends = context.standby_offsets(partitions, stable).await?;
@@ -129,7 +132,7 @@ async fn committed_ends(
         .collect())
 }
 
-fn backlog(partitions: &[Partition], ends: &StandbyOffsets) -> i64 {
+fn backlog(partitions: &[PartitionPair], ends: &StandbyOffsets) -> i64 {
     partitions.iter().map(|partition| partition.backlog(ends[&partition.id])).sum()
 }
 

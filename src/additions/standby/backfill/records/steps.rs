@@ -13,7 +13,7 @@ use crate::backfill::comparison::retried;
 use crate::backfill::error::Result;
 use crate::backfill::offsets::StandbyOffset;
 use crate::backfill::records::{self, BatchSize, Chunks, LocalRecord};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// The maximum number of fillers in flight.
 const FILLERS_MAX: i64 = 1_000;
@@ -56,7 +56,7 @@ pub struct Steps {
 impl Steps {
     /// Begins at the partition's checkpoint, or at the start of its log if that is later.
     pub async fn open(
-        partition: &mut Partition,
+        partition: &mut PartitionPair,
         end: StandbyOffset,
         slot: &ReadSlot,
     ) -> Result<Steps> {
@@ -78,7 +78,7 @@ impl Steps {
     /// partition's checkpoint or in `unconfirmed`.
     pub async fn next(
         &mut self,
-        partition: &mut Partition,
+        partition: &mut PartitionPair,
         unconfirmed: Unconfirmed,
     ) -> Result<Option<WriteStep<'_>>> {
         if unconfirmed != Unconfirmed::NONE {
@@ -96,7 +96,7 @@ impl Steps {
     /// The next step while writes are in flight.
     fn next_behind(
         &self,
-        partition: &Partition,
+        partition: &PartitionPair,
         unconfirmed: Unconfirmed,
     ) -> Result<WriteStep<'_>> {
         let checkpoint = &partition.checkpoint;
@@ -114,12 +114,12 @@ impl Steps {
     }
 
     /// The records of the chunk that the checkpoint does not include.
-    fn remaining(&self, partition: &Partition) -> &[LocalRecord] {
+    fn remaining(&self, partition: &PartitionPair) -> &[LocalRecord] {
         let next_offset = partition.checkpoint.next;
         &self.chunk[self.chunk.partition_point(|record| record.offset() < next_offset)..]
     }
 
-    async fn next_for_records(&mut self, partition: &mut Partition) -> Result<WriteStep<'_>> {
+    async fn next_for_records(&mut self, partition: &mut PartitionPair) -> Result<WriteStep<'_>> {
         if self.remaining(partition).is_empty() {
             return self.read_chunk(partition).await;
         }
@@ -131,7 +131,7 @@ impl Steps {
         Ok(WriteStep::Write(records::next_batch(rest, &partition.checkpoint, bytes_max)))
     }
 
-    async fn read_chunk(&mut self, partition: &mut Partition) -> Result<WriteStep<'static>> {
+    async fn read_chunk(&mut self, partition: &mut PartitionPair) -> Result<WriteStep<'static>> {
         // Free the previous chunk first, so that only one is in memory.
         self.chunk = Vec::new();
         let chunk = self.chunks.next().await?;
@@ -151,7 +151,7 @@ impl Steps {
     /// Starts to fill the source's log up to the local end offset, so that an application that has
     /// stored that offset reads the source's next record. If nothing was written after the
     /// failover, the failover's own control records get no fillers.
-    fn begin_filling_end(&mut self, partition: &mut Partition) -> Option<WriteStep<'static>> {
+    fn begin_filling_end(&mut self, partition: &mut PartitionPair) -> Option<WriteStep<'static>> {
         let next = partition.checkpoint.next;
         let was_written =
             partition.failover.log_end_offset.is_none_or(|end| next > StandbyOffset::new(end));
@@ -167,14 +167,17 @@ impl Steps {
 }
 
 /// The next batch of fillers, or `None` if the source needs no more below `offset`.
-fn fill_towards(partition: &mut Partition, offset: StandbyOffset) -> Option<WriteStep<'static>> {
+fn fill_towards(
+    partition: &mut PartitionPair,
+    offset: StandbyOffset,
+) -> Option<WriteStep<'static>> {
     let count = partition.fillers_before(offset).min(FILLERS_MAX);
     (count > 0).then_some(WriteStep::Fill(count))
 }
 
 /// Whether the steps up to `end` would write a record. The backlog does not tell, because it
 /// includes control records, such as the one that a stop appends.
-pub async fn has_records(partition: &Partition, end: StandbyOffset) -> Result<bool> {
+pub async fn has_records(partition: &PartitionPair, end: StandbyOffset) -> Result<bool> {
     let log_start = partition.standby.start().await?;
     let offsets = partition.checkpoint.next.max(log_start)..end;
     if offsets.is_empty() {
@@ -185,7 +188,7 @@ pub async fn has_records(partition: &Partition, end: StandbyOffset) -> Result<bo
 
 /// Advances the partition in memory to `end`, as if every step had succeeded.
 pub async fn count(
-    partition: &mut Partition,
+    partition: &mut PartitionPair,
     end: StandbyOffset,
     meter: &Meter<'_>,
 ) -> Result<()> {

@@ -16,7 +16,7 @@ use crate::backfill::checkpoint::Unconfirmed;
 use crate::backfill::comparison::scan::reconcile;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::SourceOffset;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// Kafka recognizes duplicates only among a producer's last five batches.
 const BATCHES_MAX: usize = 5;
@@ -47,7 +47,7 @@ pub struct Window<'a> {
 }
 
 impl<'a> Window<'a> {
-    pub async fn open(partition: &Partition, meter: &'a Meter<'a>) -> Result<Window<'a>> {
+    pub async fn open(partition: &PartitionPair, meter: &'a Meter<'a>) -> Result<Window<'a>> {
         let opening = Pipeline::open(&partition.topic.source, partition.index(), WRITE_TIMEOUT);
         Ok(Window {
             pipeline: opening.await.map_err(Error::WriteRecords)?,
@@ -74,7 +74,7 @@ impl<'a> Window<'a> {
         self.pipeline.send_batch(batch).await;
     }
 
-    pub async fn send_fillers(&mut self, partition: &Partition, count: i64) -> Result<()> {
+    pub async fn send_fillers(&mut self, partition: &PartitionPair, count: i64) -> Result<()> {
         let producer_id = partition.producer_ids()?.fillers;
         // The checkpoint's version serves as the coordinator epoch, so that the source refuses the
         // markers of older runs.
@@ -85,7 +85,7 @@ impl<'a> Window<'a> {
     }
 
     /// Checks the responses that have arrived, and waits until another write may be sent.
-    pub async fn make_room(&mut self, partition: &mut Partition) -> Result<()> {
+    pub async fn make_room(&mut self, partition: &mut PartitionPair) -> Result<()> {
         if !self.has_accepted_batch || !self.pipeline.keeps_order() {
             return self.confirm_all(partition).await;
         }
@@ -96,7 +96,7 @@ impl<'a> Window<'a> {
     }
 
     /// Waits for all responses, and advances the checkpoint to the source's end.
-    pub async fn confirm_all(&mut self, partition: &mut Partition) -> Result<()> {
+    pub async fn confirm_all(&mut self, partition: &mut PartitionPair) -> Result<()> {
         while !self.in_flight.is_empty() {
             self.check_oldest(partition).await?;
         }
@@ -110,7 +110,7 @@ impl<'a> Window<'a> {
 
     /// Waits for all responses, so that the source's log can be read afterwards. Returns the first
     /// error among them.
-    pub async fn abandon(&mut self, partition: &mut Partition) -> Result<()> {
+    pub async fn abandon(&mut self, partition: &mut PartitionPair) -> Result<()> {
         self.has_accepted_batch = false;
         self.acknowledged_fillers = 0;
         let mut result = Ok(());
@@ -128,7 +128,7 @@ impl<'a> Window<'a> {
         batches.clone().count() >= BATCHES_MAX || batches.sum::<usize>() >= BYTES_MAX
     }
 
-    async fn check_oldest(&mut self, partition: &mut Partition) -> Result<()> {
+    async fn check_oldest(&mut self, partition: &mut PartitionPair) -> Result<()> {
         let Some(write) = self.in_flight.pop_front() else { return Ok(()) };
         let base_offset = self.receive(write, partition).await?;
         let expected_offset = partition.checkpoint.source_end + self.acknowledged_fillers;
@@ -155,7 +155,7 @@ impl<'a> Window<'a> {
     async fn receive(
         &mut self,
         write: Write,
-        partition: &mut Partition,
+        partition: &mut PartitionPair,
     ) -> Result<Option<SourceOffset>> {
         let result = self.pipeline.receive().await.map(|base| base.map(SourceOffset::new));
         match write {

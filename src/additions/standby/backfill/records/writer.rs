@@ -10,21 +10,21 @@ use tokio::time::Instant;
 use super::meter::Meter;
 use super::steps::{Steps, WriteStep};
 use super::window::Window;
-use crate::backfill::checkpoint::store::Store;
+use crate::backfill::checkpoint::store::CheckpointStore;
 use crate::backfill::comparison::scan;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::losses;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::{self, BatchSize, LocalRecord};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 
 /// Lets a request whose response was lost arrive before the log is read.
 pub const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes one partition's records and fillers to the source.
-pub struct Writer<'a> {
-    pub partition: &'a mut Partition,
-    pub store: &'a Store<'a>,
+pub struct BackfillWriter<'a> {
+    pub partition: &'a mut PartitionPair,
+    pub store: &'a CheckpointStore<'a>,
     pub meter: &'a Meter<'a>,
 }
 
@@ -36,7 +36,7 @@ struct FailurePoint {
     has_slot: bool,
 }
 
-impl Writer<'_> {
+impl BackfillWriter<'_> {
     /// Backfills the committed records below `end`, and verifies that the source has them.
     pub async fn backfill(mut self, end: StandbyOffset) -> Result<()> {
         self.backfill_with_retries(end).await?;
@@ -113,7 +113,7 @@ impl Writer<'_> {
     /// offset of the first batch would show that too late, because in a compacted topic its old
     /// values would already have replaced their newer ones.
     async fn check_for_newer_records(&mut self) -> Result<()> {
-        let Partition { source, checkpoint, is_frozen, .. } = &*self.partition;
+        let PartitionPair { source, checkpoint, is_frozen, .. } = &*self.partition;
         if !is_frozen {
             return Ok(());
         }

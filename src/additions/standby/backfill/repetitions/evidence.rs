@@ -13,21 +13,21 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{ProducerEpoch, TopicPartition};
 
 use super::has_outcome;
-use super::history::{Advance, History};
-use crate::backfill::comparison::completed::Outcome;
+use super::history::{Advance, GroupHistory};
+use crate::backfill::comparison::completed::CompletedOutcome;
 use crate::backfill::concurrency::concurrently;
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
-use crate::backfill::groups::conflicts::{Reader, committed_since};
+use crate::backfill::groups::conflicts::{ReadingGroup, committed_since};
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, untyped};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::tail::Tail;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::usage::completed_commits;
 
 /// Readers with their committed offsets, if they have any.
-type ReaderOffsets = BTreeMap<Reader, Option<i64>>;
+type ReaderOffsets = BTreeMap<ReadingGroup, Option<i64>>;
 
 /// What is known about the applications of the completed transactions.
 #[derive(Default)]
@@ -43,15 +43,15 @@ pub struct Findings {
 pub struct Evidence {
     pub has_worked_at_source: bool,
     /// The readers for which the transaction has committed.
-    pub readers: BTreeSet<Reader>,
+    pub readers: BTreeSet<ReadingGroup>,
     /// Whether all its readers are known, and no other run decides about any of its topics.
     pub is_whole: bool,
 }
 
 /// Finds the evidence for the completed transaction of each of the `producers`.
 pub async fn find(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
     producers: &BTreeMap<i64, ProducerEpoch>,
 ) -> Result<Findings> {
     let selected: BTreeSet<_> =
@@ -62,14 +62,14 @@ pub async fn find(
     let unselected: BTreeSet<_> = rows.iter().map(|row| row.topic.clone()).collect();
     rows.retain(PartitionRow::has_left_source);
     let mut topics = Box::pin(completed_commits(context.admin, &rows)).await?;
-    topics.retain(|&producer, _| !has_outcome(partitions, producer, Outcome::Committed));
+    topics.retain(|&producer, _| !has_outcome(partitions, producer, CompletedOutcome::Committed));
     if producers.is_empty() && topics.is_empty() {
         return Ok(Findings::default());
     }
     let failovers = partitions.iter().filter_map(|partition| partition.failover.time_ms);
     let failover_ms = failovers.min().unwrap_or(0);
     let at_source = Box::pin(forwarded_readers(context, partitions)).await?;
-    let mut history = Box::pin(History::read(context, producers, failover_ms)).await?;
+    let mut history = Box::pin(GroupHistory::read(context, producers, failover_ms)).await?;
     let is_unselected = |id: &TopicPartition| unselected.contains(id.topic.as_str());
     history.untraced.retain(|reader| at_source.contains_key(reader) || is_unselected(&reader.1));
 
@@ -102,9 +102,9 @@ pub async fn find(
 
 /// The producers whose applications have worked at the source, or may have.
 async fn working_producers(
-    context: &Context<'_>,
-    partitions: &[Partition],
-    history: &History,
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    history: &GroupHistory,
     at_source: &ReaderOffsets,
     failover_ms: i64,
 ) -> Result<BTreeSet<i64>> {
@@ -114,7 +114,7 @@ async fn working_producers(
     let mut working: BTreeSet<_> = concurrently(scans).await?.into_iter().flatten().collect();
     let mut in_doubt = Vec::new();
     for (&producer, advances) in &history.advances {
-        let is_aborted = has_outcome(partitions, producer, Outcome::Aborted);
+        let is_aborted = has_outcome(partitions, producer, CompletedOutcome::Aborted);
         for (reader, &Advance { before, after }) in advances {
             let Some(&Some(offset)) = at_source.get(reader) else { continue };
             if Some(offset) <= before || !is_from_client(partitions, reader, offset) {
@@ -140,21 +140,21 @@ async fn working_producers(
 }
 
 /// Whether an earlier run has moved groups in a partition of these readers.
-fn may_have_been_moved(partitions: &[Partition], readers: &BTreeSet<Reader>) -> bool {
-    partitions.iter().any(|Partition { id, checkpoint, .. }| {
+fn may_have_been_moved(partitions: &[PartitionPair], readers: &BTreeSet<ReadingGroup>) -> bool {
+    partitions.iter().any(|PartitionPair { id, checkpoint, .. }| {
         checkpoint.known_offsets.has_moved_any() && readers.iter().any(|(_, input)| input == id)
     })
 }
 
 /// Whether no earlier run has committed this offset at the source.
-fn is_from_client(partitions: &[Partition], (group, id): &Reader, offset: i64) -> bool {
+fn is_from_client(partitions: &[PartitionPair], (group, id): &ReadingGroup, offset: i64) -> bool {
     let mut inputs = partitions.iter().filter(|partition| partition.id == *id);
     !inputs.any(|input| input.checkpoint.known_offsets.has_moved(group, SourceOffset::new(offset)))
 }
 
 /// The producers of the committed transactions among the records that only the source has.
-async fn active_producers(partition: &Partition) -> Result<BTreeSet<i64>> {
-    let Partition { source, checkpoint, .. } = partition;
+async fn active_producers(partition: &PartitionPair) -> Result<BTreeSet<i64>> {
+    let PartitionPair { source, checkpoint, .. } = partition;
     let offsets = untyped(checkpoint.start.same_at_source()..checkpoint.exported_end);
     let tail = Tail::open(&source.topic, source.index, offsets.clone()).await?;
     let mut producers = BTreeSet::new();
@@ -173,8 +173,8 @@ async fn active_producers(partition: &Partition) -> Result<BTreeSet<i64>> {
 
 /// The readers that have committed through the forwarding standby, with the source's offsets.
 async fn forwarded_readers(
-    context: &Context<'_>,
-    partitions: &[Partition],
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
 ) -> Result<ReaderOffsets> {
     let groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
     let reads = groups.iter().filter(|group| !group.is_local()).map(async |group| {

@@ -9,9 +9,9 @@ use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::ProducerEpoch;
 use protocol::record::Record;
 
-use crate::backfill::context::Context;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
-use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, Reader, parse_commit_key};
+use crate::backfill::groups::conflicts::{OFFSETS_TOPIC, ReadingGroup, parse_commit_key};
 use crate::backfill::groups::search::group_patterns;
 
 /// How a transaction has changed a reader's offset.
@@ -24,13 +24,13 @@ pub struct Advance {
 
 /// What the topic still shows about the groups that the mirror includes.
 #[derive(Default)]
-pub struct History {
+pub struct GroupHistory {
     /// By producer, the offsets in its completed transaction.
-    pub advances: BTreeMap<i64, BTreeMap<Reader, Advance>>,
+    pub advances: BTreeMap<i64, BTreeMap<ReadingGroup, Advance>>,
     /// By producer, the topics for which any of its transactions had offsets.
     pub input_topics: BTreeMap<i64, BTreeSet<String>>,
     /// The readers that may have lost all their commits from before the failover to compaction.
-    pub untraced: BTreeSet<Reader>,
+    pub untraced: BTreeSet<ReadingGroup>,
 }
 
 /// The state of the replay of one partition.
@@ -39,30 +39,30 @@ struct Replay {
     failover_ms: i64,
     next_offset: i64,
     has_gaps: bool,
-    seen: BTreeSet<Reader>,
-    committed: BTreeMap<Reader, i64>,
+    seen: BTreeSet<ReadingGroup>,
+    committed: BTreeMap<ReadingGroup, i64>,
     open: BTreeMap<i64, OpenCommits>,
 }
 
 /// The offsets in a transaction whose marker has not been read yet.
 #[derive(Default)]
 struct OpenCommits {
-    offsets: BTreeMap<Reader, i64>,
+    offsets: BTreeMap<ReadingGroup, i64>,
     /// Whether it is a completed one. Each forwarded transaction has an epoch of its own.
     is_wanted: bool,
 }
 
-impl History {
+impl GroupHistory {
     /// Finds the `advances` only of these `producers`.
     pub async fn read(
-        context: &Context<'_>,
+        context: &BackfillContext<'_>,
         producers: &BTreeMap<i64, ProducerEpoch>,
         failover_ms: i64,
-    ) -> Result<History> {
+    ) -> Result<GroupHistory> {
         let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
         let groups = context.standby.groups().await?.into_iter().map(|listing| listing.id);
         let groups: BTreeSet<_> = groups.filter(|group| patterns.matches(group)).collect();
-        let mut history = History::default();
+        let mut history = GroupHistory::default();
         if groups.is_empty() {
             return Ok(history);
         }
@@ -133,7 +133,7 @@ impl History {
 
 /// Returns `None` for a tombstone, and for the other types of records. A value begins with its
 /// version in two bytes, and the offset.
-fn parse_commit(record: Record) -> Option<(Reader, i64)> {
+fn parse_commit(record: Record) -> Option<(ReadingGroup, i64)> {
     let reader = parse_commit_key(&record.key?)?;
     let value = record.value?;
     Some((reader, i64::from_be_bytes(*value.get(2..)?.first_chunk()?)))

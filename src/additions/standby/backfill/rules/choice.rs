@@ -8,7 +8,7 @@ use protocol::offset_origin::OffsetOrigin;
 
 use crate::backfill::checkpoint::known_offsets::KnownOffsets;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::options::Cluster;
+use crate::backfill::options::BackfillCluster;
 
 /// A group's offsets in one partition, and what is known about the two logs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -37,7 +37,7 @@ pub struct OffsetPair<'a> {
 
 /// What the two offsets say about a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Finding {
+pub enum GroupFinding {
     /// It has not worked on the standby, so the source's offset counts.
     IdleOnStandby,
     /// The standby's offset counts, because the source's is outdated or meaningless.
@@ -63,16 +63,22 @@ pub enum CommitTime {
     Unknown,
 }
 
-impl Finding {
+impl GroupFinding {
     /// The cluster whose offset counts. `preferred` is the operator's choice, if there is one.
-    pub fn cluster(self, has_worked_on_both: bool, preferred: Option<Cluster>) -> Cluster {
-        let is_open = has_worked_on_both || matches!(self, Finding::Forgotten(_));
+    pub fn cluster(
+        self,
+        has_worked_on_both: bool,
+        preferred: Option<BackfillCluster>,
+    ) -> BackfillCluster {
+        let is_open = has_worked_on_both || matches!(self, GroupFinding::Forgotten(_));
         match self {
-            Finding::IdleOnStandby | Finding::MustRepeat => Cluster::Source,
-            Finding::OutdatedAtSource
-            | Finding::CommittedOnlyOnStandby
-            | Finding::Forgotten(_)
-            | Finding::MovedOnBoth => preferred.filter(|_| is_open).unwrap_or(Cluster::Standby),
+            GroupFinding::IdleOnStandby | GroupFinding::MustRepeat => BackfillCluster::Source,
+            GroupFinding::OutdatedAtSource
+            | GroupFinding::CommittedOnlyOnStandby
+            | GroupFinding::Forgotten(_)
+            | GroupFinding::MovedOnBoth => {
+                preferred.filter(|_| is_open).unwrap_or(BackfillCluster::Standby)
+            }
         }
     }
 }
@@ -90,39 +96,43 @@ fn is_forwarded_transaction(origin: OffsetOrigin) -> bool {
 }
 
 /// Compares a group's offsets. `known` has what earlier runs have found out, and committed.
-pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> Finding {
+pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> GroupFinding {
     let &OffsetPair { group, is_share, on_standby, origin, at_source, divergence, .. } = pair;
     if pair.is_transaction_left_out && !known.is_lost(at_source) {
         let has_gone_on = is_progress(origin, on_standby.get());
-        return if has_gone_on { Finding::MustRepeat } else { Finding::IdleOnStandby };
+        return if has_gone_on { GroupFinding::MustRepeat } else { GroupFinding::IdleOnStandby };
     }
     if known.is_lost(at_source) || known.has_moved(group, at_source) {
-        return Finding::OutdatedAtSource;
+        return GroupFinding::OutdatedAtSource;
     }
     if let Some(copied) = forgotten_offset(pair) {
-        return Finding::Forgotten(copied);
+        return GroupFinding::Forgotten(copied);
     }
     if is_forwarded_transaction(origin)
         && at_source
             < SourceOffset::new(origin.transaction_offset).min(on_standby.same_at_source())
     {
-        return Finding::CommittedOnlyOnStandby;
+        return GroupFinding::CommittedOnlyOnStandby;
     }
     if !is_progress(origin, on_standby.get()) {
         // Even an idle group must move past the second copies of the records that it has read.
         // One that has gone on at the source may have skipped them there as aborted.
         let is_idle = (at_source..=pair.read_at_source).contains(&on_standby.same_at_source());
         let must_move = is_idle && pair.first_stranded.is_some_and(|at| at < on_standby);
-        return if must_move { Finding::OutdatedAtSource } else { Finding::IdleOnStandby };
+        return if must_move {
+            GroupFinding::OutdatedAtSource
+        } else {
+            GroupFinding::IdleOnStandby
+        };
     }
     // A share group's copy can be ahead: it includes the last acknowledgement, which the start
     // offset that Kafka reports does not.
     let copied = SourceOffset::new(origin.copied_offset);
     let is_unchanged = at_source == copied || (is_share && at_source < copied);
     if is_unchanged || (at_source == on_standby.same_at_source() && on_standby <= divergence) {
-        Finding::OutdatedAtSource
+        GroupFinding::OutdatedAtSource
     } else {
-        Finding::MovedOnBoth
+        GroupFinding::MovedOnBoth
     }
 }
 
@@ -140,8 +150,9 @@ fn forgotten_offset(pair: &OffsetPair<'_>) -> Option<SourceOffset> {
     (pair.read_at_source < copied && !may_be_raised).then_some(copied)
 }
 
-/// For [`Finding::MovedOnBoth`], whether the group has worked at the source since the failover.
-/// Otherwise the source has only taken a last commit that the mirror could no longer copy.
+/// For [`GroupFinding::MovedOnBoth`], whether the group has worked at the source since the
+/// failover. Otherwise the source has only taken a last commit that the mirror could no longer
+/// copy.
 pub fn has_worked_on_both(pair: &OffsetPair<'_>, time: CommitTime) -> bool {
     let &OffsetPair { on_standby, at_source, divergence, is_source_in_use, .. } = pair;
     match time {

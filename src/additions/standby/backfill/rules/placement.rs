@@ -18,7 +18,7 @@ pub struct TranslatedOffset {
     pub is_exact: bool,
     /// The source has deleted at most this many backfilled records that the group has yet to read.
     pub deleted: i64,
-    /// See [`Placement::repeats_around_retries`].
+    /// See [`GroupPlacement::repeats_around_retries`].
     pub repeats_around_retries: bool,
     /// Whether the offset was lowered on purpose, so that the group also reads earlier records.
     pub is_lowered: bool,
@@ -71,7 +71,7 @@ pub struct LogStarts {
 
 /// Where a group resumes in a partition, and what the operator has to know about it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Placement {
+pub struct GroupPlacement {
     pub offset: SourceOffset,
     /// At most this many records that it has yet to read have been deleted at the source.
     pub unavailable: i64,
@@ -94,7 +94,7 @@ pub fn place(
     starts: LogStarts,
     translation: TranslatedOffset,
     theirs: Option<SourceOffset>,
-) -> Placement {
+) -> GroupPlacement {
     let translated = translation.offset.max(starts.source);
     // The group may not have read the records below this offset on the standby: the copy lacked
     // them.
@@ -107,7 +107,7 @@ pub fn place(
     let first_unread_export =
         first_unread.unwrap_or(starts.source).max(checkpoint.start.same_at_source());
     let has_unread_exports = first_unread_export < checkpoint.exported_end;
-    Placement {
+    GroupPlacement {
         offset,
         unavailable: translation.deleted + deleted,
         held_back_from: held_at.map(|_| translated),

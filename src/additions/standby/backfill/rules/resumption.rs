@@ -6,11 +6,11 @@ use protocol::offset_origin::OffsetOrigin;
 use super::choice::is_progress;
 use crate::backfill::checkpoint::known_offsets::KnownOffsets;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
-use crate::backfill::options::Cluster;
+use crate::backfill::options::BackfillCluster;
 
 /// A group's offsets in one partition, just before the swap.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Offsets<'a> {
+pub struct SwapOffsets<'a> {
     pub group: &'a str,
     pub on_standby: StandbyOffset,
     /// Who has stored the offset on the standby.
@@ -25,11 +25,12 @@ pub struct Offsets<'a> {
 
 /// The group's offset after the swap. `preferred` is the operator's choice, if there is one.
 pub fn after_swap(
-    offsets: &Offsets<'_>,
+    offsets: &SwapOffsets<'_>,
     known: &KnownOffsets,
-    preferred: Option<Cluster>,
+    preferred: Option<BackfillCluster>,
 ) -> SourceOffset {
-    let &Offsets { group, on_standby, origin, translated, moved, at_source, source_end } = offsets;
+    let &SwapOffsets { group, on_standby, origin, translated, moved, at_source, source_end } =
+        offsets;
     if let Some(moved) = moved {
         return moved.min(translated);
     }
@@ -37,19 +38,19 @@ pub fn after_swap(
     let Some(at_source) = at_source.filter(|offset| *offset <= source_end) else {
         return translated;
     };
-    match preferred.unwrap_or(Cluster::Standby) {
-        Cluster::Source => at_source,
+    match preferred.unwrap_or(BackfillCluster::Standby) {
+        BackfillCluster::Source => at_source,
         // An earlier run has held the group back.
-        Cluster::Standby
+        BackfillCluster::Standby
             if known.has_moved(group, at_source) && !known.has_moved(group, translated) =>
         {
             at_source
         }
         // A group that has not worked on the standby has yet to read the records that only the
         // source has.
-        Cluster::Standby if !is_progress(origin, on_standby.get()) => {
+        BackfillCluster::Standby if !is_progress(origin, on_standby.get()) => {
             at_source.max(translated.min(on_standby.same_at_source()))
         }
-        Cluster::Standby => at_source.max(translated),
+        BackfillCluster::Standby => at_source.max(translated),
     }
 }

@@ -4,14 +4,14 @@ use golden::Golden;
 use protocol::ids::TimestampMs;
 use protocol::offset_origin::OffsetOrigin;
 
-use super::choice::{CommitTime, Finding, OffsetPair, compare, has_worked_on_both};
+use super::choice::{CommitTime, GroupFinding, OffsetPair, compare, has_worked_on_both};
 use super::lowering::lowered;
 use super::placement::{LogStarts, TranslatedOffset, place};
-use super::resumption::{Offsets, after_swap};
+use super::resumption::{SwapOffsets, after_swap};
 use crate::backfill::checkpoint::known_offsets::KnownOffsets;
 use crate::backfill::checkpoint::{Checkpoint, Fillers, Shift};
 use crate::backfill::offsets::{source, standby};
-use crate::backfill::options::Cluster;
+use crate::backfill::options::BackfillCluster;
 
 const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
@@ -70,14 +70,14 @@ fn choose(command: &str) -> String {
         }
     }
     let finding = compare(&pair, &known);
-    let on_both = finding == Finding::MovedOnBoth && has_worked_on_both(&pair, time);
+    let on_both = finding == GroupFinding::MovedOnBoth && has_worked_on_both(&pair, time);
     let name = |preferred| match finding.cluster(on_both, preferred) {
-        Cluster::Source => "Kafka's",
-        Cluster::Standby => "the standby's",
+        BackfillCluster::Source => "Kafka's",
+        BackfillCluster::Standby => "the standby's",
     };
-    assert_eq!(name(Some(Cluster::Standby)), name(None));
+    assert_eq!(name(Some(BackfillCluster::Standby)), name(None));
     let usual = name(None);
-    let with_option = name(Some(Cluster::Source));
+    let with_option = name(Some(BackfillCluster::Source));
     let result = match (on_both, usual == with_option) {
         (true, false) => "the operator must choose".to_owned(),
         (false, false) => format!("{usual} offset, or {with_option} with --offsets kafka"),
@@ -157,7 +157,8 @@ fn group_resumes_inside_the_sources_log_and_skips_only_exported_records() {
 }
 
 fn resume(command: &str) -> String {
-    let mut offsets = Offsets { group: "g", source_end: source(200), ..Offsets::default() };
+    let mut offsets =
+        SwapOffsets { group: "g", source_end: source(200), ..SwapOffsets::default() };
     let mut pair = OffsetPair::default();
     let mut known = KnownOffsets::default();
     let mut preferred = None;
@@ -168,7 +169,7 @@ fn resume(command: &str) -> String {
             "kafka" => offsets.at_source = Some(source(number)),
             "moved" => offsets.moved = Some(source(number)),
             "moved-earlier" => known.note_moved([("g", source(number))].into_iter()),
-            "prefers-kafka" => preferred = Some(Cluster::Source),
+            "prefers-kafka" => preferred = Some(BackfillCluster::Source),
             _ => panic!("unknown word {name}"),
         }
     }

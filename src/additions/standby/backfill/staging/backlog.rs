@@ -19,7 +19,7 @@ const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What the staging logs lacked when they were last described.
 #[derive(Default)]
-pub struct Backlog {
+pub struct CopyBacklog {
     /// The logs that cannot be swapped yet. If there are none, the logs with lagging replicas.
     pub awaited: StagedLogs,
     /// Whether all logs are complete on their topics' minimum of replicas.
@@ -31,7 +31,7 @@ pub struct Backlog {
     progressed_at: Option<Instant>,
 }
 
-impl Backlog {
+impl CopyBacklog {
     /// Takes a new description of logs that must reach `ends`. Returns the time without progress.
     pub fn update(
         &mut self,
@@ -55,7 +55,7 @@ impl Backlog {
         let is_unchanged = (offsets_left, bytes) == (self.offsets_left, self.bytes)
             && seeding_replicas == self.seeding_replicas;
         let since = self.progressed_at.filter(|_| is_unchanged).unwrap_or(now);
-        *self = Backlog {
+        *self = CopyBacklog {
             awaited: logs,
             allows_swap,
             offsets_left,
@@ -77,7 +77,7 @@ mod tests {
     fn seed_that_never_opens_counts_as_a_stall() {
         let id = TopicPartition::new("orders", 0);
         let began = Instant::now();
-        let mut backlog = Backlog::default();
+        let mut backlog = CopyBacklog::default();
         let idle_times =
             [Duration::ZERO, SEED_TIMEOUT, SEED_TIMEOUT + STALL_TIMEOUT].map(|time| {
                 let log = DescribedLog { seeding_replicas: 1, ..DescribedLog::default() };
@@ -95,7 +95,7 @@ mod tests {
         let id = TopicPartition::new("orders", 0);
         let ends = SourceOffsets::from([(id.clone(), source(10))]);
         for has_enough_replicas in [false, true] {
-            let mut backlog = Backlog::default();
+            let mut backlog = CopyBacklog::default();
             let mut now = Instant::now();
             let steps = [(1, 100), (1, 100), (0, 150), (0, 180), (0, 180), (0, 180)];
             let mut leader_bytes = 200;

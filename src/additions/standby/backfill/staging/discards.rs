@@ -18,7 +18,7 @@ use crate::backfill::groups::retries;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{Backfill, topics};
 
 /// Records that the standby may give up only with the operator's consent.
@@ -145,7 +145,7 @@ impl Consents {
 /// An offset on the standby from which the source, which begins at `source_start`, has every
 /// record. The result need not be the lowest such offset if it is at or below `first`.
 async fn deleted_end(
-    partition: &Partition,
+    partition: &PartitionPair,
     log_start: StandbyOffset,
     first: StandbyOffset,
     source_start: SourceOffset,
@@ -195,7 +195,7 @@ fn deleted_shifted_records(
 
 /// Returns the number of saved records. Those that retention deletes meanwhile are left out.
 async fn save(
-    partition: &Partition,
+    partition: &PartitionPair,
     offsets: &Range<StandbyOffset>,
     sink: &mut dyn Sink,
 ) -> Result<u64> {

@@ -9,7 +9,7 @@ use operations::export::lost::LostRecords;
 use operations::rows::{Failover, LastStop, PartitionRow};
 use protocol::batch::RecordBatch;
 
-use super::partition::Partition;
+use super::partition::PartitionPair;
 use crate::backfill::checkpoint::Checkpoint;
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::error::Result;
@@ -54,14 +54,17 @@ async fn describe_partition(
 }
 
 /// The value for [`Checkpoint::unstable_tail`]. A stopped partition has none.
-pub fn unstable_tail(partition: &Partition) -> Option<(StandbyOffset, StandbyOffset)> {
+pub fn unstable_tail(partition: &PartitionPair) -> Option<(StandbyOffset, StandbyOffset)> {
     let tail = partition.topic.standby.unstable_tail(partition.index())?;
     Some((StandbyOffset::new(tail.start), partition.mirrored_end))
 }
 
 /// Whether a restore has passed records of an open transaction, which a failover has committed
 /// since. A checkpoint cannot go back to them.
-pub async fn has_skipped_commits(partition: &Partition, checkpoint: &Checkpoint) -> Result<bool> {
+pub async fn has_skipped_commits(
+    partition: &PartitionPair,
+    checkpoint: &Checkpoint,
+) -> Result<bool> {
     let Some((start, end)) = checkpoint.unstable_tail else { return Ok(false) };
     let topic = &partition.topic.standby;
     let index = partition.index();

@@ -9,16 +9,16 @@ use protocol::batch::RecordBatch;
 
 use crate::backfill::offsets::{LogOffset, untyped};
 
-pub type StandbyLog = Log<true>;
-pub type SourceLog = Log<false>;
+pub type StandbyLog = BackfillLog<true>;
+pub type SourceLog = BackfillLog<false>;
 
 /// A partition of a topic. [`Topic`] documents the methods.
-pub struct Log<const ON_STANDBY: bool> {
+pub struct BackfillLog<const ON_STANDBY: bool> {
     pub topic: Rc<Topic>,
     pub index: i32,
 }
 
-impl<const ON_STANDBY: bool> Log<ON_STANDBY> {
+impl<const ON_STANDBY: bool> BackfillLog<ON_STANDBY> {
     pub async fn start(&self) -> Result<LogOffset<ON_STANDBY>> {
         self.topic.start(self.index).await.map(LogOffset::new)
     }

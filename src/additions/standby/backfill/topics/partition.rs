@@ -70,7 +70,7 @@ pub enum RestorationObstacle {
 }
 
 /// A stopped or frozen partition on both clusters.
-pub struct Partition {
+pub struct PartitionPair {
     pub id: TopicPartition,
     pub topic: Rc<TopicPair>,
     pub standby: StandbyLog,
@@ -112,12 +112,12 @@ pub struct Partition {
     pub lookups: Cell<Lookups>,
 }
 
-impl Partition {
-    pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> Partition {
+impl PartitionPair {
+    pub fn new(row: &PartitionRow, topic: Rc<TopicPair>) -> PartitionPair {
         // The log may have lost its end since the failover.
         let log_end = row.destination.end_offset.unwrap_or(i64::MAX);
         let is_frozen = !row.has_left_source();
-        Partition {
+        PartitionPair {
             id: TopicPartition::new(&row.topic, row.partition),
             standby: StandbyLog { topic: Rc::clone(&topic.standby), index: row.partition },
             source: SourceLog { topic: Rc::clone(&topic.source), index: row.partition },

@@ -54,15 +54,15 @@ pub struct TopicPair {
 }
 
 /// A topic on one cluster.
-pub struct Side {
+pub struct TopicSide {
     pub topic: Topic,
     pub settings: BTreeMap<String, Setting>,
 }
 
 impl TopicPair {
     pub fn new(
-        standby: Side,
-        mut source: Side,
+        standby: TopicSide,
+        mut source: TopicSide,
         cluster_id: String,
         is_lost: bool,
         now: TimestampMs,
@@ -165,7 +165,7 @@ impl TopicPair {
     }
 }
 
-impl Side {
+impl TopicSide {
     /// The value of a setting; empty if the cluster reports none.
     fn value(&self, key: &str) -> &str {
         self.settings.get(key).and_then(|setting| setting.value.as_deref()).unwrap_or_default()

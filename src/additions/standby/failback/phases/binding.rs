@@ -10,16 +10,16 @@ use protocol::error_code::ErrorCode;
 
 use super::Phase;
 use super::exporting::Exporting;
-use crate::backfill::Report;
+use crate::backfill::BackfillReport;
 use crate::failback::blocker::Blocker;
-use crate::failback::creation::{Creation, Topics};
-use crate::failback::error::{Failure, refuse_if_any};
-use crate::failback::operator::{Event, Operator};
+use crate::failback::creation::{Creation, RunTopics};
+use crate::failback::error::{RunFailure, refuse_if_any};
+use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::Goal;
-use crate::failback::plan::Plan;
+use crate::failback::plan::FailbackPlan;
 use crate::failback::rebinding::Rebinding;
-use crate::failback::run::{Run, RunResult};
-use crate::failback::scope::Scope;
+use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::scope::FailbackScope;
 use crate::failback::{access, start};
 use crate::requests::binding;
 
@@ -29,14 +29,15 @@ const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 /// The operator has agreed to the plan, and nothing has been changed yet.
 pub(in crate::failback) struct Binding {
-    pub(super) plan: Box<Plan>,
+    pub(super) plan: Box<FailbackPlan>,
 }
 
 impl Binding {
-    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Exporting> {
+    pub async fn run<O: Operator>(self, run: &FailbackRun<'_, O>) -> RunResult<O, Exporting> {
         run.enter(Phase::Binding);
-        let Run { admin, options, .. } = *run;
-        let Plan { source, access, rebinding, lost_topics, topics_to_freeze, .. } = &*self.plan;
+        let FailbackRun { admin, options, .. } = *run;
+        let FailbackPlan { source, access, rebinding, lost_topics, topics_to_freeze, .. } =
+            &*self.plan;
         self.wait_for_consumers_to_leave(run).await?;
         // No record may be at the source without the ACLs that protect it.
         if let Some(access) = access {
@@ -52,7 +53,7 @@ impl Binding {
             Box::pin(binding::rebind(admin, &options.mirror, cluster_id, address.as_deref()))
                 .await?;
             if let Some(address) = address {
-                run.show(Event::AddressChanged(address));
+                run.show(FailbackEvent::AddressChanged(address));
             }
             if self.plan.restarts_mirror {
                 let wait = Wait::new(SETTLING_TIME, POLL_PAUSE);
@@ -67,19 +68,22 @@ impl Binding {
 
     /// Consumers that have reconnected to the source would process every copied record a second
     /// time. A restarted source also lists dead ones, until their sessions expire.
-    async fn wait_for_consumers_to_leave<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
+    async fn wait_for_consumers_to_leave<O: Operator>(
+        &self,
+        run: &FailbackRun<'_, O>,
+    ) -> RunResult<O> {
         let poll = || groups_with_members(&self.plan.source, &self.plan.preview);
         let wait = Wait::new(run.options.drain.timeout, POLL_PAUSE);
         let groups = wait.try_until(poll, Vec::is_empty).await?;
         refuse_if_any((!groups.is_empty()).then_some(Blocker::ConsumersAtSource { groups }))
     }
 
-    async fn create_topics<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
-        let Plan { source, creation, lost_topics, .. } = &*self.plan;
+    async fn create_topics<O: Operator>(&self, run: &FailbackRun<'_, O>) -> RunResult<O> {
+        let FailbackPlan { source, creation, lost_topics, .. } = &*self.plan;
         let new_topics = &run.scope.new_topics;
         let attached = Box::pin(new_topics.attach(run.admin, &run.options.mirror)).await;
-        attached.map_err(Failure::TopicCreation)?;
-        Box::pin(creation.apply(source)).await.map_err(Failure::TopicCreation)?;
+        attached.map_err(RunFailure::TopicCreation)?;
+        Box::pin(creation.apply(source)).await.map_err(RunFailure::TopicCreation)?;
         let check = || async {
             refuse_if_any::<O::Error>(plan_creation(run, source, lost_topics).await?.blockers)
         };
@@ -95,12 +99,12 @@ impl Binding {
 
 /// Finds the topics that the source lacks, and the reasons why it could not take their records.
 pub(super) async fn plan_creation<O>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     source: &Admin,
     lost: &[String],
 ) -> client::Result<Creation> {
-    let Scope { selected_topics, running_topics, new_topics, .. } = run.scope;
-    let topics = Topics {
+    let FailbackScope { selected_topics, running_topics, new_topics, .. } = run.scope;
+    let topics = RunTopics {
         new: &new_topics.names(),
         lost,
         mirrored: &[&selected_topics[..], running_topics].concat(),
@@ -110,7 +114,7 @@ pub(super) async fn plan_creation<O>(
 
 /// Fails if the mirror could not copy the topics back, so that no application is stopped in vain.
 async fn check_mirror_may_read<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     topics: &TopicSelector,
 ) -> RunResult<O> {
     let mut previews =
@@ -123,7 +127,7 @@ async fn check_mirror_may_read<O: Operator>(
 /// The groups that the failback will move, and that have members at the source.
 pub(super) async fn groups_with_members(
     source: &Admin,
-    preview: &Report,
+    preview: &BackfillReport,
 ) -> client::Result<Vec<String>> {
     let moving = preview.groups.iter().filter(|group| !group.is_left_out());
     let moving: BTreeSet<_> = moving.map(|group| &group.id).collect();

@@ -6,9 +6,9 @@ use operations::catch_up;
 use super::Phase;
 use crate::create::copying_topics;
 use crate::failback::Ending;
-use crate::failback::operator::{Event, Operator};
+use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::Goal;
-use crate::failback::run::{Run, RunResult};
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// The topics to wait for.
 pub(in crate::failback) enum CatchingUp {
@@ -17,7 +17,7 @@ pub(in crate::failback) enum CatchingUp {
 }
 
 impl CatchingUp {
-    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Ending> {
+    pub async fn run<O: Operator>(self, run: &FailbackRun<'_, O>) -> RunResult<O, Ending> {
         run.enter(Phase::CatchingUp);
         let admin = run.admin;
         let mirror = &run.options.mirror;
@@ -31,7 +31,7 @@ impl CatchingUp {
                 return Ok(Ending::StillCatchingUp);
             }
             let offset_errors = &catch_up::copy_group_offsets(admin, mirror, &topics).await;
-            run.show(Event::CaughtUp { offset_errors });
+            run.show(FailbackEvent::CaughtUp { offset_errors });
         }
         run.release_applications();
         Ok(Ending::Reached(Goal::Mirroring))

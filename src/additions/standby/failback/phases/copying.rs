@@ -14,11 +14,11 @@ use super::swapping::PendingSwap;
 use crate::backfill::groups::positions;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::padding::delete_returned_padding;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{self, Backfill, staging, topics};
 use crate::codes::FailbackDetail;
-use crate::failback::operator::{Event, Operator};
-use crate::failback::run::{Run, RunResult};
+use crate::failback::operator::{FailbackEvent, Operator};
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
 const SHORT_PASS: Duration = Duration::from_secs(3);
@@ -34,7 +34,7 @@ pub(in crate::failback) struct CopyingOnce;
 impl CopyingOnce {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, MovingIdleGroups> {
         run.enter(Phase::Copying);
@@ -51,7 +51,7 @@ pub(in crate::failback) struct Copying {
 impl Copying {
     pub async fn run<O: Operator>(
         mut self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, Draining> {
         run.enter(Phase::Copying);
@@ -69,7 +69,7 @@ impl Copying {
     /// The drain's timeout limits how long it may grow after the first warning.
     async fn catch_up<O: Operator>(
         &mut self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> backfill::Result<()> {
         let mut previous_pass = Duration::MAX;
@@ -107,7 +107,7 @@ impl Copying {
                 return Ok(());
             }
             let slowed_by_fillers = &slowed_by_fillers(&backfill.partitions, &fillers_before);
-            run.show(Event::BacklogGrowing { last_pass, slowed_by_fillers });
+            run.show(FailbackEvent::BacklogGrowing { last_pass, slowed_by_fillers });
             first_warning.get_or_insert_with(Instant::now);
             // The operator may act on the warning, so only later passes are compared.
             previous_pass = Duration::MAX;
@@ -118,7 +118,8 @@ impl Copying {
     /// are stopped. Returns false if the source has lost records, which need another pass.
     async fn prepare_swap(&mut self, backfill: &mut Backfill<'_>) -> backfill::Result<bool> {
         let Backfill { context, partitions, .. } = backfill;
-        match Box::pin(delete_returned_padding(context, partitions, Partition::follows_loss)).await
+        match Box::pin(delete_returned_padding(context, partitions, PartitionPair::follows_loss))
+            .await
         {
             Err(error) if error.is_loss_at_source() => return Ok(false),
             result => result?,
@@ -141,7 +142,7 @@ impl Copying {
 
 /// The topics with partitions that have got many fillers in the last pass. Those with less than a
 /// tenth of the busiest one's do not hold up a pass, so they can keep their offsets.
-fn slowed_by_fillers(partitions: &[Partition], fillers_before: &[i64]) -> Vec<String> {
+fn slowed_by_fillers(partitions: &[PartitionPair], fillers_before: &[i64]) -> Vec<String> {
     let pairs = partitions.iter().zip(fillers_before);
     let counts: Vec<_> =
         pairs.map(|(partition, before)| partition.totals.fillers - before).collect();

@@ -15,12 +15,12 @@ use super::moving_groups::MovingGroups;
 use super::swapping::PendingSwap;
 use crate::backfill::groups::search::{PendingOffsets, find_groups};
 use crate::backfill::groups::{blocked_groups, commits_to_move, positions};
-use crate::backfill::{Backfill, Error, Event, Result};
+use crate::backfill::{Backfill, BackfillEvent, Error, Result};
 use crate::codes::{FailbackDetail, FailbackFailure};
 use crate::failback::access;
 use crate::failback::operator::Operator;
 use crate::failback::options::Drain;
-use crate::failback::run::{Run, RunResult};
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// The pause between two rounds, with and without new records. Each reads all groups' offsets.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -34,7 +34,7 @@ pub(in crate::failback) struct Draining {
 impl Draining {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, MovingGroups> {
         run.enter(Phase::Draining);
@@ -106,7 +106,7 @@ async fn drain(backfill: &mut Backfill<'_>, drain: Drain) -> Result<()> {
         } else if began.elapsed() > timeout {
             return Err(not_drained(activities));
         } else {
-            backfill.context.events.send(Event::DrainWaiting(&activities));
+            backfill.context.events.send(BackfillEvent::DrainWaiting(&activities));
         }
     }
 }

@@ -7,21 +7,21 @@ use super::Phase;
 use super::copying::CopyingOnce;
 use super::staging::Staging;
 use crate::backfill::checkpoint::ProducerIds;
-use crate::backfill::comparison::{Comparison, transactions};
+use crate::backfill::comparison::{LogComparison, transactions};
 use crate::backfill::groups::pending::wait_for_pending_offsets;
 use crate::backfill::groups::search::PendingOffsets;
 use crate::backfill::{
-    self, Backfill, Blocker, Cluster, Error, Obstacle, Warnings, exports, padding, repetitions,
-    settings, topics,
+    self, Backfill, BackfillCluster, Blocker, Error, Obstacle, Warnings, exports, padding,
+    repetitions, settings, topics,
 };
-use crate::failback::operator::{Event, Operator};
+use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::Goal;
-use crate::failback::plan::Plan;
-use crate::failback::run::{Run, RunResult};
+use crate::failback::plan::FailbackPlan;
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// The source has every topic, and the mirror is bound to it.
 pub(in crate::failback) struct Exporting {
-    pub(super) plan: Box<Plan>,
+    pub(super) plan: Box<FailbackPlan>,
 }
 
 /// The phase that follows Exporting, which depends on the goal.
@@ -34,8 +34,8 @@ impl Exporting {
     /// Enters the phase, and opens the topics on both clusters.
     pub async fn open_topics<'a, O: Operator>(
         &self,
-        run: &Run<'a, O>,
-        on_progress: &'a dyn Fn(backfill::Event<'_>),
+        run: &FailbackRun<'a, O>,
+        on_progress: &'a dyn Fn(backfill::BackfillEvent<'_>),
     ) -> RunResult<O, Backfill<'a>> {
         run.enter(Phase::Exporting);
         if run.options.goal == Goal::Copied {
@@ -50,21 +50,21 @@ impl Exporting {
 
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, AfterExport> {
         let confirmed = &self.plan.preview.warnings;
-        let open_sink = || run.operator.open_sink(Cluster::Source);
+        let open_sink = || run.operator.open_sink(BackfillCluster::Source);
         let result = Box::pin(take_over_and_export(backfill, confirmed, &open_sink)).await;
         if result.is_ok() || backfill.records_exported > 0 {
-            run.show(Event::Exported { records: backfill.records_exported });
+            run.show(FailbackEvent::Exported { records: backfill.records_exported });
         }
         let producer_ids = result?;
         // No stored checkpoint may leave out a record that is not in a file yet.
-        let open_sink = || run.operator.open_sink(Cluster::Standby);
+        let open_sink = || run.operator.open_sink(BackfillCluster::Standby);
         let records = Box::pin(exports::export_left_out(&backfill.partitions, &open_sink)).await?;
         if records > 0 {
-            run.show(Event::DiscardsSaved { records });
+            run.show(FailbackEvent::DiscardsSaved { records });
         }
         topics::grow_source(&backfill.context.source, &backfill.partitions).await?;
         Box::pin(backfill.prepare_first_write(producer_ids)).await?;
@@ -74,7 +74,7 @@ impl Exporting {
         let records =
             Box::pin(exports::export_open_transactions(context, partitions, &open_sink)).await?;
         if records > 0 {
-            run.show(Event::DiscardsSaved { records });
+            run.show(FailbackEvent::DiscardsSaved { records });
         }
         Box::pin(padding::pad(context, partitions)).await?;
         Ok(match run.options.goal {
@@ -128,9 +128,9 @@ fn refuse_if_any(refusals: Vec<Blocker>) -> backfill::Result<()> {
 /// Returns the comparison that holds afterwards. The sink is opened only if there are records.
 async fn export_and_abort(
     backfill: &mut Backfill<'_>,
-    comparison: Comparison,
+    comparison: LogComparison,
     open_sink: OpenSink<'_>,
-) -> backfill::Result<Comparison> {
+) -> backfill::Result<LogComparison> {
     let Backfill { context, partitions, records_exported, .. } = backfill;
     let ends = &comparison.ends;
     if comparison.records_to_export > 0

@@ -15,9 +15,9 @@ use super::Phase;
 use super::resuming::Resuming;
 use crate::backfill;
 use crate::codes::FailbackFailure;
-use crate::failback::error::Failure;
-use crate::failback::operator::{Event, Operator};
-use crate::failback::run::{Run, RunResult};
+use crate::failback::error::RunFailure;
+use crate::failback::operator::{FailbackEvent, Operator};
+use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::start;
 use crate::requests::checkpoints;
 use crate::usage::{self, Usage};
@@ -29,9 +29,12 @@ pub(in crate::failback) struct Following;
 
 impl Following {
     /// Returns `None` if somebody has used the standby after all, which is then writable again.
-    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, Option<Resuming>> {
+    pub async fn run<O: Operator>(
+        self,
+        run: &FailbackRun<'_, O>,
+    ) -> RunResult<O, Option<Resuming>> {
         run.enter(Phase::Following);
-        let Run { admin, options, scope, .. } = *run;
+        let FailbackRun { admin, options, scope, .. } = *run;
         let mirror = &options.mirror;
         let topics = &scope.selected_topics;
         let ids = scope.rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition));
@@ -48,9 +51,9 @@ impl Following {
             start::send::<O::Error>(admin, &TopicRequest::new(mirror, &selector)).await?;
         outcomes.retain(|outcome| outcome.failure.is_some());
         if !outcomes.is_empty() {
-            return Err(Failure::CannotMirror(outcomes).into());
+            return Err(RunFailure::CannotMirror(outcomes).into());
         }
-        run.show(Event::Following);
+        run.show(FailbackEvent::Following);
         Ok(Some(Resuming { returned_topics: topics.clone(), restarts_mirror: true }))
     }
 }

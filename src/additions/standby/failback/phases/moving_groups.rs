@@ -7,11 +7,11 @@ use crate::backfill::groups::moves;
 use crate::backfill::groups::search::PendingOffsets;
 use crate::backfill::padding::delete_returned_padding;
 use crate::backfill::records::pass::check_standby_logs;
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{self, Backfill, Error, losses};
 use crate::codes::FailbackFailure;
-use crate::failback::operator::{Event, Operator};
-use crate::failback::run::{Run, RunResult};
+use crate::failback::operator::{FailbackEvent, Operator};
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// The topics are read-only on the standby, and the source has all their records.
 pub(in crate::failback) struct MovingGroups {
@@ -21,7 +21,7 @@ pub(in crate::failback) struct MovingGroups {
 impl MovingGroups {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, Swapping> {
         run.enter(Phase::MovingGroups);
@@ -33,7 +33,7 @@ impl MovingGroups {
             return Err(Error::from(FailbackFailure::ClientCameBack).into());
         }
         // The report comes before the swap, because no later run could repeat its offsets.
-        run.show(Event::GroupsMoved(&backfill.report()));
+        run.show(FailbackEvent::GroupsMoved(&backfill.report()));
         Ok(Swapping { swap: self.swap })
     }
 }
@@ -44,7 +44,7 @@ pub(in crate::failback) struct MovingIdleGroups;
 impl MovingIdleGroups {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O> {
         run.enter(Phase::MovingGroups);
@@ -52,7 +52,7 @@ impl MovingIdleGroups {
         // compare the content too, so a run without one has to do that now.
         Box::pin(losses::check_all(&backfill.partitions)).await?;
         Box::pin(move_groups(backfill, PendingOffsets::Ignore)).await?;
-        run.show(Event::GroupsMoved(&backfill.report()));
+        run.show(FailbackEvent::GroupsMoved(&backfill.report()));
         Ok(())
     }
 }
@@ -62,7 +62,7 @@ async fn move_groups(
     pending: PendingOffsets,
 ) -> backfill::Result<()> {
     let Backfill { context, partitions, .. } = backfill;
-    Box::pin(delete_returned_padding(context, partitions, Partition::follows_loss)).await?;
+    Box::pin(delete_returned_padding(context, partitions, PartitionPair::follows_loss)).await?;
     let (mut groups, refusal) = Box::pin(backfill.choose_offsets(pending)).await?;
     if let Some(refusal) = refusal {
         return Err(Error::Refused(vec![refusal]));

@@ -13,10 +13,10 @@ use super::catching_up::CatchingUp;
 use super::following::Following;
 use super::resuming::Resuming;
 use crate::failback::error::refuse_if_any;
-use crate::failback::operator::{Event, Operator};
+use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::Options;
-use crate::failback::run::{Run, RunResult};
-use crate::failback::scope::Scope;
+use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::scope::FailbackScope;
 
 /// The first phase. Later phases follow its plan, and do not ask which command is running.
 pub(in crate::failback) enum Planning {
@@ -42,17 +42,17 @@ impl Planning {
         admin: &MirrorAdmin,
         options: &Options,
         operator: &O,
-    ) -> RunResult<O, (Planning, Scope)> {
+    ) -> RunResult<O, (Planning, FailbackScope)> {
         let (planning, scope) = if options.is_restore {
             (Planning::Restore, Box::pin(restore::find_scope(admin, options, operator)).await?)
         } else {
-            (Planning::Failback, Box::pin(Scope::find(admin, options)).await?)
+            (Planning::Failback, Box::pin(FailbackScope::find(admin, options)).await?)
         };
-        operator.show(Event::Found(&scope));
+        operator.show(FailbackEvent::Found(&scope));
         Ok((planning, scope))
     }
 
-    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
+    pub async fn run<O: Operator>(self, run: &FailbackRun<'_, O>) -> RunResult<O, AfterPlanning> {
         run.enter(Phase::Planning);
         refuse_if_any(run.scope.selection_error.clone())?;
         match self {

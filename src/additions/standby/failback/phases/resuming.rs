@@ -12,9 +12,9 @@ use operations::rows::PartitionRow;
 use super::Phase;
 use super::catching_up::CatchingUp;
 use crate::backfill;
-use crate::failback::error::{Failure, refuse_if_any};
-use crate::failback::operator::{Event, Operator};
-use crate::failback::run::{Run, RunResult};
+use crate::failback::error::{RunFailure, refuse_if_any};
+use crate::failback::operator::{FailbackEvent, Operator};
+use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::scope::port_leads_to_standby;
 use crate::failback::start;
 
@@ -29,7 +29,7 @@ pub(in crate::failback) struct Resuming {
 }
 
 impl Resuming {
-    pub async fn run<O: Operator>(self, run: &Run<'_, O>) -> RunResult<O, CatchingUp> {
+    pub async fn run<O: Operator>(self, run: &FailbackRun<'_, O>) -> RunResult<O, CatchingUp> {
         run.enter(Phase::Resuming);
         if self.restarts_mirror {
             Box::pin(self.restart_mirror(run)).await?;
@@ -46,7 +46,7 @@ impl Resuming {
     /// Restores the mirror's patterns, exclusions and bootstrap port, and removes no record. The
     /// request names topics that are mirrored already, because the port is redirected to the
     /// source only when some topic is started.
-    async fn restart_mirror<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
+    async fn restart_mirror<O: Operator>(&self, run: &FailbackRun<'_, O>) -> RunResult<O> {
         let scope = run.scope;
         let returned = &self.returned_topics;
         let running = if returned.is_empty() { &scope.running_topics } else { returned };
@@ -61,18 +61,21 @@ impl Resuming {
         // Other failures concern topics that are new at the source, and the status names those.
         outcomes.retain(|outcome| outcome.failure.is_some() && running.contains(&outcome.topic));
         if !outcomes.is_empty() {
-            return Err(Failure::NotResumed(outcomes).into());
+            return Err(RunFailure::NotResumed(outcomes).into());
         }
         if scope.turns_port {
             Box::pin(ensure_port_is_turned(run, running)).await?;
         }
-        run.show(Event::Resumed(&outcome));
+        run.show(FailbackEvent::Resumed(&outcome));
         Ok(())
     }
 }
 
 /// Waits until the topics' leaders have opened the swapped logs. Fails after a new failover.
-async fn wait_for_leaders<O: Operator>(run: &Run<'_, O>, topics: &[String]) -> RunResult<O> {
+async fn wait_for_leaders<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    topics: &[String],
+) -> RunResult<O> {
     let standby = run.admin.patient();
     let is_opening = |row: &PartitionRow| {
         row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
@@ -96,7 +99,10 @@ async fn wait_for_leaders<O: Operator>(run: &Run<'_, O>, topics: &[String]) -> R
 /// Starts the mirrored topics again if the bootstrap port still leads to the standby. A start
 /// redirects the port only if it succeeds for every topic, including those that are new at the
 /// source.
-async fn ensure_port_is_turned<O: Operator>(run: &Run<'_, O>, started: &[String]) -> RunResult<O> {
+async fn ensure_port_is_turned<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    started: &[String],
+) -> RunResult<O> {
     let mirror = &run.options.mirror;
     if !port_leads_to_standby(&run.admin.describe(Some(mirror)).await?) {
         return Ok(());
@@ -105,7 +111,7 @@ async fn ensure_port_is_turned<O: Operator>(run: &Run<'_, O>, started: &[String]
     let request = TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
     let outcomes = start::send::<O::Error>(run.admin, &request).await?;
     if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
-        return Err(Failure::PortNotTurned.into());
+        return Err(RunFailure::PortNotTurned.into());
     }
     Ok(())
 }

@@ -7,18 +7,18 @@ use super::swapping::PendingSwap;
 use crate::backfill::Backfill;
 use crate::backfill::staging::StagingTopics;
 use crate::failback::operator::Operator;
-use crate::failback::plan::Plan;
-use crate::failback::run::{Run, RunResult};
+use crate::failback::plan::FailbackPlan;
+use crate::failback::run::{FailbackRun, RunResult};
 
 /// The source's own records are saved, and the checkpoints are this run's.
 pub(in crate::failback) struct Staging {
-    pub(super) plan: Box<Plan>,
+    pub(super) plan: Box<FailbackPlan>,
 }
 
 impl Staging {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, Copying> {
         run.enter(Phase::Staging);

@@ -21,17 +21,17 @@ use crate::backfill::groups::positions::{self, Positions};
 use crate::backfill::staging::discards::Consents;
 use crate::backfill::staging::obstacles::swap_failure;
 use crate::backfill::staging::{POLL_PAUSE_MIN, StagingTopics, staging_error};
-use crate::backfill::topics::partition::Partition;
+use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{
-    Backfill, Cluster, Discards, Error, Result, SourceOffset, losses, settings,
+    Backfill, BackfillCluster, Discards, Error, Result, SourceOffset, losses, settings,
 };
 use crate::codes::FailbackFailure;
 use crate::failback::compaction;
 use crate::failback::error::refuse_if_any;
-use crate::failback::operator::{Event, Operator, Question};
-use crate::failback::plan::Plan;
-use crate::failback::run::{Run, RunResult};
-use crate::failback::scope::Route;
+use crate::failback::operator::{FailbackEvent, Operator, Question};
+use crate::failback::plan::FailbackPlan;
+use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::scope::ClientRoute;
 use crate::requests::staging::{Seal, is_fenced};
 
 /// How often the drain is repeated because a log or a position has changed before the swap.
@@ -53,7 +53,7 @@ pub(in crate::failback) enum AfterSwap {
 
 /// What the phases from Staging on have prepared for the swap.
 pub(super) struct PendingSwap {
-    pub plan: Box<Plan>,
+    pub plan: Box<FailbackPlan>,
     pub staging_topics: StagingTopics,
     pub consents: Consents,
     failed_attempts: usize,
@@ -64,7 +64,7 @@ pub(super) struct PendingSwap {
 impl Swapping {
     pub async fn run<O: Operator>(
         self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, AfterSwap> {
         run.enter(Phase::Swapping);
@@ -74,14 +74,14 @@ impl Swapping {
             if swap.failed_attempts > SWAP_RETRIES {
                 return Err(Error::from(swap_failure(&swap.obstacles)).into());
             }
-            run.show(Event::SwapPostponed);
+            run.show(FailbackEvent::SwapPostponed);
             Box::pin(settings::relax(&backfill.context, &mut backfill.partitions)).await?;
             return Ok(AfterSwap::DrainAgain(Draining { swap }));
         }
         run.staging_lease.end();
-        run.show(Event::Swapped);
+        run.show(FailbackEvent::Swapped);
         // Applications on the other routes go through the standby, which Resuming prepares.
-        if run.scope.route == Route::Direct {
+        if run.scope.route == ClientRoute::Direct {
             run.release_applications();
         }
         let returned_topics = run.scope.returning_topics();
@@ -93,13 +93,13 @@ impl Swapping {
 }
 
 impl PendingSwap {
-    pub fn new(plan: Box<Plan>, staging_topics: StagingTopics) -> PendingSwap {
+    pub fn new(plan: Box<FailbackPlan>, staging_topics: StagingTopics) -> PendingSwap {
         let (consents, obstacles) = Default::default();
         PendingSwap { plan, staging_topics, consents, failed_attempts: 0, obstacles }
     }
 
     /// Repeats a check of the plan, because settings can change during a run.
-    pub async fn check_compaction<O: Operator>(&self, run: &Run<'_, O>) -> RunResult<O> {
+    pub async fn check_compaction<O: Operator>(&self, run: &FailbackRun<'_, O>) -> RunResult<O> {
         let topics = run.scope.returning_topics();
         refuse_if_any(compaction::check(run.admin, &self.plan.source, &topics).await?)
     }
@@ -107,7 +107,7 @@ impl PendingSwap {
     /// Gets consent for the records that the swap would discard, and saves them.
     pub async fn settle_discards<O: Operator>(
         &mut self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &Backfill<'_>,
         discards: Discards,
     ) -> RunResult<O> {
@@ -115,16 +115,16 @@ impl PendingSwap {
             run.staging_lease.client().release().await?;
             return Err(refusal);
         }
-        let sink = run.operator.open_sink(Cluster::Standby).map_err(Error::Sink)?;
+        let sink = run.operator.open_sink(BackfillCluster::Standby).map_err(Error::Sink)?;
         let records = Box::pin(self.consents.save_discards(backfill, discards, sink)).await?;
-        run.show(Event::DiscardsSaved { records });
+        run.show(FailbackEvent::DiscardsSaved { records });
         Ok(())
     }
 
     /// Returns false if a log or a position has changed, so that the drain must be repeated.
     async fn attempt<O: Operator>(
         &mut self,
-        run: &Run<'_, O>,
+        run: &FailbackRun<'_, O>,
         backfill: &mut Backfill<'_>,
     ) -> RunResult<O, bool> {
         let Backfill { context, partitions, groups, .. } = backfill;
@@ -228,7 +228,7 @@ impl PendingSwap {
     /// What the brokers must find in each staging log, or else they refuse the swap.
     async fn requirements(
         &self,
-        partitions: &[Partition],
+        partitions: &[PartitionPair],
         positions: &Positions,
     ) -> Result<BTreeMap<TopicPartition, PartitionToSwap>> {
         let requirements = partitions.iter().map(async |partition| {
@@ -252,6 +252,6 @@ impl PendingSwap {
     }
 }
 
-fn required_end(partition: &Partition, positions: &Positions) -> SourceOffset {
+fn required_end(partition: &PartitionPair, positions: &Positions) -> SourceOffset {
     partition.checkpoint.source_end.max(positions.partitions[&partition.id].required_end)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::text::plural;
 use wording::text::some_of;
 
-use crate::failback::Plan;
+use crate::failback::FailbackPlan;
 use crate::failback::options::Options;
 
 /// A copy that takes less time than this is not worth a warning.
@@ -16,7 +16,7 @@ const LONG: Duration = Duration::from_secs(600);
 const NEAR: Duration = Duration::from_millis(5);
 
 /// The estimate and what would shorten it, unless the copy is quick and only has new records.
-pub fn line(plan: &Plan, options: &Options) -> Option<String> {
+pub fn line(plan: &FailbackPlan, options: &Options) -> Option<String> {
     let estimate = plan.preview.duration_estimate(options.rate_mb);
     let is_outrun =
         estimate > NOTICEABLE && plan.time_since_failover.is_some_and(|time| estimate > time);
@@ -65,7 +65,7 @@ pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) 
     lines
 }
 
-fn quicker_ways(plan: &Plan, options: &Options) -> Vec<String> {
+fn quicker_ways(plan: &FailbackPlan, options: &Options) -> Vec<String> {
     let preview = &plan.preview;
     let milliseconds = preview.round_trip.as_millis();
     let has_gaps = preview

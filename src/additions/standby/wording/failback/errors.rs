@@ -7,7 +7,7 @@ use wording::text::some_of;
 use crate::codes::FailbackFailure;
 use crate::failback::blocker::{Blocker, Permission};
 use crate::failback::options::Options;
-use crate::wording::remedy::{self, Command};
+use crate::wording::remedy::{self, RemedyCommand};
 
 /// Explains a blocker of a run that had these `options`.
 /// It adds to the table's sentences what depends on the options, or on Kafka's tools.
@@ -99,7 +99,7 @@ fn acl(permission: Permission) -> (&'static [&'static str], &'static str) {
 }
 
 /// The command that gives `principal` a missing permission, if that is what the blocker needs.
-pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<Command> {
+pub fn grant(blocker: &Blocker, principal: Option<&str>) -> Option<RemedyCommand> {
     let Blocker::MissingPermission { permission, names } = blocker else { return None };
     let (operations, resource) = acl(*permission);
     let option = format!("--{resource}");
@@ -140,13 +140,13 @@ mod tests {
     use super::*;
     use crate::backfill::Error;
     use crate::codes::FailbackDetail;
-    use crate::failback::error::Failure;
+    use crate::failback::error::RunFailure;
 
     #[test]
     fn failure_in_a_partition_has_the_code_and_the_advice_of_its_cause() {
         let cause = Box::new(Error::ForeignWriter { records: 2 });
         let error = Error::InPartition { partition: TopicPartition::new("orders", 1), cause };
-        let problem = Failure::Backfill(error).problem("kafka:9092");
+        let problem = RunFailure::Backfill(error).problem("kafka:9092");
         assert_eq!(
             failure_text(&problem, Vec::new()),
             "The copy to Kafka failed: orders-1: another writer has added 2 records on Kafka. An \

@@ -5,8 +5,8 @@ use mirror::problem::escape;
 use wording::text::{some_of, thousands};
 
 use super::short_list;
-use crate::failback::Plan;
-use crate::failback::access::Access;
+use crate::failback::FailbackPlan;
+use crate::failback::access::MissingAccess;
 use crate::failback::blocker::Blocker;
 use crate::failback::creation::{Creation, Durability};
 use crate::failback::options::Options;
@@ -40,8 +40,8 @@ pub fn rebinding_lines(rebinding: &Rebinding) -> Vec<String> {
 }
 
 /// Says what happens to the topics that Kafka has lost, and what that costs.
-pub fn topic_lines(plan: &Plan) -> Vec<String> {
-    let Plan { creation, lost_topics, preview, .. } = plan;
+pub fn topic_lines(plan: &FailbackPlan) -> Vec<String> {
+    let FailbackPlan { creation, lost_topics, preview, .. } = plan;
     let mut lines = Vec::new();
     let mut missing =
         creation.missing.iter().filter(|topic| lost_topics.contains(&topic.name)).peekable();
@@ -123,7 +123,7 @@ fn durability_lines(creation: &Creation) -> Vec<String> {
 }
 
 /// Says which ACLs and quotas come back, and which users do not.
-pub fn access_lines(access: &Access, options: &Options) -> Vec<String> {
+pub fn access_lines(access: &MissingAccess, options: &Options) -> Vec<String> {
     let quotas = access.quotas.values().map(std::collections::BTreeMap::len).sum();
     let counts = [(access.acls_to_create(options).len(), "ACL"), (quotas, "quota")];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
@@ -137,7 +137,7 @@ pub fn access_lines(access: &Access, options: &Options) -> Vec<String> {
 }
 
 /// Names all users whom the operator must create.
-pub fn users_reminder(access: &Access) -> Option<String> {
+pub fn users_reminder(access: &MissingAccess) -> Option<String> {
     let action = match access.users.as_deref() {
         Some([]) => return None,
         Some(users) => format!(

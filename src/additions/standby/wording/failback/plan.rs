@@ -5,16 +5,21 @@ use mirror::problem::Clusters;
 use wording::text::{some_of, some_phrases};
 
 use super::{duration, losses, short_list, state_advice};
-use crate::backfill::{Cluster, Obstacle, OffsetConflict, Report};
+use crate::backfill::{BackfillCluster, BackfillReport, Obstacle, OffsetConflict};
 use crate::codes::{FailbackDetail, FailbackNote};
-use crate::failback::Plan;
+use crate::failback::FailbackPlan;
 use crate::failback::creation::Creation;
 use crate::failback::options::Options;
-use crate::failback::scope::Scope;
+use crate::failback::scope::FailbackScope;
 use crate::wording::direct_clients::LEAVE_BEHIND;
 
 /// The whole plan. `kafka` is Kafka's address.
-pub fn lines(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Vec<String> {
+pub fn lines(
+    scope: &FailbackScope,
+    plan: &FailbackPlan,
+    options: &Options,
+    kafka: &str,
+) -> Vec<String> {
     let preview = &plan.preview;
     let mut lines = warnings(plan);
     lines.push(headline(scope, plan, options, kafka));
@@ -43,7 +48,7 @@ pub fn lines(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> Vec<
     lines
 }
 
-fn headline(scope: &Scope, plan: &Plan, options: &Options, kafka: &str) -> String {
+fn headline(scope: &FailbackScope, plan: &FailbackPlan, options: &Options, kafka: &str) -> String {
     let are_new = plan.lost_topics.is_empty() && !options.is_restore;
     let about = if plan.preview.is_estimate() { "about " } else { "" };
     let records = plural(plan.preview.records(), if are_new { "new record" } else { "record" });
@@ -74,7 +79,7 @@ pub fn covers(note: &FailbackNote) -> bool {
 }
 
 /// Announces the question about records that Kafka has deleted.
-pub fn discard_line(plan: &Plan) -> Option<String> {
+pub fn discard_line(plan: &FailbackPlan) -> Option<String> {
     (!plan.topics_with_discards.is_empty()).then(|| {
         format!(
             "- Kafka has deleted records that the standby still has, in {}. After the copy, this \
@@ -85,7 +90,7 @@ pub fn discard_line(plan: &Plan) -> Option<String> {
 }
 
 /// Names the groups whose consumers wait on a standby that is about to follow Kafka again.
-pub fn idle_consumers(preview: &Report) -> Option<String> {
+pub fn idle_consumers(preview: &BackfillReport) -> Option<String> {
     let idle =
         preview.groups.iter().filter(|group| group.obstacle == Some(Obstacle::MembersOnStandby));
     let idle: Vec<_> = idle.map(|group| group.id.clone()).collect();
@@ -99,7 +104,7 @@ pub fn idle_consumers(preview: &Report) -> Option<String> {
 }
 
 /// Names the applications that were left running, and have reconnected to Kafka.
-fn warnings(plan: &Plan) -> Vec<String> {
+fn warnings(plan: &FailbackPlan) -> Vec<String> {
     let mut lines = Vec::new();
     if plan.is_source_in_use {
         let warning = "Warning: applications have written to Kafka since the failover. Stop them.";
@@ -124,7 +129,7 @@ fn warnings(plan: &Plan) -> Vec<String> {
 }
 
 /// What the plan says about the transactions that the failover has interrupted.
-fn transaction_lines(plan: &Report) -> Vec<String> {
+fn transaction_lines(plan: &BackfillReport) -> Vec<String> {
     let mut lines: Vec<_> = plan.stranded_notes().iter().map(|note| format!("- {note}")).collect();
     let repeating = plan.groups.iter().filter(|group| group.repeats_stranded());
     let repeating: Vec<_> = repeating.map(|group| &group.id).collect();
@@ -146,11 +151,11 @@ fn transaction_lines(plan: &Report) -> Vec<String> {
     lines
 }
 
-fn conflict_line(preview: &Report, preferred: Option<Cluster>) -> Option<String> {
-    let cluster = preferred.unwrap_or(Cluster::Standby);
+fn conflict_line(preview: &BackfillReport, preferred: Option<BackfillCluster>) -> Option<String> {
+    let cluster = preferred.unwrap_or(BackfillCluster::Standby);
     let costs = OffsetConflict::costs(&preview.offset_conflicts, cluster);
     let costs: Vec<_> = costs.iter().map(|cost| cost.text(Clusters::STANDBY)).collect();
-    let owner = if cluster == Cluster::Source { "Kafka's" } else { "the standby's" };
+    let owner = if cluster == BackfillCluster::Source { "Kafka's" } else { "the standby's" };
     (!costs.is_empty()).then(|| {
         format!(
             "- Groups with new commits on both clusters resume at {owner} offsets: {}.",
@@ -159,7 +164,7 @@ fn conflict_line(preview: &Report, preferred: Option<Cluster>) -> Option<String>
     })
 }
 
-fn new_topics_line(scope: &Scope, creation: &Creation) -> Option<String> {
+fn new_topics_line(scope: &FailbackScope, creation: &Creation) -> Option<String> {
     let names = scope.new_topics.names();
     (!names.is_empty()).then(|| {
         format!(

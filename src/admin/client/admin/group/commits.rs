@@ -15,7 +15,7 @@ use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
-use super::Group;
+use super::GroupClient;
 use crate::admin::offsets::{by_topic, topic_names};
 use crate::{Result, only};
 
@@ -24,7 +24,7 @@ const METADATA_TOO_LARGE: &str =
 
 /// A committed offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Commit {
+pub struct GroupCommit {
     /// The next offset to read.
     pub offset: i64,
     /// The leader epoch of the last record read; -1 if it is unknown.
@@ -32,7 +32,7 @@ pub struct Commit {
 }
 
 /// Commits by partition.
-pub type Commits = BTreeMap<TopicPartition, Commit>;
+pub type Commits = BTreeMap<TopicPartition, GroupCommit>;
 
 /// The text that consumers store with their commits, by partition. `protocol::commit_metadata`
 /// says when it may be stored with another offset.
@@ -51,13 +51,13 @@ impl Committer {
     pub const OUTSIDER: Committer = Committer { member_id: String::new(), generation: -1 };
 }
 
-impl Group {
+impl GroupClient {
     /// All committed offsets. With `stable`, waits for those of open transactions.
     pub async fn committed(&self, stable: bool) -> Result<Commits> {
         Ok(self.committed_with_metadata(stable, |_| true).await?.0)
     }
 
-    /// Like [`Group::committed`], in only some partitions. It waits for no other partition.
+    /// Like [`GroupClient::committed`], in only some partitions. It waits for no other partition.
     pub async fn committed_with_metadata(
         &self,
         stable: bool,
@@ -82,7 +82,7 @@ impl Group {
         self.commit_with_metadata(committer, commits, &CommitMetadata::new()).await
     }
 
-    /// Like [`Group::commit`].
+    /// Like [`GroupClient::commit`].
     pub async fn commit_with_metadata(
         &self,
         committer: &Committer,
@@ -117,7 +117,7 @@ impl Group {
             if offset >= 0 {
                 metadata.extend(partition.metadata.map(|text| (id.clone(), text)));
                 let leader_epoch = partition.committed_leader_epoch;
-                commits.insert(id, Commit { offset, leader_epoch });
+                commits.insert(id, GroupCommit { offset, leader_epoch });
             }
         }
         Ok((commits, metadata))

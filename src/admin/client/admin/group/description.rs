@@ -12,8 +12,8 @@ use protocol::messages::{
     streams_group_describe_response,
 };
 
-use super::Group;
-use super::commits::Commit;
+use super::GroupClient;
+use super::commits::GroupCommit;
 use crate::admin::fetch::Isolation;
 use crate::admin::offsets::OffsetSpec;
 use crate::admin::versioned;
@@ -35,12 +35,12 @@ pub struct GroupDescription {
     pub assignor: String,
     /// The group epoch and that of the target assignment; `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
-    pub members: Vec<Member>,
+    pub members: Vec<MemberDescription>,
 }
 
 /// A member of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Member {
+pub struct MemberDescription {
     pub id: String,
     /// `group.instance.id`.
     pub instance_id: Option<String>,
@@ -60,7 +60,7 @@ pub struct Member {
 /// How far a group is in a partition that it has committed or is assigned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionLag {
-    pub committed: Option<Commit>,
+    pub committed: Option<GroupCommit>,
     /// The high watermark; `None` while the partition has no leader.
     pub end: Option<i64>,
     /// The owner's index in [`GroupDescription::members`].
@@ -74,7 +74,7 @@ impl PartitionLag {
     }
 }
 
-impl Group {
+impl GroupClient {
     /// `None` if there is no such group.
     pub async fn describe(&self) -> Result<Option<GroupDescription>> {
         self.admin.retry(|| self.describe_once()).await
@@ -151,7 +151,7 @@ impl Group {
             all.sort();
             all
         };
-        let members = group.members.into_iter().map(|member| Member {
+        let members = group.members.into_iter().map(|member| MemberDescription {
             id: member.member_id,
             instance_id: member.instance_id,
             client_id: member.client_id,
@@ -188,7 +188,7 @@ impl Group {
                     .map(|partition| (partition.topic_name, partition.partitions)),
             )
         };
-        let members = group.members.into_iter().map(|member| Member {
+        let members = group.members.into_iter().map(|member| MemberDescription {
             id: member.member_id,
             instance_id: member.instance_id,
             client_id: member.client_id,
@@ -217,13 +217,13 @@ impl Group {
         let coordinator = self.coordinator().await?;
         let members = group.members.into_iter().map(|member| {
             let topics = member.assignment.topic_partitions.into_iter();
-            Member {
+            MemberDescription {
                 id: member.member_id,
                 client_id: member.client_id,
                 host: member.client_host,
                 topics: member.subscribed_topic_names,
                 assignment: sorted(topics.map(|topic| (topic.topic_name, topic.partitions))),
-                ..Member::default()
+                ..MemberDescription::default()
             }
         });
         Ok(GroupDescription {
@@ -244,7 +244,7 @@ impl Group {
         self.check(group.error_code, group.error_message.as_deref())?;
         let coordinator = self.coordinator().await?;
         let has_consumers = group.protocol_type == "consumer";
-        let members = group.members.into_iter().map(|member| Member {
+        let members = group.members.into_iter().map(|member| MemberDescription {
             id: member.member_id,
             instance_id: member.group_instance_id,
             client_id: member.client_id,

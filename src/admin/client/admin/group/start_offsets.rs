@@ -12,24 +12,25 @@ use protocol::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
 
-use super::Group;
-use super::commits::{Commit, Commits};
-use crate::admin::offsets::{Offsets, by_topic};
+use super::GroupClient;
+use super::commits::{Commits, GroupCommit};
+use crate::admin::offsets::{OffsetMap, by_topic};
 use crate::{Result, only};
 
-impl Group {
+impl GroupClient {
     pub(super) async fn start_offsets(&self) -> Result<Commits> {
         let mut starts = Commits::new();
         for (id, partition) in self.describe_start_offsets(false).await? {
             if partition.start_offset >= 0 {
-                starts.insert(id, Commit { offset: partition.start_offset, leader_epoch: -1 });
+                starts
+                    .insert(id, GroupCommit { offset: partition.start_offset, leader_epoch: -1 });
             }
         }
         Ok(starts)
     }
 
     /// How many offsets the share group has not finished, where its broker reports that.
-    pub async fn share_lags(&self) -> Result<Offsets> {
+    pub async fn share_lags(&self) -> Result<OffsetMap> {
         let described = self.admin.retry(|| self.describe_start_offsets(false)).await?;
         let lags = described.into_iter().map(|(id, partition)| (id, partition.lag));
         Ok(lags.filter(|(_, lag)| *lag >= 0).collect())

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A topic's position and a partition of it.
-pub(super) type Slot = (usize, i32);
+pub(super) type PartitionSlot = (usize, i32);
 
 /// A member, as an assignor sees it.
 #[derive(Clone, Debug)]
@@ -12,7 +12,7 @@ pub(super) struct Subscriber {
     /// Ascending.
     pub topics: Vec<usize>,
     /// Its previous target, which may name partitions that it can no longer have.
-    pub previous: Vec<Slot>,
+    pub previous: Vec<PartitionSlot>,
 }
 
 /// A way to divide partitions.
@@ -41,7 +41,7 @@ impl Assignor {
     }
 
     /// The partitions of each member, given the number of partitions of each topic.
-    pub(super) fn assign(self, sizes: &[i32], members: &[Subscriber]) -> Vec<Vec<Slot>> {
+    pub(super) fn assign(self, sizes: &[i32], members: &[Subscriber]) -> Vec<Vec<PartitionSlot>> {
         let mut subscribers = vec![Vec::new(); sizes.len()];
         for (index, member) in members.iter().enumerate() {
             member.topics.iter().for_each(|topic| subscribers[*topic].push(index));
@@ -53,7 +53,7 @@ impl Assignor {
     }
 }
 
-fn range(sizes: &[i32], members: usize, subscribers: &[Vec<usize>]) -> Vec<Vec<Slot>> {
+fn range(sizes: &[i32], members: usize, subscribers: &[Vec<usize>]) -> Vec<Vec<PartitionSlot>> {
     let mut shares = vec![Vec::new(); members];
     for (topic, subscribers) in subscribers.iter().enumerate() {
         let mut left = 0..sizes[topic];
@@ -65,7 +65,11 @@ fn range(sizes: &[i32], members: usize, subscribers: &[Vec<usize>]) -> Vec<Vec<S
     shares
 }
 
-fn uniform(sizes: &[i32], members: &[Subscriber], subscribers: &[Vec<usize>]) -> Vec<Vec<Slot>> {
+fn uniform(
+    sizes: &[i32],
+    members: &[Subscriber],
+    subscribers: &[Vec<usize>],
+) -> Vec<Vec<PartitionSlot>> {
     let mut shares = Shares::new(members);
     let mut kept = BTreeSet::new();
     for (index, member) in members.iter().enumerate() {
@@ -125,12 +129,12 @@ impl<'a> Shares<'a> {
         self.loads[member] = load;
     }
 
-    fn give(&mut self, member: usize, (topic, partition): Slot) {
+    fn give(&mut self, member: usize, (topic, partition): PartitionSlot) {
         self.held[member].entry(topic).or_default().push(partition);
         self.set_load(member, self.loads[member] + 1);
     }
 
-    fn take(&mut self, member: usize, topic: usize) -> Slot {
+    fn take(&mut self, member: usize, topic: usize) -> PartitionSlot {
         let partitions = self.held[member].entry(topic).or_default();
         let partition = partitions.pop().expect("only topics with partitions are listed");
         if partitions.is_empty() {
@@ -166,7 +170,7 @@ impl<'a> Shares<'a> {
         has_moved
     }
 
-    fn into_slots(self) -> Vec<Vec<Slot>> {
+    fn into_slots(self) -> Vec<Vec<PartitionSlot>> {
         let slots = |(topic, held): (usize, Vec<i32>)| {
             held.into_iter().map(move |partition| (topic, partition))
         };

@@ -20,12 +20,12 @@ use protocol::messages::{
 };
 
 use super::group::ConsumerGroup;
-use super::member::{Member, Profile, blank_profile};
+use super::member::{ConsumerMember, Profile, blank_profile};
 use crate::groups::consumer_protocol::{PROTOCOL_TYPE, parse_subscription};
-use crate::groups::group::Member as ClassicMember;
+use crate::groups::group::ClassicMember;
 use crate::groups::join::Join;
 use crate::groups::modern::journal::PendingReply;
-use crate::groups::modern::member::{MemberState, Partitions, by_topic, of_topic, sorted};
+use crate::groups::modern::member::{MemberState, PartitionSet, by_topic, of_topic, sorted};
 use crate::groups::modern::{Duty, GroupRefusal, records};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, Groups, membership};
@@ -39,11 +39,14 @@ impl From<GroupRefusal> for ErrorCode {
 }
 
 /// The partitions of a topic that a classic member names, if the topic exists.
-pub(super) fn partitions_of(cx: &Context<'_>, topic: &str, indexes: &[i32]) -> Partitions {
+pub(super) fn partitions_of(cx: &Context<'_>, topic: &str, indexes: &[i32]) -> PartitionSet {
     cx.metadata.topic(topic).into_iter().flat_map(|(id, _)| of_topic(id, indexes)).collect()
 }
 
-pub(super) fn owned(cx: &Context<'_>, subscription: &ConsumerProtocolSubscription) -> Partitions {
+pub(super) fn owned(
+    cx: &Context<'_>,
+    subscription: &ConsumerProtocolSubscription,
+) -> PartitionSet {
     let topics = subscription.owned_partitions.iter();
     topics.flat_map(|owned| partitions_of(cx, &owned.topic, &owned.partitions)).collect()
 }
@@ -67,12 +70,12 @@ pub(super) fn profile(member: &ClassicMember, sent: &ConsumerProtocolSubscriptio
 }
 
 /// The protocol that a classic member is assigned: the one it prefers.
-fn protocol_of(member: &Member) -> Option<&ClassicProtocol> {
+fn protocol_of(member: &ConsumerMember) -> Option<&ClassicProtocol> {
     member.classic()?.supported_protocols.first()
 }
 
 /// A classic member's partitions, in the version of its subscription.
-pub(super) fn assignment(cx: &Context<'_>, member: &Member) -> Bytes {
+pub(super) fn assignment(cx: &Context<'_>, member: &ConsumerMember) -> Bytes {
     let topics = by_topic(member.progress.assigned.keys()).filter_map(|(id, partitions)| {
         Some(TopicPartition { topic: cx.metadata.topic_name(id)?, partitions })
     });
@@ -157,7 +160,7 @@ impl ConsumerGroup {
     fn supports(&self, protocol_type: &str, joining: &ClassicMember) -> bool {
         let mut common: BTreeSet<&String> =
             joining.protocols.iter().map(|(name, _)| name).collect();
-        for classic in self.members().values().filter_map(Member::classic) {
+        for classic in self.members().values().filter_map(ConsumerMember::classic) {
             let known = classic.supported_protocols.iter();
             common = known.filter_map(|protocol| common.take(&protocol.name)).collect();
         }
@@ -219,7 +222,7 @@ impl ConsumerGroup {
         id: &str,
         instance_id: Option<&str>,
         generation: i32,
-    ) -> Result<&Member, ErrorCode> {
+    ) -> Result<&ConsumerMember, ErrorCode> {
         let member = self.member(id, instance_id)?;
         if member.classic().is_none() {
             return Err(ErrorCode::UnknownMemberId);
@@ -276,7 +279,7 @@ impl ConsumerGroup {
         self.classic_member(id, instance_id, request.generation_id)?;
         self.touch(cx, id);
         self.refresh(cx, false);
-        let Member { progress, target, .. } = &self.members()[id];
+        let ConsumerMember { progress, target, .. } = &self.members()[id];
         let mut awaited =
             target.iter().filter(|partition| !progress.assigned.contains_key(partition));
         let can_advance = match progress.state {

@@ -5,8 +5,8 @@ use protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
 };
 
-use super::member::Member;
-use crate::groups::modern::member::{Partitions, by_topic};
+use super::member::ConsumerMember;
+use crate::groups::modern::member::{PartitionSet, by_topic};
 use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine};
 
@@ -47,7 +47,7 @@ impl GroupMachine {
     }
 }
 
-fn describe(cx: &Context<'_>, id: &str, member: &Member) -> DescribedMember {
+fn describe(cx: &Context<'_>, id: &str, member: &ConsumerMember) -> DescribedMember {
     let profile = member.profile.clone();
     DescribedMember {
         member_id: id.to_owned(),
@@ -65,7 +65,7 @@ fn describe(cx: &Context<'_>, id: &str, member: &Member) -> DescribedMember {
 }
 
 /// Leaves out deleted topics.
-fn assignment(cx: &Context<'_>, partitions: &Partitions) -> Assignment {
+fn assignment(cx: &Context<'_>, partitions: &PartitionSet) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         Some(TopicPartitions {
             topic_id,

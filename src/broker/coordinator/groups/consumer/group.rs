@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use protocol::ids::TimestampMs;
 
-use super::member::{Member, Profile, regex_of};
+use super::member::{ConsumerMember, Profile, regex_of};
 use super::records;
-use crate::groups::modern::member::{Partition, Partitions, by_topic, of_topic};
-use crate::groups::modern::records::{EncodedValue, Key};
+use crate::groups::modern::member::{MemberPartition, PartitionSet, by_topic, of_topic};
+use crate::groups::modern::records::{EncodedValue, GroupRecordKey};
 use crate::groups::modern::{GroupKind, ModernGroup, Protocol};
 use crate::groups::{Context, Groups};
 use crate::machine::UnreadableRecord;
@@ -32,7 +32,7 @@ pub(super) struct Resolution {
 impl Protocol for Consumer {
     const KIND: GroupKind = GroupKind::Consumer;
     type Profile = Profile;
-    type Item = Partition;
+    type Item = MemberPartition;
 
     fn groups(all: &mut Groups) -> &mut BTreeMap<String, ConsumerGroup> {
         &mut all.consumer
@@ -42,11 +42,11 @@ impl Protocol for Consumer {
         &profile.client_id
     }
 
-    fn name_of(cx: &Context<'_>, (topic_id, index): &Partition) -> (String, i32) {
+    fn name_of(cx: &Context<'_>, (topic_id, index): &MemberPartition) -> (String, i32) {
         (cx.metadata.topic_name(*topic_id).unwrap_or_default(), *index)
     }
 
-    fn is_exclusive(_: &Partition) -> bool {
+    fn is_exclusive(_: &MemberPartition) -> bool {
         true
     }
 
@@ -66,24 +66,24 @@ impl Protocol for Consumer {
         group.on_subscriptions_changed();
     }
 
-    fn keys(&self) -> Vec<Key> {
-        self.regexes.keys().cloned().map(Key::Regex).collect()
+    fn keys(&self) -> Vec<GroupRecordKey> {
+        self.regexes.keys().cloned().map(GroupRecordKey::Regex).collect()
     }
 
-    fn encode(group: &ConsumerGroup, key: &Key) -> Option<Bytes> {
+    fn encode(group: &ConsumerGroup, key: &GroupRecordKey) -> Option<Bytes> {
         records::encode(group, key)
     }
 
     fn replay(
         group: &mut ConsumerGroup,
-        key: Key,
+        key: GroupRecordKey,
         value: EncodedValue<'_>,
     ) -> Result<(), UnreadableRecord> {
         records::replay(group, key, value)
     }
 
-    fn replay_tombstone(&mut self, key: &Key) {
-        if let Key::Regex(regex) = key {
+    fn replay_tombstone(&mut self, key: &GroupRecordKey) {
+        if let GroupRecordKey::Regex(regex) = key {
             self.regexes.remove(regex);
         }
     }
@@ -114,7 +114,7 @@ impl ConsumerGroup {
         &mut self,
         cx: &mut Context<'_>,
         id: &str,
-        owned: Option<&Partitions>,
+        owned: Option<&PartitionSet>,
     ) {
         let member = &self.members()[id];
         if member.progress.has_reached(self.assignment_epoch)
@@ -132,12 +132,12 @@ impl ConsumerGroup {
     }
 
     /// A target that is out of date may have topics that the member no longer subscribes to.
-    fn usable_target(&self, cx: &Context<'_>, member: &Member) -> Partitions {
+    fn usable_target(&self, cx: &Context<'_>, member: &ConsumerMember) -> PartitionSet {
         if self.epoch == self.assignment_epoch {
             return member.target.clone();
         }
         let subscribed: BTreeSet<&String> = self.topics_of(&member.profile).collect();
-        let mut usable = Partitions::new();
+        let mut usable = PartitionSet::new();
         for (topic_id, indexes) in by_topic(&member.target) {
             if cx.metadata.topic_name(topic_id).is_none_or(|name| subscribed.contains(&name)) {
                 usable.extend(of_topic(topic_id, &indexes));

@@ -12,24 +12,25 @@ use protocol::messages::ConsumerGroupHeartbeatResponse;
 use protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 
 use super::group::ConsumerGroup;
-use super::member::{Member, Profile, blank_profile};
+use super::member::{ConsumerMember, Profile, blank_profile};
 use super::{ConsumerLimits, records};
 use crate::groups::commands::ConsumerHeartbeat;
 use crate::groups::modern::journal::PendingReply;
 use crate::groups::modern::member::{
-    JOIN_EPOCH, LEAVE_EPOCH, Partitions, Progress, SAME_TIMEOUT, by_topic, of_topic, sorted,
+    JOIN_EPOCH, LEAVE_EPOCH, MemberProgress, PartitionSet, SAME_TIMEOUT, by_topic, of_topic,
+    sorted,
 };
 use crate::groups::modern::records::check_size;
-use crate::groups::modern::sessions::{Sender, invalid_if};
+use crate::groups::modern::sessions::{HeartbeatSender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
 use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups};
 use crate::machine::{Effects, RequestId};
 
 impl ConsumerHeartbeat {
-    fn sender(&self) -> Sender<'_> {
+    fn sender(&self) -> HeartbeatSender<'_> {
         let request = &self.request;
-        Sender {
+        HeartbeatSender {
             group_id: &request.group_id,
             id: &request.member_id,
             client_id: &self.client.id,
@@ -86,7 +87,7 @@ impl ConsumerHeartbeat {
     }
 
     /// The sender's profile: fields that the request leaves out stay as they were.
-    fn profile(&self, known: Option<&Member>) -> Profile {
+    fn profile(&self, known: Option<&ConsumerMember>) -> Profile {
         let request = self.request.clone();
         let old = known.map_or_else(blank_profile, |member| member.profile.clone());
         let names = request.subscribed_topic_names.map(sorted);
@@ -106,7 +107,7 @@ impl ConsumerHeartbeat {
     }
 
     /// The partitions that the sender reports as its own.
-    fn owned(&self) -> Option<Partitions> {
+    fn owned(&self) -> Option<PartitionSet> {
         let topics = self.request.topic_partitions.as_ref()?;
         Some(topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
     }
@@ -251,7 +252,7 @@ impl ConsumerGroup {
     }
 }
 
-fn assignment(progress: &Progress) -> Assignment {
+fn assignment(progress: &MemberProgress) -> Assignment {
     let topics = by_topic(progress.assigned.keys());
     let topics = topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
     Assignment { topic_partitions: topics.collect() }

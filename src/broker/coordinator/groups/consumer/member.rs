@@ -4,12 +4,12 @@ use protocol::messages::ConsumerGroupMemberMetadataValue;
 use protocol::messages::consumer_group_member_metadata_value::ClassicMemberMetadata;
 
 use crate::groups::modern;
-use crate::groups::modern::member::Partition;
+use crate::groups::modern::member::MemberPartition;
 
 /// What a member has reported about itself, as it is stored. Its topics are sorted and distinct.
 pub(super) type Profile = ConsumerGroupMemberMetadataValue;
 
-pub(super) type Member = modern::member::Member<Profile, Partition>;
+pub(super) type ConsumerMember = modern::member::ModernMember<Profile, MemberPartition>;
 
 /// The profile of a member that has reported nothing yet.
 pub(super) fn blank_profile() -> Profile {
@@ -27,7 +27,7 @@ pub(super) fn regex_of(profile: &Profile) -> Option<&str> {
     profile.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty())
 }
 
-impl Member {
+impl ConsumerMember {
     /// Set if the member speaks the classic protocol.
     pub(super) fn classic(&self) -> Option<&ClassicMemberMetadata> {
         self.profile.classic_member_metadata.as_ref()

@@ -9,11 +9,11 @@ use protocol::messages::ConsumerProtocolAssignment;
 
 use super::classic_members::{self, owned, partitions_of};
 use super::group::ConsumerGroup;
-use super::member::Member;
+use super::member::ConsumerMember;
 use crate::groups::consumer_protocol::{PROTOCOL_TYPE, parse, parse_subscription};
-use crate::groups::group::{Group, GroupState, Member as ClassicMember, Waiting};
-use crate::groups::modern::member::{MemberState, Partitions, Progress};
-use crate::groups::modern::records::{self, Key};
+use crate::groups::group::{ClassicMember, Group, GroupState, Waiting};
+use crate::groups::modern::member::{MemberProgress, MemberState, PartitionSet};
+use crate::groups::modern::records::{self, GroupRecordKey};
 use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{ConsumerHeartbeat, Context, Groups};
 use crate::record_form::KEY_STRING_BYTES_MAX;
@@ -49,7 +49,7 @@ impl Groups {
             }
             cx.cancel_timer(classic.join_timer());
             cx.cancel_timer(classic.sync_timer());
-            group.changed.insert(Key::Classic);
+            group.changed.insert(GroupRecordKey::Classic);
         }
         group.start_timers(cx);
         self.consumer.insert(group_id.to_owned(), group);
@@ -71,7 +71,7 @@ impl Groups {
         }
         self.remove_modern(group_id);
         self.classic.insert(group_id.to_owned(), classic);
-        self.outdate(group_id, GroupKind::Consumer, vec![Key::Classic]);
+        self.outdate(group_id, GroupKind::Consumer, vec![GroupRecordKey::Classic]);
         self.append_now(cx, group_id);
     }
 }
@@ -92,7 +92,7 @@ fn upgraded(cx: &Context<'_>, classic: &Group) -> Result<ConsumerGroup, &'static
     group.epoch = classic.generation.max(1);
     group.assignment_epoch = group.epoch;
     for (id, member) in &classic.members {
-        let Member { profile, target, progress } = upgraded_member(cx, classic, member)?;
+        let ConsumerMember { profile, target, progress } = upgraded_member(cx, classic, member)?;
         group.set_profile(id, profile);
         group.set_target(id, target);
         group.set_progress(id, progress);
@@ -104,7 +104,7 @@ fn upgraded_member(
     cx: &Context<'_>,
     classic: &Group,
     member: &ClassicMember,
-) -> Result<Member, &'static str> {
+) -> Result<ConsumerMember, &'static str> {
     let chosen = member.protocols.iter().find(|(name, _)| Some(name) == classic.protocol.as_ref());
     let metadata = chosen.or(member.protocols.first()).map(|(_, metadata)| metadata);
     let subscription = metadata.and_then(parse_subscription).ok_or(MALFORMED)?;
@@ -117,17 +117,17 @@ fn upgraded_member(
     let target = if member.assignment.is_empty() { owned.clone() } else { assigned(cx, member)? };
     let epoch = classic.generation;
     let is_revoking = !owned.is_subset(&target);
-    let progress = Progress {
+    let progress = MemberProgress {
         epoch,
         previous_epoch: epoch,
         state: if is_revoking { MemberState::Unrevoked } else { MemberState::Stable },
         assigned: target.iter().map(|partition| (*partition, epoch)).collect(),
         revoking: owned.difference(&target).map(|partition| (*partition, epoch)).collect(),
     };
-    Ok(Member { profile, target, progress })
+    Ok(ConsumerMember { profile, target, progress })
 }
 
-fn assigned(cx: &Context<'_>, member: &ClassicMember) -> Result<Partitions, &'static str> {
+fn assigned(cx: &Context<'_>, member: &ClassicMember) -> Result<PartitionSet, &'static str> {
     let assignment: ConsumerProtocolAssignment = parse(&member.assignment).ok_or(MALFORMED)?;
     if assignment.user_data.is_some_and(|data| !data.is_empty()) {
         return Err(

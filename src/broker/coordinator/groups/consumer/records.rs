@@ -12,8 +12,10 @@ use protocol::messages::{
 use super::group::{ConsumerGroup, Resolution};
 use crate::groups::RegexMatches;
 use crate::groups::modern::GroupRefusal;
-use crate::groups::modern::member::{Held, MemberState, Progress, by_topic, of_topic};
-use crate::groups::modern::records::{EncodedValue, Key, VALUE_BYTES_MAX, target_value, value};
+use crate::groups::modern::member::{Held, MemberProgress, MemberState, by_topic, of_topic};
+use crate::groups::modern::records::{
+    EncodedValue, GroupRecordKey, VALUE_BYTES_MAX, target_value, value,
+};
 use crate::machine::UnreadableRecord;
 
 /// The topics of a regular expression have the same limit as those of a subscription by name.
@@ -30,18 +32,18 @@ pub(super) fn check_matches(matches: &RegexMatches) -> Result<(), GroupRefusal> 
     Ok(())
 }
 
-pub(super) fn encode(group: &ConsumerGroup, key: &Key) -> Option<Bytes> {
+pub(super) fn encode(group: &ConsumerGroup, key: &GroupRecordKey) -> Option<Bytes> {
     Some(match key {
-        Key::Epoch => {
+        GroupRecordKey::Epoch => {
             value(&EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash })
         }
-        Key::Regex(regex) => {
+        GroupRecordKey::Regex(regex) => {
             let Resolution { topics, version, timestamp } = group.protocol.regexes.get(regex)?;
             let topics = topics.iter().cloned().collect();
             value(&RegexValue { topics, version: *version, timestamp: timestamp.0 })
         }
-        Key::Target(id) => target_value(&group.members().get(id)?.target),
-        Key::Progress(id) => {
+        GroupRecordKey::Target(id) => target_value(&group.members().get(id)?.target),
+        GroupRecordKey::Progress(id) => {
             let progress = &group.members().get(id)?.progress;
             value(&ProgressValue {
                 member_epoch: progress.epoch,
@@ -51,28 +53,34 @@ pub(super) fn encode(group: &ConsumerGroup, key: &Key) -> Option<Bytes> {
                 partitions_pending_revocation: stored(&progress.revoking),
             })
         }
-        Key::Profile(_) | Key::Topics | Key::AssignmentEpoch | Key::Classic => return None,
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Topics
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => return None,
     })
 }
 
 pub(super) fn replay(
     group: &mut ConsumerGroup,
-    key: Key,
+    key: GroupRecordKey,
     value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
-        Key::Epoch => {
+        GroupRecordKey::Epoch => {
             EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash } = value.read()?
         }
-        Key::Regex(regex) => {
+        GroupRecordKey::Regex(regex) => {
             let RegexValue { topics, version, timestamp } = value.read()?;
             let topics = topics.into_iter().collect();
             let resolution = Resolution { topics, version, timestamp: TimestampMs(timestamp) };
             group.protocol.regexes.insert(regex, resolution);
         }
-        Key::Target(id) => group.set_target(&id, value.read_target()?),
-        Key::Progress(id) => group.set_progress(&id, loaded_progress(&value.read()?)),
-        Key::Profile(_) | Key::Topics | Key::AssignmentEpoch | Key::Classic => {}
+        GroupRecordKey::Target(id) => group.set_target(&id, value.read_target()?),
+        GroupRecordKey::Progress(id) => group.set_progress(&id, loaded_progress(&value.read()?)),
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Topics
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => {}
     }
     Ok(())
 }
@@ -85,7 +93,7 @@ fn stored(held: &Held) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-fn loaded_progress(value: &ProgressValue) -> Progress {
+fn loaded_progress(value: &ProgressValue) -> MemberProgress {
     let held = |topics: &[TopicPartitions]| {
         let mut held = Held::new();
         for topic in topics {
@@ -95,7 +103,7 @@ fn loaded_progress(value: &ProgressValue) -> Progress {
         }
         held
     };
-    Progress {
+    MemberProgress {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: MemberState::from_code(value.state),

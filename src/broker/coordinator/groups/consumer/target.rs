@@ -6,9 +6,9 @@ use uuid::Uuid;
 
 use super::assignor::{Assignor, Subscriber};
 use super::group::{ConsumerGroup, Resolution};
-use super::member::{Member, Profile, regex_of};
-use crate::groups::modern::records::Key;
-use crate::groups::modern::topics::{Topics, existing, hash};
+use super::member::{ConsumerMember, Profile, regex_of};
+use crate::groups::modern::records::GroupRecordKey;
+use crate::groups::modern::topics::{TopicsByName, existing, hash};
 use crate::groups::{Context, RegexMatches};
 
 impl ConsumerGroup {
@@ -19,7 +19,7 @@ impl ConsumerGroup {
         let unused = self.protocol.regexes.keys().filter(|regex| !used.contains(regex.as_str()));
         for regex in unused.cloned().collect::<Vec<_>>() {
             self.protocol.regexes.remove(&regex);
-            self.changed.insert(Key::Regex(regex));
+            self.changed.insert(GroupRecordKey::Regex(regex));
         }
     }
 
@@ -61,7 +61,7 @@ impl ConsumerGroup {
         }
         let differs = known.map_or(!topics.is_empty(), |known| known.topics != topics);
         if differs || known.is_none() {
-            self.changed.insert(Key::Regex(regex.clone()));
+            self.changed.insert(GroupRecordKey::Regex(regex.clone()));
             self.hashed_version = None;
         }
         self.protocol.regexes.insert(regex, Resolution { topics, version, timestamp: cx.now });
@@ -82,7 +82,7 @@ impl ConsumerGroup {
         }
     }
 
-    fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
+    fn topics(&self, cx: &Context<'_>) -> TopicsByName<'_> {
         existing(cx, self.subscribed_topics())
     }
 
@@ -103,7 +103,7 @@ impl ConsumerGroup {
         let (ids, sizes): (Vec<Uuid>, Vec<i32>) = topics.values().copied().unzip();
         let by_name: BTreeMap<&String, usize> = topics.keys().copied().zip(0..).collect();
         let by_id: BTreeMap<Uuid, usize> = ids.iter().copied().zip(0..).collect();
-        let subscriber = |member: &Member| {
+        let subscriber = |member: &ConsumerMember| {
             let names = self.topics_of(&member.profile);
             let topics: BTreeSet<usize> =
                 names.filter_map(|name| by_name.get(name).copied()).collect();
@@ -112,7 +112,7 @@ impl ConsumerGroup {
             Subscriber { topics: topics.into_iter().collect(), previous: previous.collect() }
         };
         // Static members keep their order, and so their ranges, when they return under new ids.
-        let mut members: Vec<(&String, &Member)> = self.members().iter().collect();
+        let mut members: Vec<(&String, &ConsumerMember)> = self.members().iter().collect();
         members.sort_by_key(|&(_, member)| {
             (member.profile.instance_id.is_none(), &member.profile.instance_id)
         });

@@ -11,11 +11,11 @@ use protocol::messages::{
     ConsumerGroupHeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 
-use super::records::{self, Key};
+use super::records::{self, GroupRecordKey};
 use super::{GroupKind, GroupRefusal};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, GroupResponse, GroupTimer, Groups, Pending};
-use crate::machine::{RequestId, Token, client_code};
+use crate::machine::{EffectToken, RequestId, client_code};
 
 /// The pause after a failed append, unless a request comes first.
 const RETRY_PAUSE_MS: i32 = 1_000;
@@ -65,7 +65,7 @@ impl PendingReply {
 /// Outdated records, and the responses that wait for them.
 #[derive(Debug, Default)]
 struct Batch {
-    keys: BTreeSet<(GroupKind, Key)>,
+    keys: BTreeSet<(GroupKind, GroupRecordKey)>,
     replies: Vec<(RequestId, PendingReply)>,
 }
 
@@ -80,7 +80,7 @@ impl Batch {
 /// What the log lacks of one group. It outlives a group that is deleted or converted.
 #[derive(Debug, Default)]
 pub(in crate::groups) struct Journal {
-    appending: Option<(Token, Batch)>,
+    appending: Option<(EffectToken, Batch)>,
     next: Batch,
 }
 
@@ -95,7 +95,12 @@ impl Journal {
 
 impl Groups {
     /// Notes records to write with the next append.
-    pub(in crate::groups) fn outdate(&mut self, group_id: &str, kind: GroupKind, keys: Vec<Key>) {
+    pub(in crate::groups) fn outdate(
+        &mut self,
+        group_id: &str,
+        kind: GroupKind,
+        keys: Vec<GroupRecordKey>,
+    ) {
         let keys = keys.into_iter().map(|key| (kind, key));
         self.journals.entry(group_id.to_owned()).or_default().next.keys.extend(keys);
     }
@@ -161,7 +166,7 @@ impl Groups {
         &mut self,
         cx: &mut Context<'_>,
         group_id: &str,
-        token: Token,
+        token: EffectToken,
         result: Result<(), ErrorCode>,
     ) {
         let Some(journal) = self.journals.get_mut(group_id) else { return };

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 
 use super::member::JOIN_EPOCH;
-use super::records::Key;
-use super::sessions::Sender;
+use super::records::GroupRecordKey;
+use super::sessions::HeartbeatSender;
 use super::{GroupRefusal, ModernGroup, Protocol};
 use crate::groups::{Context, Groups};
 
@@ -51,11 +51,11 @@ pub(in crate::groups) trait AnyGroup {
     fn expel_all(&mut self, cx: &mut Context<'_>) -> bool;
     fn on_loaded(&mut self, cx: &mut Context<'_>);
     /// Takes the keys of the records that are out of date in the log.
-    fn take_changed(&mut self) -> BTreeSet<Key>;
+    fn take_changed(&mut self) -> BTreeSet<GroupRecordKey>;
     /// The keys of all records that the log may have.
-    fn keys(&self) -> Vec<Key>;
+    fn keys(&self) -> Vec<GroupRecordKey>;
     /// The current value of a record, or `None` for a tombstone.
-    fn value(&self, key: &Key) -> Option<Bytes>;
+    fn value(&self, key: &GroupRecordKey) -> Option<Bytes>;
 }
 
 impl<P: Protocol> AnyGroup for ModernGroup<P> {
@@ -113,18 +113,23 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
         self.start_timers(cx);
     }
 
-    fn take_changed(&mut self) -> BTreeSet<Key> {
+    fn take_changed(&mut self) -> BTreeSet<GroupRecordKey> {
         std::mem::take(&mut self.changed)
     }
 
-    fn keys(&self) -> Vec<Key> {
+    fn keys(&self) -> Vec<GroupRecordKey> {
         let mut keys = self.protocol.keys();
-        keys.extend(self.members.keys().flat_map(|id| Key::of_member(id)));
-        keys.extend(self.changed.iter().cloned().chain([Key::Epoch, Key::AssignmentEpoch]));
+        keys.extend(self.members.keys().flat_map(|id| GroupRecordKey::of_member(id)));
+        keys.extend(
+            self.changed
+                .iter()
+                .cloned()
+                .chain([GroupRecordKey::Epoch, GroupRecordKey::AssignmentEpoch]),
+        );
         keys
     }
 
-    fn value(&self, key: &Key) -> Option<Bytes> {
+    fn value(&self, key: &GroupRecordKey) -> Option<Bytes> {
         self.encode(key)
     }
 }
@@ -168,7 +173,7 @@ impl Groups {
         &self,
         cx: &Context<'_>,
         kind: GroupKind,
-        Sender { group_id, id, epoch, .. }: Sender<'_>,
+        HeartbeatSender { group_id, id, epoch, .. }: HeartbeatSender<'_>,
         has_moved: bool,
     ) -> GroupRefusal {
         let may_be_evicted = epoch != JOIN_EPOCH && self.has_evicted;

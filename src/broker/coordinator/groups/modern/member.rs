@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// A topic id and a partition index.
-pub(in crate::groups) type Partition = (Uuid, i32);
+pub(in crate::groups) type MemberPartition = (Uuid, i32);
 
-pub(in crate::groups) type Partitions = BTreeSet<Partition>;
+pub(in crate::groups) type PartitionSet = BTreeSet<MemberPartition>;
 
 /// Partitions, each with the member epoch in which it was assigned (KIP-1251).
-pub(in crate::groups) type Held<T = Partition> = BTreeMap<T, i32>;
+pub(in crate::groups) type Held<T = MemberPartition> = BTreeMap<T, i32>;
 
 /// The epoch with which a member joins.
 pub(in crate::groups) const JOIN_EPOCH: i32 = 0;
@@ -38,7 +38,7 @@ pub(in crate::groups) enum MemberState {
 
 /// A member's progress towards its target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::groups) struct Progress<T = Partition> {
+pub(in crate::groups) struct MemberProgress<T = MemberPartition> {
     pub epoch: i32,
     /// The epoch that the member still has if it missed the last response.
     pub previous_epoch: i32,
@@ -49,10 +49,10 @@ pub(in crate::groups) struct Progress<T = Partition> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(in crate::groups) struct Member<Profile, T> {
+pub(in crate::groups) struct ModernMember<Profile, T> {
     pub profile: Profile,
     pub target: BTreeSet<T>,
-    pub progress: Progress<T>,
+    pub progress: MemberProgress<T>,
 }
 
 impl MemberState {
@@ -84,7 +84,7 @@ pub(in crate::groups) fn sorted(mut topics: Vec<String>) -> Vec<String> {
 
 /// Groups sorted partitions by topic, as messages and records list them.
 pub(in crate::groups) fn by_topic<'a>(
-    partitions: impl IntoIterator<Item = &'a Partition>,
+    partitions: impl IntoIterator<Item = &'a MemberPartition>,
 ) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for &(topic_id, index) in partitions {
@@ -100,11 +100,11 @@ pub(in crate::groups) fn by_topic<'a>(
 pub(in crate::groups) fn of_topic(
     topic_id: Uuid,
     indexes: &[i32],
-) -> impl Iterator<Item = Partition> {
+) -> impl Iterator<Item = MemberPartition> {
     indexes.iter().map(move |index| (topic_id, *index))
 }
 
-impl<T: Clone + Ord> Progress<T> {
+impl<T: Clone + Ord> MemberProgress<T> {
     /// The partitions that no other member may get yet.
     pub(in crate::groups) fn held(&self) -> impl Iterator<Item = &T> {
         self.assigned.keys().chain(self.revoking.keys())
@@ -122,7 +122,7 @@ impl<T: Clone + Ord> Progress<T> {
     /// The progress that a static member passes on to its successor. The successor keeps the
     /// partitions, but counts its epochs from the beginning.
     pub(in crate::groups) fn inherited(&self, epoch: i32) -> Self {
-        Progress {
+        MemberProgress {
             epoch,
             previous_epoch: 0,
             state: MemberState::Unreleased,
@@ -153,7 +153,12 @@ impl<T: Clone + Ord> Progress<T> {
             .into_iter()
             .partition(|(partition, _)| target.contains(partition));
         if owns_any(&revoking) {
-            return Some(Progress { state: MemberState::Unrevoked, assigned, revoking, ..*self });
+            return Some(MemberProgress {
+                state: MemberState::Unrevoked,
+                assigned,
+                revoking,
+                ..*self
+            });
         }
         let mut state = MemberState::Stable;
         for partition in target {
@@ -166,6 +171,6 @@ impl<T: Clone + Ord> Progress<T> {
         let previous_epoch =
             if self.epoch == target_epoch { self.previous_epoch } else { self.epoch };
         let revoking = Held::new();
-        Some(Progress { epoch: target_epoch, previous_epoch, state, assigned, revoking })
+        Some(MemberProgress { epoch: target_epoch, previous_epoch, state, assigned, revoking })
     }
 }

@@ -15,7 +15,7 @@ use protocol::messages::{
     ConsumerGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Message,
 };
 
-use super::member::{Partitions, by_topic, of_topic};
+use super::member::{PartitionSet, by_topic, of_topic};
 use super::{GroupKind, GroupRefusal, ModernGroup, Protocol};
 use crate::groups::group::{Group, GroupState};
 use crate::groups::{Groups, records as classic};
@@ -32,7 +32,7 @@ pub(in crate::groups) const VALUE_BYTES_MAX: usize = 900 * 1024;
 /// Identifies a record within its group. The order of the variants matters: values are written in
 /// this order, except that `AssignmentEpoch` comes last. Tombstones precede them, in reverse.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::groups) enum Key {
+pub(in crate::groups) enum GroupRecordKey {
     Epoch,
     /// The topology of a streams group, or the topics in which a share group has state.
     Topics,
@@ -49,44 +49,49 @@ pub(in crate::groups) enum Key {
 }
 
 /// Kafka's record types, each with its kind of group and its key. The names in the keys are empty.
-static RECORD_TYPES: [(i16, GroupKind, Key); 18] = [
-    (3, GroupKind::Consumer, Key::Epoch),
-    (5, GroupKind::Consumer, Key::Profile(String::new())),
-    (6, GroupKind::Consumer, Key::AssignmentEpoch),
-    (7, GroupKind::Consumer, Key::Target(String::new())),
-    (8, GroupKind::Consumer, Key::Progress(String::new())),
-    (16, GroupKind::Consumer, Key::Regex(String::new())),
-    (11, GroupKind::Share, Key::Epoch),
-    (10, GroupKind::Share, Key::Profile(String::new())),
-    (12, GroupKind::Share, Key::AssignmentEpoch),
-    (13, GroupKind::Share, Key::Target(String::new())),
-    (14, GroupKind::Share, Key::Progress(String::new())),
-    (15, GroupKind::Share, Key::Topics),
-    (17, GroupKind::Streams, Key::Epoch),
-    (19, GroupKind::Streams, Key::Profile(String::new())),
-    (20, GroupKind::Streams, Key::AssignmentEpoch),
-    (21, GroupKind::Streams, Key::Target(String::new())),
-    (22, GroupKind::Streams, Key::Progress(String::new())),
-    (23, GroupKind::Streams, Key::Topics),
+static RECORD_TYPES: [(i16, GroupKind, GroupRecordKey); 18] = [
+    (3, GroupKind::Consumer, GroupRecordKey::Epoch),
+    (5, GroupKind::Consumer, GroupRecordKey::Profile(String::new())),
+    (6, GroupKind::Consumer, GroupRecordKey::AssignmentEpoch),
+    (7, GroupKind::Consumer, GroupRecordKey::Target(String::new())),
+    (8, GroupKind::Consumer, GroupRecordKey::Progress(String::new())),
+    (16, GroupKind::Consumer, GroupRecordKey::Regex(String::new())),
+    (11, GroupKind::Share, GroupRecordKey::Epoch),
+    (10, GroupKind::Share, GroupRecordKey::Profile(String::new())),
+    (12, GroupKind::Share, GroupRecordKey::AssignmentEpoch),
+    (13, GroupKind::Share, GroupRecordKey::Target(String::new())),
+    (14, GroupKind::Share, GroupRecordKey::Progress(String::new())),
+    (15, GroupKind::Share, GroupRecordKey::Topics),
+    (17, GroupKind::Streams, GroupRecordKey::Epoch),
+    (19, GroupKind::Streams, GroupRecordKey::Profile(String::new())),
+    (20, GroupKind::Streams, GroupRecordKey::AssignmentEpoch),
+    (21, GroupKind::Streams, GroupRecordKey::Target(String::new())),
+    (22, GroupKind::Streams, GroupRecordKey::Progress(String::new())),
+    (23, GroupKind::Streams, GroupRecordKey::Topics),
 ];
 
-impl Key {
-    pub(super) fn of_member(id: &str) -> [Key; 3] {
-        [Key::Profile, Key::Target, Key::Progress].map(|key| key(id.to_owned()))
+impl GroupRecordKey {
+    pub(super) fn of_member(id: &str) -> [GroupRecordKey; 3] {
+        [GroupRecordKey::Profile, GroupRecordKey::Target, GroupRecordKey::Progress]
+            .map(|key| key(id.to_owned()))
     }
 
     /// The member id or regular expression that follows the group id in the encoded key.
     fn name_mut(&mut self) -> Option<&mut String> {
         match self {
-            Key::Profile(name) | Key::Regex(name) | Key::Target(name) | Key::Progress(name) => {
-                Some(name)
-            }
-            Key::Epoch | Key::Topics | Key::AssignmentEpoch | Key::Classic => None,
+            GroupRecordKey::Profile(name)
+            | GroupRecordKey::Regex(name)
+            | GroupRecordKey::Target(name)
+            | GroupRecordKey::Progress(name) => Some(name),
+            GroupRecordKey::Epoch
+            | GroupRecordKey::Topics
+            | GroupRecordKey::AssignmentEpoch
+            | GroupRecordKey::Classic => None,
         }
     }
 
     fn encode(mut self, kind: GroupKind, id: &str) -> Bytes {
-        if self == Key::Classic {
+        if self == GroupRecordKey::Classic {
             return classic::group_tombstone(id).key;
         }
         let group_id = id.to_owned();
@@ -115,7 +120,7 @@ impl EncodedValue<'_> {
         record_form::read_value(self.record_type, self.bytes)
     }
 
-    pub(in crate::groups) fn read_target(self) -> Result<Partitions, UnreadableRecord> {
+    pub(in crate::groups) fn read_target(self) -> Result<PartitionSet, UnreadableRecord> {
         let topics = self.read::<TargetValue>()?.topic_partitions;
         Ok(topics.iter().flat_map(|topic| of_topic(topic.topic_id, &topic.partitions)).collect())
     }
@@ -125,7 +130,7 @@ pub(in crate::groups) fn value(fields: &impl Message) -> Bytes {
     record_form::value(VERSION, fields)
 }
 
-pub(in crate::groups) fn target_value(target: &Partitions) -> Bytes {
+pub(in crate::groups) fn target_value(target: &PartitionSet) -> Bytes {
     let topics =
         by_topic(target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
     value(&TargetValue { topic_partitions: topics.collect() })
@@ -147,14 +152,16 @@ pub(in crate::groups) fn check_size(fields: &impl Message) -> Result<(), GroupRe
 pub(super) fn encode(
     groups: &Groups,
     group_id: &str,
-    keys: &BTreeSet<(GroupKind, Key)>,
+    keys: &BTreeSet<(GroupKind, GroupRecordKey)>,
 ) -> Vec<CoordinatorRecord> {
     let (epoch_keys, other_keys): (Vec<_>, _) =
-        keys.iter().partition(|(_, key)| *key == Key::AssignmentEpoch);
+        keys.iter().partition(|(_, key)| *key == GroupRecordKey::AssignmentEpoch);
     let records = other_keys.into_iter().chain(epoch_keys).map(|(kind, key)| {
         let value = match groups.modern(group_id) {
             Some(group) if group.kind() == *kind => group.value(key),
-            None if *key == Key::Classic => groups.classic.get(group_id).and_then(classic_value),
+            None if *key == GroupRecordKey::Classic => {
+                groups.classic.get(group_id).and_then(classic_value)
+            }
             Some(_) | None => None,
         };
         CoordinatorRecord { key: key.clone().encode(*kind, group_id), value }
@@ -178,10 +185,10 @@ fn classic_value(group: &Group) -> Option<Bytes> {
 }
 
 impl<P: Protocol> ModernGroup<P> {
-    pub(super) fn encode(&self, key: &Key) -> Option<Bytes> {
-        if let Key::Profile(id) = key {
+    pub(super) fn encode(&self, key: &GroupRecordKey) -> Option<Bytes> {
+        if let GroupRecordKey::Profile(id) = key {
             Some(value(&self.members.get(id)?.profile))
-        } else if *key == Key::AssignmentEpoch {
+        } else if *key == GroupRecordKey::AssignmentEpoch {
             Some(value(&AssignmentEpochValue {
                 assignment_epoch: self.assignment_epoch,
                 assignment_timestamp: self.assigned_at.0,
@@ -191,10 +198,14 @@ impl<P: Protocol> ModernGroup<P> {
         }
     }
 
-    fn replay(&mut self, key: Key, value: EncodedValue<'_>) -> Result<(), UnreadableRecord> {
-        if let Key::Profile(id) = key {
+    fn replay(
+        &mut self,
+        key: GroupRecordKey,
+        value: EncodedValue<'_>,
+    ) -> Result<(), UnreadableRecord> {
+        if let GroupRecordKey::Profile(id) = key {
             self.set_profile(&id, value.read()?);
-        } else if key == Key::AssignmentEpoch {
+        } else if key == GroupRecordKey::AssignmentEpoch {
             let value: AssignmentEpochValue = value.read()?;
             self.assignment_epoch = value.assignment_epoch;
             self.assigned_at = TimestampMs(value.assignment_timestamp);
@@ -233,9 +244,11 @@ impl Groups {
                 group.replay(key, value)?;
                 self.insert(group);
             }
-            (Some(_), None) if key == Key::Epoch => drop(P::groups(self).remove(&group_id)),
+            (Some(_), None) if key == GroupRecordKey::Epoch => {
+                drop(P::groups(self).remove(&group_id))
+            }
             (Some(group), None) => {
-                if let Key::Profile(id) = &key {
+                if let GroupRecordKey::Profile(id) = &key {
                     group.take_member(id);
                 }
                 group.protocol.replay_tombstone(&key);
@@ -252,7 +265,7 @@ impl Groups {
     pub(in crate::groups) fn insert<P: Protocol>(&mut self, group: ModernGroup<P>) {
         self.remove_modern(&group.id);
         if self.classic.remove(&group.id).is_some() {
-            self.outdate(&group.id, P::KIND, vec![Key::Classic]);
+            self.outdate(&group.id, P::KIND, vec![GroupRecordKey::Classic]);
         }
         P::groups(self).insert(group.id.clone(), group);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
 
-use super::member::{AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, MemberState, Progress};
+use super::member::{AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, MemberProgress, MemberState};
 use super::{Duty, GroupKind, GroupRefusal, MemberOf, ModernGroup, Protocol};
 use crate::groups::commands::Committer;
 use crate::groups::{Context, GroupTimer};
@@ -14,7 +14,7 @@ const MEMBER_EPOCH_VERSION: i16 = 9;
 
 /// The sender of a heartbeat.
 #[derive(Clone, Copy)]
-pub(in crate::groups) struct Sender<'a> {
+pub(in crate::groups) struct HeartbeatSender<'a> {
     pub group_id: &'a str,
     pub id: &'a str,
     pub client_id: &'a str,
@@ -23,7 +23,7 @@ pub(in crate::groups) struct Sender<'a> {
     pub epoch: i32,
 }
 
-impl Sender<'_> {
+impl HeartbeatSender<'_> {
     /// Checks the fields that the heartbeats of all kinds of group have.
     pub(in crate::groups) fn validate(self) -> Result<(), GroupRefusal> {
         let is_blank = |text: &str| text.trim().is_empty();
@@ -85,7 +85,7 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::groups) fn identify(
         &mut self,
         cx: &mut Context<'_>,
-        Sender { id, client_id, instance_id, epoch, .. }: Sender<'_>,
+        HeartbeatSender { id, client_id, instance_id, epoch, .. }: HeartbeatSender<'_>,
         owned: Option<&BTreeSet<P::Item>>,
     ) -> Result<(), GroupRefusal> {
         if epoch == JOIN_EPOCH {
@@ -141,7 +141,7 @@ impl<P: Protocol> ModernGroup<P> {
         &mut self,
         cx: &mut Context<'_>,
         id: &str,
-        next: Progress<P::Item>,
+        next: MemberProgress<P::Item>,
     ) {
         let is_classic = P::classic_session_timeout_ms(&self.members[id].profile).is_some();
         let must_revoke = next.state == MemberState::Unrevoked && !is_classic;
@@ -168,14 +168,14 @@ impl<P: Protocol> ModernGroup<P> {
         cx: &mut Context<'_>,
         id: &str,
         epoch: i32,
-        before: &Progress<P::Item>,
+        before: &MemberProgress<P::Item>,
     ) -> bool {
         let progress = &self.members[id].progress;
         let has_changed = !before.assigned.keys().eq(progress.assigned.keys());
         if epoch != JOIN_EPOCH && progress.epoch != before.epoch {
             // Keep accepting the epoch that the member has sent, because the member may miss
             // several responses in a row.
-            self.set_progress(id, Progress { previous_epoch: epoch, ..progress.clone() });
+            self.set_progress(id, MemberProgress { previous_epoch: epoch, ..progress.clone() });
         }
         self.touch(cx, id);
         has_changed || epoch == JOIN_EPOCH || epoch != before.epoch
@@ -184,7 +184,7 @@ impl<P: Protocol> ModernGroup<P> {
     pub(in crate::groups) fn leave(
         &mut self,
         cx: &mut Context<'_>,
-        Sender { id, instance_id, epoch, .. }: Sender<'_>,
+        HeartbeatSender { id, instance_id, epoch, .. }: HeartbeatSender<'_>,
     ) -> Result<(), GroupRefusal> {
         let member = self.member(id, instance_id)?;
         if epoch == LEAVE_EPOCH {

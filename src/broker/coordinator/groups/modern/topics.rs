@@ -5,23 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::TimestampMs;
 use uuid::Uuid;
 
-use super::member::Partition;
+use super::member::MemberPartition;
 use crate::groups::Context;
 use crate::groups::mirrored::partition_id;
 
 /// Topics by name, each with its id and number of partitions.
-pub(in crate::groups) type Topics<'a> = BTreeMap<&'a String, (Uuid, i32)>;
+pub(in crate::groups) type TopicsByName<'a> = BTreeMap<&'a String, (Uuid, i32)>;
 
 /// Looks up topics, and leaves out those that do not exist.
 pub(in crate::groups) fn existing<'a>(
     cx: &Context<'_>,
     names: BTreeSet<&'a String>,
-) -> Topics<'a> {
+) -> TopicsByName<'a> {
     names.into_iter().filter_map(|name| Some((name, cx.metadata.topic(name)?))).collect()
 }
 
 /// A hash of the topics' ids and numbers of partitions.
-pub(in crate::groups) fn hash(topics: &Topics<'_>) -> i64 {
+pub(in crate::groups) fn hash(topics: &TopicsByName<'_>) -> i64 {
     let mut bytes = Vec::new();
     for (id, partition_count) in topics.values() {
         bytes.extend(id.as_bytes());
@@ -48,7 +48,7 @@ pub(in crate::groups) fn follows_a_mirror(
     cx: &Context<'_>,
     group_id: &str,
     names: &[String],
-    owned: BTreeSet<Partition>,
+    owned: BTreeSet<MemberPartition>,
 ) -> bool {
     let committed = cx.offsets.of(group_id).map(|((_, index), offset)| (offset.topic_id, *index));
     // For a subscribed topic, only partition 0 is checked.

@@ -2,13 +2,16 @@
 //! smallest number that leaves no member idle. Members keep their partitions as far as the balance
 //! allows.
 
-use crate::groups::modern::member::{Partition, Partitions};
+use crate::groups::modern::member::{MemberPartition, PartitionSet};
 
 pub(super) const NAME: &str = "simple";
 
 /// Returns the new partitions of each member. `previous` has their old ones, in the same order.
-pub(super) fn assign(partitions: &[Partition], previous: &[&Partitions]) -> Vec<Partitions> {
-    let mut targets = vec![Partitions::new(); previous.len()];
+pub(super) fn assign(
+    partitions: &[MemberPartition],
+    previous: &[&PartitionSet],
+) -> Vec<PartitionSet> {
+    let mut targets = vec![PartitionSet::new(); previous.len()];
     if partitions.is_empty() || targets.is_empty() {
         return targets;
     }
@@ -53,7 +56,7 @@ mod tests {
             let partitions: Vec<_> = (0..size).map(|index| (uuid::Uuid::nil(), index)).collect();
             let mut targets = Vec::new();
             for members in (1..15).chain((1..15).rev()) {
-                targets.resize(members, Partitions::new());
+                targets.resize(members, PartitionSet::new());
                 targets = assign(&partitions, &targets.iter().collect::<Vec<_>>());
                 let members_per_partition = members.div_ceil(partitions.len());
                 for partition in &partitions {

@@ -13,18 +13,18 @@ use protocol::messages::{
 };
 
 use super::{Share, ShareGroup};
-use crate::groups::modern::member::{Progress, by_topic, of_topic};
-use crate::groups::modern::records::{EncodedValue, Key, target_value, value};
+use crate::groups::modern::member::{MemberProgress, by_topic, of_topic};
+use crate::groups::modern::records::{EncodedValue, GroupRecordKey, target_value, value};
 use crate::machine::UnreadableRecord;
 
-pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
+pub(super) fn encode(group: &ShareGroup, key: &GroupRecordKey) -> Option<Bytes> {
     Some(match key {
-        Key::Epoch => {
+        GroupRecordKey::Epoch => {
             value(&EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash })
         }
-        Key::Topics => value(&encode_topics(&group.protocol)),
-        Key::Target(id) => target_value(&group.members().get(id)?.target),
-        Key::Progress(id) => {
+        GroupRecordKey::Topics => value(&encode_topics(&group.protocol)),
+        GroupRecordKey::Target(id) => target_value(&group.members().get(id)?.target),
+        GroupRecordKey::Progress(id) => {
             let progress = &group.members().get(id)?.progress;
             let topics = by_topic(progress.assigned.keys());
             let topics =
@@ -36,28 +36,32 @@ pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
                 assigned_partitions: topics.collect(),
             })
         }
-        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => return None,
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Regex(_)
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => return None,
     })
 }
 
 pub(super) fn replay(
     group: &mut ShareGroup,
-    key: Key,
+    key: GroupRecordKey,
     value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
-        Key::Epoch => {
+        GroupRecordKey::Epoch => {
             let value: EpochValue = value.read()?;
             group.epoch = value.epoch;
             group.metadata_hash = value.metadata_hash;
         }
-        Key::Topics => group.protocol = decode_topics(value.read()?),
-        Key::Target(id) => group.set_target(&id, value.read_target()?),
-        Key::Progress(id) => {
+        GroupRecordKey::Topics => group.protocol = decode_topics(value.read()?),
+        GroupRecordKey::Target(id) => group.set_target(&id, value.read_target()?),
+        GroupRecordKey::Progress(id) => {
             let value: ProgressValue = value.read()?;
             let epoch = value.member_epoch;
             let previous_epoch = value.previous_member_epoch;
-            let mut progress = Progress { epoch, previous_epoch, ..Progress::default() };
+            let mut progress =
+                MemberProgress { epoch, previous_epoch, ..MemberProgress::default() };
             for topic in &value.assigned_partitions {
                 for partition in of_topic(topic.topic_id, &topic.partitions) {
                     progress.assigned.insert(partition, epoch);
@@ -65,7 +69,10 @@ pub(super) fn replay(
             }
             group.set_progress(&id, progress);
         }
-        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => {}
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Regex(_)
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => {}
     }
     Ok(())
 }

@@ -15,8 +15,8 @@ use protocol::messages::{DeleteShareGroupStateRequest, InitializeShareGroupState
 use uuid::Uuid;
 
 use super::ShareGroup;
-use crate::groups::modern::member::{Partition, Partitions};
-use crate::groups::modern::records::Key;
+use crate::groups::modern::member::{MemberPartition, PartitionSet};
+use crate::groups::modern::records::GroupRecordKey;
 use crate::groups::{Context, Groups};
 use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 
@@ -70,7 +70,7 @@ impl TopicState {
 
 impl ShareGroup {
     /// The partitions of a topic that have state, and can therefore be assigned.
-    pub(super) fn initialized(&self, id: Uuid) -> impl Iterator<Item = Partition> {
+    pub(super) fn initialized(&self, id: Uuid) -> impl Iterator<Item = MemberPartition> {
         let topic = self.protocol.topics.get(&id).into_iter();
         topic.flat_map(|topic| &topic.initialized).map(move |index| (id, *index))
     }
@@ -131,7 +131,7 @@ impl ShareGroup {
         }
         let indexes = starts.iter().map(|start| start.partition);
         topic.initializing.extend(indexes.filter(|index| !topic.initialized.contains(index)));
-        self.changed.insert(Key::Topics);
+        self.changed.insert(GroupRecordKey::Topics);
         let partitions = starts.iter().map(|start| PartitionData {
             partition: start.partition,
             state_epoch: self.epoch,
@@ -146,7 +146,7 @@ impl ShareGroup {
     pub(super) fn on_initialized(
         &mut self,
         request: &InitializeShareGroupStateRequest,
-        confirmed: &Partitions,
+        confirmed: &PartitionSet,
     ) {
         for InitializeStateData { topic_id, partitions } in &request.topics {
             let Some(topic) = self.protocol.topics.get_mut(topic_id) else { continue };
@@ -204,7 +204,7 @@ impl ShareGroup {
 
     fn on_state_changed(&mut self) {
         self.hashed_version = None;
-        self.changed.insert(Key::Topics);
+        self.changed.insert(GroupRecordKey::Topics);
     }
 }
 

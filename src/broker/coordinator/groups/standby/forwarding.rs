@@ -20,10 +20,10 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use super::refusal::OffsetRefusal;
 use super::seals::names_sealed_topic;
 use crate::groups::mirrored::partition_id;
-use crate::groups::offset_store::Place;
-use crate::groups::offsets::Commit;
+use crate::groups::offset_store::OffsetPlace;
+use crate::groups::offsets::PendingCommit;
 use crate::groups::{Context, GroupCommand, GroupMachine, GroupResponse, GroupTimer, Pending};
-use crate::machine::{Effect, Effects, RequestId, Token};
+use crate::machine::{CoordinatorEffect, EffectToken, Effects, RequestId};
 use crate::partition_for;
 use crate::standby;
 use crate::standby::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
@@ -42,12 +42,12 @@ const MERGED_PARTITIONS_MAX: usize = 200;
 
 /// A coordinator's state of forwarding. None of it is stored.
 #[derive(Debug, Default)]
-pub struct StandbyState {
+pub struct GroupsStandby {
     groups: BTreeMap<String, ForwardedGroup>,
-    calls: BTreeMap<Token, Call>,
+    calls: BTreeMap<EffectToken, Call>,
     versions: Versions,
     /// The appends whose loss in a power cut would look as if the source had lost commits.
-    synced_appends: BTreeSet<Token>,
+    synced_appends: BTreeSet<EffectToken>,
 }
 
 /// Time to compare a group's offsets with those of the mirror's source that owns them.
@@ -74,11 +74,11 @@ struct Call {
     step: OffsetStep,
     requests: Vec<(RequestId, GroupCommand)>,
     /// For each request that commits, what is stored once the source has accepted it.
-    commits: Vec<Commit>,
+    commits: Vec<PendingCommit>,
 }
 
 /// The partitions of a request whose offsets the source owns.
-type OwnedPartitions = BTreeMap<TopicIdPartition, Place>;
+type OwnedPartitions = BTreeMap<TopicIdPartition, OffsetPlace>;
 
 /// The group of a command that must not overtake a call. That includes the commit of a
 /// transaction, although its handler sends it to the source. A fetch of all offsets comes from a
@@ -147,7 +147,7 @@ pub fn on_timer(
     group.idle_intervals = group.idle_intervals.saturating_add(1);
     group.late_commits.on_interval();
     let timer = repair_timer(group_id);
-    let mut out = vec![Effect::SetTimer { timer, after_ms: REPAIR_INTERVAL_MS }];
+    let mut out = vec![CoordinatorEffect::SetTimer { timer, after_ms: REPAIR_INTERVAL_MS }];
     out.extend(machine.advance(now, group_id));
     out
 }
@@ -156,7 +156,7 @@ pub fn on_timer(
 /// waited for it.
 pub(in crate::groups) fn on_append_ended(
     machine: &mut GroupMachine,
-    token: Token,
+    token: EffectToken,
     pending: &Pending,
 ) -> Vec<String> {
     machine.standby.synced_appends.remove(&token);
@@ -179,7 +179,7 @@ pub fn resume(
 pub fn on_result(
     machine: &mut GroupMachine,
     now: TimestampMs,
-    token: Token,
+    token: EffectToken,
     result: &standby::CallResult,
 ) -> Effects<GroupMachine> {
     let standby::CallResult::Offsets(result) = result else {
@@ -200,7 +200,7 @@ impl GroupMachine {
         }
         self.standby.groups.insert(group_id.to_owned(), ForwardedGroup::default());
         let after_ms = partition_for(group_id, REPAIR_INTERVAL_MS / 100).0 * 100;
-        vec![Effect::SetTimer { timer: repair_timer(group_id), after_ms }]
+        vec![CoordinatorEffect::SetTimer { timer: repair_timer(group_id), after_ms }]
     }
 
     /// Tracks the groups whose members may never send a request, because their topics are quiet.
@@ -250,16 +250,19 @@ impl GroupMachine {
         let repair = is_repair_due.then(|| self.begin_repair(now, group_id)).flatten();
         if let Some(call) = repair.or_else(|| self.next_call(now, group_id, &mut out)) {
             self.last_token += 1;
-            let token = Token(self.last_token);
+            let token = EffectToken(self.last_token);
             let step = call.step.clone();
             self.standby.versions.begin_changes(group_id, &step);
             self.standby.calls.insert(token, call);
             self.forwarded_group(group_id).has_call = true;
             let call = OffsetCall { group_id: group_id.to_owned(), step };
-            out.push(Effect::Standby { call: Box::new(standby::Call::Offsets(call)), token });
+            out.push(CoordinatorEffect::Standby {
+                call: Box::new(standby::Call::Offsets(call)),
+                token,
+            });
         } else if !self.is_worth_tracking(group_id) {
             self.standby.groups.remove(group_id);
-            out.push(Effect::CancelTimer { timer: repair_timer(group_id) });
+            out.push(CoordinatorEffect::CancelTimer { timer: repair_timer(group_id) });
         }
         out
     }
@@ -392,7 +395,7 @@ impl GroupMachine {
     fn on_call_ended(
         &mut self,
         now: TimestampMs,
-        token: Token,
+        token: EffectToken,
         result: &OffsetResult,
     ) -> Effects<Self> {
         let Some(call) = self.standby.calls.remove(&token) else { return Vec::new() };
@@ -444,16 +447,16 @@ impl Call {
     }
 }
 
-impl StandbyState {
+impl GroupsStandby {
     /// Whether an append has to be synced to the leader's disk.
-    pub fn needs_sync(&self, token: Token) -> bool {
+    pub fn needs_sync(&self, token: EffectToken) -> bool {
         self.synced_appends.contains(&token)
     }
 
     /// Has the appends among these effects synced.
     pub fn sync_appends(&mut self, effects: &Effects<GroupMachine>) {
         for effect in effects {
-            if let Effect::Append { token, .. } = effect {
+            if let CoordinatorEffect::Append { token, .. } = effect {
                 self.synced_appends.insert(*token);
             }
         }

@@ -13,9 +13,9 @@ use protocol::messages::{
 
 use super::topology::{self, Topology};
 use super::{Profile, Role, StatusCode, StreamsGroup, Tasks};
-use crate::groups::modern::member::{JOIN_EPOCH, Partitions, SAME_TIMEOUT};
-use crate::groups::modern::records::{Key, check_size};
-use crate::groups::modern::sessions::{Sender, invalid_if};
+use crate::groups::modern::member::{JOIN_EPOCH, PartitionSet, SAME_TIMEOUT};
+use crate::groups::modern::records::{GroupRecordKey, check_size};
+use crate::groups::modern::sessions::{HeartbeatSender, invalid_if};
 use crate::groups::modern::topics::follows_a_mirror;
 use crate::groups::modern::{GroupKind, GroupRefusal};
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups, StreamsHeartbeat};
@@ -28,9 +28,9 @@ const CLIENT_TAGS_VERSION: i16 = 1;
 const TASK_OFFSETS_MAX: usize = 10_000;
 
 impl StreamsHeartbeat {
-    fn sender(&self) -> Sender<'_> {
+    fn sender(&self) -> HeartbeatSender<'_> {
         let request = &self.request;
-        Sender {
+        HeartbeatSender {
             group_id: &request.group_id,
             id: &request.member_id,
             client_id: &self.client.id,
@@ -143,7 +143,7 @@ impl Groups {
         heartbeat.validate()?;
         let topology = heartbeat.request.topology.take().map(topology::accept).transpose()?;
         let sender = heartbeat.sender();
-        let Sender { group_id, id, instance_id, epoch, .. } = sender;
+        let HeartbeatSender { group_id, id, instance_id, epoch, .. } = sender;
         let member =
             self.streams.get(group_id).and_then(|group| group.predecessor(id, instance_id));
         let is_new = member.is_none();
@@ -156,7 +156,7 @@ impl Groups {
             self.join_with(group_id, topology)?;
         }
         let Some(group) = self.streams.get_mut(group_id) else {
-            let has_moved = follows_a_mirror(cx, group_id, &[], Partitions::new());
+            let has_moved = follows_a_mirror(cx, group_id, &[], PartitionSet::new());
             return Err(self.refuse_unknown_group(cx, GroupKind::Streams, sender, has_moved));
         };
         if epoch < JOIN_EPOCH {
@@ -182,7 +182,7 @@ impl Groups {
         if *known == Topology::default() {
             group.protocol.topology = topology;
             group.hashed_version = None;
-            group.changed.insert(Key::Topics);
+            group.changed.insert(GroupRecordKey::Topics);
         } else if topology.epoch >= known.epoch && topology != *known {
             let message = "Topology updates are not supported yet. Use a new application.id, or \
                            delete the group, which also deletes its offsets.";

@@ -10,8 +10,8 @@ use protocol::messages::{
 };
 
 use super::{Role, StreamsGroup, Task, Tasks};
-use crate::groups::modern::member::{Held, MemberState, Progress};
-use crate::groups::modern::records::{EncodedValue, Key, value};
+use crate::groups::modern::member::{Held, MemberProgress, MemberState};
+use crate::groups::modern::records::{EncodedValue, GroupRecordKey, value};
 use crate::machine::UnreadableRecord;
 
 /// The validated topology epoch of a group whose topics do not match its topology.
@@ -20,10 +20,10 @@ const NOT_VALIDATED: i32 = -1;
 /// Kafka numbers the states of members from 1 in streams groups, but from 0 in other groups.
 const FIRST_STATE: i8 = 1;
 
-pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
+pub(super) fn encode(group: &StreamsGroup, key: &GroupRecordKey) -> Option<Bytes> {
     let streams = &group.protocol;
     Some(match key {
-        Key::Epoch => value(&EpochValue {
+        GroupRecordKey::Epoch => value(&EpochValue {
             epoch: group.epoch,
             metadata_hash: group.metadata_hash,
             validated_topology_epoch: if streams.is_ready {
@@ -34,8 +34,8 @@ pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
             last_assignment_configs: Some(streams.assignment_configs.clone()),
             ..EpochValue::default()
         }),
-        Key::Topics => value(&streams.topology),
-        Key::Target(id) => {
+        GroupRecordKey::Topics => value(&streams.topology),
+        GroupRecordKey::Target(id) => {
             let tasks = &group.members().get(id)?.target;
             let entry =
                 |(subtopology_id, partitions)| target::TaskIds { subtopology_id, partitions };
@@ -45,7 +45,7 @@ pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
                 warmup_tasks: Vec::new(),
             })
         }
-        Key::Progress(id) => {
+        GroupRecordKey::Progress(id) => {
             let progress = &group.members().get(id)?.progress;
             value(&ProgressValue {
                 member_epoch: progress.epoch,
@@ -58,29 +58,32 @@ pub(super) fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
                 ..ProgressValue::default()
             })
         }
-        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => return None,
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Regex(_)
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => return None,
     })
 }
 
 pub(super) fn replay(
     group: &mut StreamsGroup,
-    key: Key,
+    key: GroupRecordKey,
     value: EncodedValue<'_>,
 ) -> Result<(), UnreadableRecord> {
     match key {
-        Key::Epoch => {
+        GroupRecordKey::Epoch => {
             let value: EpochValue = value.read()?;
             group.epoch = value.epoch;
             group.metadata_hash = value.metadata_hash;
             group.protocol.is_ready = value.validated_topology_epoch != NOT_VALIDATED;
             group.protocol.assignment_configs = value.last_assignment_configs.unwrap_or_default();
         }
-        Key::Topics => group.protocol.topology = value.read()?,
-        Key::Target(id) => group.set_target(&id, decode_target(value.read()?)),
-        Key::Progress(id) => {
+        GroupRecordKey::Topics => group.protocol.topology = value.read()?,
+        GroupRecordKey::Target(id) => group.set_target(&id, decode_target(value.read()?)),
+        GroupRecordKey::Progress(id) => {
             let value: ProgressValue = value.read()?;
             let epoch = value.member_epoch;
-            let progress = Progress {
+            let progress = MemberProgress {
                 epoch,
                 previous_epoch: value.previous_member_epoch,
                 state: MemberState::from_code(value.state.wrapping_sub(FIRST_STATE)),
@@ -93,7 +96,10 @@ pub(super) fn replay(
             };
             group.set_progress(&id, progress);
         }
-        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => {}
+        GroupRecordKey::Profile(_)
+        | GroupRecordKey::Regex(_)
+        | GroupRecordKey::AssignmentEpoch
+        | GroupRecordKey::Classic => {}
     }
     Ok(())
 }

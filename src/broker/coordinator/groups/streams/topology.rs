@@ -14,7 +14,7 @@ use protocol::messages::streams_group_topology_value::{
 use super::{Role, StatusCode, TaskSpec};
 use crate::groups::modern::GroupRefusal;
 use crate::groups::modern::records::check_size;
-use crate::groups::modern::topics::Topics;
+use crate::groups::modern::topics::TopicsByName;
 
 /// With these limits, the records of a member that has every task fit into a batch.
 const TASKS_MAX: i64 = 50_000;
@@ -284,12 +284,12 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn of(topology: &Topology, topics: &Topics<'_>) -> Layout {
+    pub(super) fn of(topology: &Topology, topics: &TopicsByName<'_>) -> Layout {
         Layout::derive(topology, topics)
             .unwrap_or_else(|fault| Layout { fault: Some(fault), ..Layout::default() })
     }
 
-    fn derive(topology: &Topology, topics: &Topics<'_>) -> Result<Layout, Status> {
+    fn derive(topology: &Topology, topics: &TopicsByName<'_>) -> Result<Layout, Status> {
         let mut absent = BTreeSet::new();
         absent.extend(source_topics(topology).filter(|name| !topics.contains_key(name)));
         if !absent.is_empty() {
@@ -333,7 +333,10 @@ impl Layout {
 }
 
 /// The number of partitions that each topic must have. All source topics must be in `topics`.
-fn required_sizes(topology: &Topology, topics: &Topics<'_>) -> Result<Sizes, PartitioningError> {
+fn required_sizes(
+    topology: &Topology,
+    topics: &TopicsByName<'_>,
+) -> Result<Sizes, PartitioningError> {
     let mut sizes = propagate(topology, |name| {
         let (_, size) = topics[name];
         size

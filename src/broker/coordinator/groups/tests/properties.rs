@@ -125,7 +125,7 @@ struct World {
     awaiting_reply: BTreeSet<RequestId>,
     members: Vec<String>,
     timers: Vec<GroupTimer>,
-    appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
+    appends: VecDeque<(EffectToken, Vec<CoordinatorRecord>)>,
     committed: Vec<CoordinatorRecord>,
     /// A shard loads its log again after an append that failed.
     has_failed: bool,
@@ -165,12 +165,14 @@ impl World {
     fn take(&mut self, effects: Effects<GroupMachine>) {
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => {
+                CoordinatorEffect::Append { records, token } => {
                     assert!(!records.is_empty(), "an append has records");
                     self.appends.push_back((token, records));
                 }
-                Effect::AppendTransactional { .. } => panic!("no step is in a transaction"),
-                Effect::Reply { to, response } => {
+                CoordinatorEffect::AppendTransactional { .. } => {
+                    panic!("no step is in a transaction")
+                }
+                CoordinatorEffect::Reply { to, response } => {
                     assert!(self.awaiting_reply.remove(&to), "{to:?} got two replies");
                     if let GroupResponse::JoinGroup(join) = response
                         && !join.member_id.is_empty()
@@ -180,14 +182,16 @@ impl World {
                         self.members.truncate(5);
                     }
                 }
-                Effect::SetTimer { timer, .. } => {
+                CoordinatorEffect::SetTimer { timer, .. } => {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
-                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
+                CoordinatorEffect::WriteMarkers { .. } | CoordinatorEffect::Standby { .. } => {
                     unreachable!("groups send no markers")
                 }
-                Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),
+                CoordinatorEffect::CancelTimer { timer } => {
+                    self.timers.retain(|set| *set != timer)
+                }
             }
         }
     }

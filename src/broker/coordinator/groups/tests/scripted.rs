@@ -105,7 +105,7 @@ struct Script {
     now: TimestampMs,
     request: u64,
     fresh: u128,
-    appends: VecDeque<(Token, Batch)>,
+    appends: VecDeque<(EffectToken, Batch)>,
     committed: Vec<Batch>,
 }
 
@@ -236,12 +236,12 @@ impl Script {
         let mut out = String::new();
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => {
+                CoordinatorEffect::Append { records, token } => {
                     writeln!(out, "append {} records as {}", records.len(), token.0)
                         .expect("writing to a String cannot fail");
                     self.appends.push_back((token, Batch::Plain(records)));
                 }
-                Effect::AppendTransactional { append, token } => {
+                CoordinatorEffect::AppendTransactional { append, token } => {
                     let what = match &append {
                         TransactionalAppend::Records(producer, records) => {
                             format!("{} records of producer {}", records.len(), producer.id)
@@ -252,22 +252,22 @@ impl Script {
                         .expect("writing to a String cannot fail");
                     self.appends.push_back((token, Batch::Transactional(append)));
                 }
-                Effect::Reply { to, response } => {
+                CoordinatorEffect::Reply { to, response } => {
                     writeln!(out, "reply to {}: {}", to.0, show(response))
                         .expect("writing to a String cannot fail");
                 }
-                Effect::SetTimer { timer: GroupTimer::Member { .. }, .. }
-                | Effect::CancelTimer { timer: GroupTimer::Member { .. } }
+                CoordinatorEffect::SetTimer { timer: GroupTimer::Member { .. }, .. }
+                | CoordinatorEffect::CancelTimer { timer: GroupTimer::Member { .. } }
                     if !self.shows_sessions => {}
-                Effect::SetTimer { timer, after_ms } => {
+                CoordinatorEffect::SetTimer { timer, after_ms } => {
                     let at = TimestampMs(self.now.0 + i64::from(after_ms));
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
-                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
+                CoordinatorEffect::WriteMarkers { .. } | CoordinatorEffect::Standby { .. } => {
                     unreachable!("groups send no markers")
                 }
-                Effect::CancelTimer { timer } => {
+                CoordinatorEffect::CancelTimer { timer } => {
                     writeln!(out, "cancel {timer:?}").expect("writing to a String cannot fail");
                 }
             }

@@ -58,12 +58,12 @@ impl Shard {
         let mut reply = None;
         let mut effects = VecDeque::from(self.machine.handle(now, RequestId(1), command));
         while let Some(effect) = effects.pop_front() {
-            if let Effect::Append { records, token } = effect {
+            if let CoordinatorEffect::Append { records, token } = effect {
                 // The log is compacted at once.
                 self.log.retain(|old| records.iter().all(|new| new.key != old.key));
                 self.log.extend(records.into_iter().filter(|record| record.value.is_some()));
                 effects.extend(self.machine.on_appended(now, token, Ok(())));
-            } else if let Effect::Reply { response, .. } = effect {
+            } else if let CoordinatorEffect::Reply { response, .. } = effect {
                 reply = Some(response);
             }
         }

@@ -39,7 +39,7 @@ fn forget(last_ended: i64, mirror: Option<&str>) -> MirrorStateCommand {
 struct World {
     machine: MirrorStateMachine,
     requests: u64,
-    appends: Vec<(Token, Vec<CoordinatorRecord>)>,
+    appends: Vec<(EffectToken, Vec<CoordinatorRecord>)>,
     log: Vec<CoordinatorRecord>,
     replies: Vec<(RequestId, MirrorStateResponse)>,
 }
@@ -48,13 +48,16 @@ impl World {
     fn take(&mut self, effects: Effects<MirrorStateMachine>) {
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => self.appends.push((token, records)),
-                Effect::AppendTransactional { .. } => {
+                CoordinatorEffect::Append { records, token } => {
+                    self.appends.push((token, records))
+                }
+                CoordinatorEffect::AppendTransactional { .. } => {
                     panic!("mirror states are in no transaction")
                 }
-                Effect::Reply { to, response } => self.replies.push((to, response)),
-                Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
-                Effect::WriteMarkers { .. } | Effect::Standby { .. } => {
+                CoordinatorEffect::Reply { to, response } => self.replies.push((to, response)),
+                CoordinatorEffect::SetTimer { timer, .. }
+                | CoordinatorEffect::CancelTimer { timer } => match timer {},
+                CoordinatorEffect::WriteMarkers { .. } | CoordinatorEffect::Standby { .. } => {
                     unreachable!("only transactions have markers")
                 }
             }

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, TimestampMs, TopicPartition};
 
-use super::messages::{DecisionTimer, StandbyCommand, StandbyResponse};
-use super::state::{Issuer, SourceStep, StandbyState};
-use crate::machine::{Effect, RequestId, Token};
+use super::messages::{DecisionTimer, TransactionStandbyCommand, TransactionStandbyResponse};
+use super::state::{Issuer, SourceStep, TransactionStandby};
+use crate::machine::{CoordinatorEffect, EffectToken, RequestId};
 use crate::producer::Producer;
 use crate::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, SourceAnswer,
 };
 use crate::standby::{Call, CallResult};
 use crate::transactions::command::TransactionResponse;
-use crate::transactions::transaction::{Phase, Transaction};
+use crate::transactions::transaction::{Transaction, TransactionPhase};
 use crate::transactions::{ABORT_RETRY_MS, TransactionMachine, TransactionTimer};
 
 /// A coordinator's calls that are in progress.
@@ -27,7 +27,7 @@ pub struct Calls {
 /// A step of a forwarded transaction that is in progress.
 #[derive(Debug)]
 struct PendingCall {
-    token: Token,
+    token: EffectToken,
     init: Option<PendingInit>,
 }
 
@@ -88,7 +88,7 @@ pub fn cancel_call(machine: &mut TransactionMachine, id: &str) {
 pub fn on_result(
     machine: &mut TransactionMachine,
     now: TimestampMs,
-    token: Token,
+    token: EffectToken,
     result: CallResult,
 ) {
     let CallResult::Transaction(result) = result else {
@@ -124,7 +124,7 @@ pub fn decide_later(machine: &mut TransactionMachine, id: &str) {
 /// Asks the source again, unless the transaction has been decided meanwhile.
 pub fn on_timer(machine: &mut TransactionMachine, DecisionTimer(id): &DecisionTimer) {
     let phase = machine.transactions.get(id).map(|transaction| transaction.phase);
-    if phase == Some(Phase::AwaitingSource) && !machine.is_busy(id) {
+    if phase == Some(TransactionPhase::AwaitingSource) && !machine.is_busy(id) {
         machine.proceed(id);
     }
 }
@@ -150,10 +150,12 @@ pub fn release_identities(machine: &mut TransactionMachine) {
 pub fn handle(
     machine: &mut TransactionMachine,
     now: TimestampMs,
-    command: &StandbyCommand,
-) -> StandbyResponse {
+    command: &TransactionStandbyCommand,
+) -> TransactionStandbyResponse {
     match command {
-        StandbyCommand::CheckForwarded(stopping) => machine.check_forwarded(now, stopping),
+        TransactionStandbyCommand::CheckForwarded(stopping) => {
+            machine.check_forwarded(now, stopping)
+        }
     }
 }
 
@@ -164,7 +166,8 @@ impl TransactionMachine {
         self.tasks.insert(token, id.to_owned());
         self.standby.by_id.insert(id.to_owned(), PendingCall { token, init });
         let call = ForwardingCall { mirror, transactional_id: id.to_owned(), step };
-        self.effects.push(Effect::Standby { call: Box::new(Call::Transaction(call)), token });
+        self.effects
+            .push(CoordinatorEffect::Standby { call: Box::new(Call::Transaction(call)), token });
     }
 
     fn on_initialized(
@@ -177,7 +180,7 @@ impl TransactionMachine {
         match result {
             Ok(producer) => {
                 let next = Transaction {
-                    standby: StandbyState { issuer: Issuer::Source, forwarding: None },
+                    standby: TransactionStandby { issuer: Issuer::Source, forwarding: None },
                     predecessor: init.current,
                     ..Transaction::empty(now, producer, init.timeout_ms)
                 };
@@ -212,7 +215,7 @@ impl TransactionMachine {
         &mut self,
         now: TimestampMs,
         stopping: &BTreeSet<TopicPartition>,
-    ) -> StandbyResponse {
+    ) -> TransactionStandbyResponse {
         self.abort_mirrored(now);
         // A start may have followed the stop, so that the metadata no longer shows the stop.
         let affected = self.transactions.iter().filter(|(_, transaction)| {
@@ -236,6 +239,6 @@ impl TransactionMachine {
                 .flat_map(|transaction| transaction.partitions.intersection(stopping));
             awaited.cloned().collect()
         };
-        StandbyResponse::Unfinished { has_any: !unfinished.is_empty(), blocked }
+        TransactionStandbyResponse::Unfinished { has_any: !unfinished.is_empty(), blocked }
     }
 }

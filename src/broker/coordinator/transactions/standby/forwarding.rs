@@ -20,15 +20,17 @@ use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, TimestampMs, TopicPartition};
 
-use super::messages::StandbyResponse;
-use super::state::{Forwarding, Issuer, SourceStep, StandbyState, is_group_partition};
+use super::messages::TransactionStandbyResponse;
+use super::state::{
+    Issuer, SourceStep, TransactionForwarding, TransactionStandby, is_group_partition,
+};
 use crate::producer::Producer;
 use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep, PartState, SourceAnswer};
 use crate::transactions::TransactionMetadata;
 use crate::transactions::command::TransactionProtocol::{Classic, EpochPerTransaction};
 use crate::transactions::command::{ProducerRequest, TransactionResponse};
 use crate::transactions::transaction::{
-    LAST_EPOCH, Phase, RequestAction, Transaction, previous_epoch, refuse,
+    LAST_EPOCH, RequestAction, Transaction, TransactionPhase, previous_epoch, refuse,
 };
 
 /// Whether a mirror forwards the id's transactions, or the id has something from a source.
@@ -37,7 +39,7 @@ pub(in crate::transactions) fn is_involved(
     id: &str,
     known: Option<&Transaction>,
 ) -> bool {
-    known.is_some_and(|known| known.standby != StandbyState::LOCAL)
+    known.is_some_and(|known| known.standby != TransactionStandby::LOCAL)
         || metadata.forwarding_mirror(id).is_some()
 }
 
@@ -62,7 +64,9 @@ pub(in crate::transactions) fn decide(
             _,
             ProducerRequest::AddPartitions { protocol: Classic, .. }
             | ProducerRequest::End { protocol: Classic, .. },
-        ) => RequestAction::Reply(TransactionResponse::Standby(StandbyResponse::OldProtocol)),
+        ) => RequestAction::Reply(TransactionResponse::Standby(
+            TransactionStandbyResponse::OldProtocol,
+        )),
         (Some(mirror), Some(known), _) => known.decide_forwarded(metadata, now, mirror, request),
         (Some(mirror), None, &ProducerRequest::Init { timeout_ms, current, .. }) => {
             forward(mirror, ForwardingStep::Init { timeout_ms, current })
@@ -77,7 +81,7 @@ fn forward(mirror: String, step: ForwardingStep) -> RequestAction {
 }
 
 impl Transaction {
-    fn forwarded(mut self, forwarding: Forwarding) -> Transaction {
+    fn forwarded(mut self, forwarding: TransactionForwarding) -> Transaction {
         self.standby.forwarding = Some(forwarding);
         self
     }
@@ -109,8 +113,11 @@ impl Transaction {
         request: &ProducerRequest,
     ) -> RequestAction {
         match (self.phase, request) {
-            (Phase::AwaitingSource | Phase::Prepare(Abort), _) => RequestAction::Wait,
-            (Phase::Prepare(Commit), _) | (Phase::Ongoing, ProducerRequest::Init { .. }) => {
+            (TransactionPhase::AwaitingSource | TransactionPhase::Prepare(Abort), _) => {
+                RequestAction::Wait
+            }
+            (TransactionPhase::Prepare(Commit), _)
+            | (TransactionPhase::Ongoing, ProducerRequest::Init { .. }) => {
                 self.decide(now, request)
             }
             (_, &ProducerRequest::Init { timeout_ms, current, .. }) => {
@@ -119,7 +126,7 @@ impl Transaction {
             (_, ProducerRequest::AddPartitions { .. }) => {
                 let step = self.decide(now, request);
                 let RequestAction::Write(next) = step else { return step };
-                self.add_forwarded(metadata, Forwarding::by(mirror), next)
+                self.add_forwarded(metadata, TransactionForwarding::by(mirror), next)
             }
             (_, &ProducerRequest::End { producer, end, .. }) if self.check(producer).is_ok() => {
                 self.end_forwarded(now, mirror, end)
@@ -149,7 +156,7 @@ impl Transaction {
     fn add_forwarded(
         &self,
         metadata: &dyn TransactionMetadata,
-        forwarding: Forwarding,
+        forwarding: TransactionForwarding,
         next: Transaction,
     ) -> RequestAction {
         // In this order, a stop that arrives between the checks leads to a retry.
@@ -178,7 +185,7 @@ impl Transaction {
             }
             Abort => {
                 let aborted = self.fenced(now, EpochPerTransaction);
-                RequestAction::WriteFirst(aborted.forwarded(Forwarding::by(mirror)))
+                RequestAction::WriteFirst(aborted.forwarded(TransactionForwarding::by(mirror)))
             }
             // A power cut may have taken the transaction's start. Applications recover from this
             // error, but INVALID_TXN_STATE is fatal to them.
@@ -193,20 +200,25 @@ impl Transaction {
 
     /// The step that a stored phase needs next, if it is forwarded.
     pub(super) fn next_step(&self) -> Option<(String, ForwardingStep)> {
-        let Forwarding { mirror, first_offsets } = self.standby.forwarding.clone()?;
+        let TransactionForwarding { mirror, first_offsets } = self.standby.forwarding.clone()?;
         let ended = previous_epoch(self.producer);
         let step = match self.phase {
-            Phase::AwaitingSource => ForwardingStep::Ask(self.producer, first_offsets),
-            Phase::Prepare(Abort) => ForwardingStep::Abort(ended),
-            Phase::Prepare(Commit) => ForwardingStep::WriteCommits(ended, first_offsets),
-            Phase::Empty | Phase::Ongoing | Phase::Complete(_) => return None,
+            TransactionPhase::AwaitingSource => ForwardingStep::Ask(self.producer, first_offsets),
+            TransactionPhase::Prepare(Abort) => ForwardingStep::Abort(ended),
+            TransactionPhase::Prepare(Commit) => {
+                ForwardingStep::WriteCommits(ended, first_offsets)
+            }
+            TransactionPhase::Empty
+            | TransactionPhase::Ongoing
+            | TransactionPhase::Complete(_) => return None,
         };
         Some((mirror, step))
     }
 
     /// The open transaction, once its partitions have located it.
     pub(super) fn asking(&self, now: TimestampMs, first_offsets: FirstOffsets) -> Transaction {
-        let mut next = Transaction { phase: Phase::AwaitingSource, updated: now, ..self.clone() };
+        let mut next =
+            Transaction { phase: TransactionPhase::AwaitingSource, updated: now, ..self.clone() };
         if let Some(forwarding) = &mut next.standby.forwarding {
             forwarding.first_offsets = first_offsets;
         }
@@ -227,7 +239,7 @@ impl Transaction {
             // The source's answer to the abort says whether the producer can continue.
             return next;
         }
-        next.phase = Phase::Prepare(Commit);
+        next.phase = TransactionPhase::Prepare(Commit);
         next.take_answer(answer);
         if let Some(forwarding) = &mut next.standby.forwarding {
             forwarding.first_offsets.retain(|at, _| parts.get(at) == Some(&PartState::Open));

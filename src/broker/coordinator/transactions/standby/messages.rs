@@ -7,7 +7,7 @@ use protocol::ids::TopicPartition;
 
 /// A request about forwarded transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StandbyCommand {
+pub enum TransactionStandbyCommand {
     /// Like `AbortMirrored`, and also abort the open forwarded transactions that include one of
     /// these stopping partitions. Report what is unfinished.
     CheckForwarded(Arc<BTreeSet<TopicPartition>>),
@@ -15,7 +15,7 @@ pub enum StandbyCommand {
 
 /// A response about forwarded transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StandbyResponse {
+pub enum TransactionStandbyResponse {
     /// To Change: the partitions are in a transaction that this mirror forwards.
     Forwarded {
         /// The mirror's name.

@@ -5,16 +5,16 @@ use std::collections::BTreeSet;
 use protocol::ids::{Offset, TopicPartition};
 use protocol::messages::TransactionLogValue;
 
-use super::messages::StandbyResponse;
+use super::messages::TransactionStandbyResponse;
 use super::metadata::StandbyMetadata;
 use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep};
 use crate::transactions::command::TransactionProtocol;
 
 /// The part that a mirror's source has in a transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StandbyState {
+pub struct TransactionStandby {
     pub issuer: Issuer,
-    pub(super) forwarding: Option<Forwarding>,
+    pub(super) forwarding: Option<TransactionForwarding>,
 }
 
 /// Where a producer's id and epoch come from, with the number that is stored.
@@ -40,7 +40,7 @@ impl Issuer {
 
 /// What a forwarded transaction has until only the markers of its groups are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Forwarding {
+pub(super) struct TransactionForwarding {
     pub mirror: String,
     /// The partitions that are awaited: in AwaitingSource for their state, and then for our
     /// COMMIT.
@@ -54,9 +54,10 @@ pub struct SourceStep {
     pub(super) step: ForwardingStep,
 }
 
-impl StandbyState {
+impl TransactionStandby {
     /// The state of an id that has nothing to do with a source.
-    pub const LOCAL: StandbyState = StandbyState { issuer: Issuer::Local, forwarding: None };
+    pub const LOCAL: TransactionStandby =
+        TransactionStandby { issuer: Issuer::Local, forwarding: None };
 
     /// Whether the source takes part in the current transaction.
     pub fn involves_source(&self) -> bool {
@@ -74,8 +75,10 @@ impl StandbyState {
     }
 
     /// The response to a request that has added partitions, if the transaction is forwarded.
-    pub fn response(&self) -> Option<StandbyResponse> {
-        Some(StandbyResponse::Forwarded { mirror: self.forwarding.as_ref()?.mirror.clone() })
+    pub fn response(&self) -> Option<TransactionStandbyResponse> {
+        Some(TransactionStandbyResponse::Forwarded {
+            mirror: self.forwarding.as_ref()?.mirror.clone(),
+        })
     }
 
     /// Asserts that an open transaction with this protocol may have this state.
@@ -90,14 +93,16 @@ impl StandbyState {
     }
 
     /// The state once the transaction is complete.
-    pub fn completed(&self) -> StandbyState {
-        StandbyState { issuer: self.issuer, forwarding: None }
+    pub fn completed(&self) -> TransactionStandby {
+        TransactionStandby { issuer: self.issuer, forwarding: None }
     }
 
     /// Sets its fields in the record of a transaction with these partitions.
     pub fn write(&self, partitions: &BTreeSet<TopicPartition>, value: &mut TransactionLogValue) {
         value.issuer = self.issuer as i8;
-        let Some(Forwarding { mirror, first_offsets }) = &self.forwarding else { return };
+        let Some(TransactionForwarding { mirror, first_offsets }) = &self.forwarding else {
+            return;
+        };
         value.forwarding_mirror.clone_from(mirror);
         if !first_offsets.is_empty() {
             let offset_of = |at| first_offsets.get(at).map_or(-1, |offset| offset.0);
@@ -109,14 +114,15 @@ impl StandbyState {
     pub fn read(
         value: &TransactionLogValue,
         partitions: &[TopicPartition],
-    ) -> Option<StandbyState> {
+    ) -> Option<TransactionStandby> {
         let issuer = Issuer::ALL.into_iter().find(|issuer| *issuer as i8 == value.issuer)?;
         let offsets = value.first_offsets.iter().copied().map(Offset);
         let offsets = partitions.iter().cloned().zip(offsets);
         let first_offsets = offsets.filter(|(_, offset)| *offset != Offset::NONE).collect();
         let mirror = value.forwarding_mirror.clone();
-        let forwarding = (!mirror.is_empty()).then_some(Forwarding { mirror, first_offsets });
-        Some(StandbyState { issuer, forwarding })
+        let forwarding =
+            (!mirror.is_empty()).then_some(TransactionForwarding { mirror, first_offsets });
+        Some(TransactionStandby { issuer, forwarding })
     }
 }
 
@@ -125,9 +131,9 @@ pub(super) fn is_group_partition(at: &TopicPartition) -> bool {
     at.topic == "__consumer_offsets"
 }
 
-impl Forwarding {
-    pub(super) fn by(mirror: String) -> Forwarding {
-        Forwarding { mirror, first_offsets: FirstOffsets::new() }
+impl TransactionForwarding {
+    pub(super) fn by(mirror: String) -> TransactionForwarding {
+        TransactionForwarding { mirror, first_offsets: FirstOffsets::new() }
     }
 
     /// Whether the mirror still forwards a transaction with these partitions.

@@ -12,7 +12,9 @@ use crate::standby::forwarding_call::SourceAnswer::{Abandoned, Accepted};
 use crate::standby::forwarding_call::{
     FirstOffsets, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
 };
-use crate::transactions::standby::{StandbyCommand, StandbyMetadata, StandbyResponse};
+use crate::transactions::standby::{
+    StandbyMetadata, TransactionStandbyCommand, TransactionStandbyResponse,
+};
 
 const MIRROR: &str = "main";
 
@@ -63,7 +65,9 @@ fn asked(answer: SourceAnswer, [a, b]: [PartState; 2]) -> ForwardingResult {
 }
 
 fn joined() -> TransactionResponse {
-    TransactionResponse::Standby(StandbyResponse::Forwarded { mirror: MIRROR.to_owned() })
+    TransactionResponse::Standby(TransactionStandbyResponse::Forwarded {
+        mirror: MIRROR.to_owned(),
+    })
 }
 
 impl World {
@@ -119,10 +123,14 @@ impl World {
 
     fn blocks_stop_of(&mut self, topic: &str) -> bool {
         let stopping = Arc::new(BTreeSet::from([at(topic)]));
-        let response =
-            self.query(TransactionCommand::Standby(StandbyCommand::CheckForwarded(stopping)));
+        let response = self.query(TransactionCommand::Standby(
+            TransactionStandbyCommand::CheckForwarded(stopping),
+        ));
         let TransactionResponse::Standby(response) = response else { panic!("{response:?}") };
-        matches!(response, StandbyResponse::Unfinished { blocked, .. } if !blocked.is_empty())
+        matches!(
+            response,
+            TransactionStandbyResponse::Unfinished { blocked, .. } if !blocked.is_empty()
+        )
     }
 }
 
@@ -286,7 +294,7 @@ fn old_protocol_and_unmirrored_topics_are_refused() {
     world.protocol = Classic;
     assert_eq!(
         world.call(world.add(FIRST, "a")),
-        TransactionResponse::Standby(StandbyResponse::OldProtocol)
+        TransactionResponse::Standby(TransactionStandbyResponse::OldProtocol)
     );
 }
 

@@ -20,7 +20,7 @@ pub(super) const WRITERS_WATCHED_MIN_MS: i64 = 5_000;
 
 /// The partitions of all topics that are neither paused nor stopped.
 #[derive(Debug)]
-pub struct Observation<'a> {
+pub struct SourceObservation<'a> {
     partitions: Vec<Partition<'a>>,
 }
 
@@ -28,12 +28,12 @@ pub struct Observation<'a> {
 struct Partition<'a> {
     topic: &'a str,
     row: &'a DescribedMirrorPartition,
-    fault: Option<Fault>,
+    fault: Option<ObservedFault>,
 }
 
 /// What has happened to a partition at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+enum ObservedFault {
     Unavailable,
     /// Its log lacks records that were copied.
     Diverged,
@@ -43,19 +43,19 @@ enum Fault {
     Deleted,
 }
 
-impl<'a> Observation<'a> {
+impl<'a> SourceObservation<'a> {
     /// Each row comes with its topic's name. `is_source_replaced` says that the source is another
     /// cluster than before, or has lost even its internal topics.
     pub fn new(
         rows: impl IntoIterator<Item = (&'a str, &'a DescribedMirrorPartition)>,
         is_source_replaced: bool,
-    ) -> Observation<'a> {
+    ) -> SourceObservation<'a> {
         let partitions = rows.into_iter().map(|(topic, row)| Partition {
             topic,
             row,
             fault: fault_of(row, is_source_replaced),
         });
-        Observation { partitions: partitions.collect() }
+        SourceObservation { partitions: partitions.collect() }
     }
 
     /// Whether a fault of the source blocks forwarded writes to any partition.
@@ -78,11 +78,11 @@ impl<'a> Observation<'a> {
     #[must_use]
     pub fn trigger(&self, tolerances: &Tolerances) -> Option<Trigger> {
         let blocks_by_loss = |partition: &Partition<'_>| match partition.blocking_fault() {
-            Some(Fault::Lost) => true,
-            Some(Fault::Diverged) => {
+            Some(ObservedFault::Lost) => true,
+            Some(ObservedFault::Diverged) => {
                 tolerances.get(partition.topic).is_some_and(|tolerance| tolerance.keeps_records)
             }
-            Some(Fault::Unavailable | Fault::Deleted) | None => false,
+            Some(ObservedFault::Unavailable | ObservedFault::Deleted) | None => false,
         };
         if self.existing().any(blocks_by_loss) {
             return Some(Trigger::LostRecords);
@@ -95,7 +95,8 @@ impl<'a> Observation<'a> {
     /// remaining partitions cannot outvote many that work.
     fn is_mostly_unavailable(&self, tolerances: &Tolerances) -> bool {
         let is_down = |partition: &Partition<'_>| {
-            partition.fault == Some(Fault::Unavailable) && tolerances.contains_key(partition.topic)
+            partition.fault == Some(ObservedFault::Unavailable)
+                && tolerances.contains_key(partition.topic)
         };
         let is_majority_down = |partitions: &[&Partition<'_>]| {
             2 * partitions.iter().filter(|partition| is_down(partition)).count() > partitions.len()
@@ -163,16 +164,17 @@ impl<'a> Observation<'a> {
     }
 
     fn existing(&self) -> impl Iterator<Item = &Partition<'a>> {
-        self.partitions.iter().filter(|partition| partition.fault != Some(Fault::Deleted))
+        self.partitions.iter().filter(|partition| partition.fault != Some(ObservedFault::Deleted))
     }
 }
 
 impl Partition<'_> {
     /// A transaction's marker is a write too, and its producer sends no other while it waits.
-    fn blocking_fault(&self) -> Option<Fault> {
+    fn blocking_fault(&self) -> Option<ObservedFault> {
         let ForwardingStatus { has_failed_write, awaits_marker, .. } = self.row.forwarding;
-        self.fault
-            .filter(|fault| has_failed_write || awaits_marker && *fault == Fault::Unavailable)
+        self.fault.filter(|fault| {
+            has_failed_write || awaits_marker && *fault == ObservedFault::Unavailable
+        })
     }
 
     /// Nobody can write to such a partition, so it hides no direct writer.
@@ -198,7 +200,7 @@ impl Partition<'_> {
     }
 }
 
-fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<Fault> {
+fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<ObservedFault> {
     let loss = TopicLoss::decode(row.source_loss);
     let has_failed = row.state == MirroringState::Failed.name();
     let reason = row.reason.as_ref().filter(|_| has_failed).map(Problem::decode);
@@ -218,12 +220,12 @@ fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<
     if is_gone {
         // That all topics are gone proves nothing, because they may belong to one user.
         let is_lost = is_source_replaced && !loss.is_some_and(TopicLoss::is_deletion);
-        Some(if is_lost { Fault::Lost } else { Fault::Deleted })
+        Some(if is_lost { ObservedFault::Lost } else { ObservedFault::Deleted })
     } else if has_diverged {
-        Some(Fault::Diverged)
+        Some(ObservedFault::Diverged)
     } else {
         let cause = Problem::decode(row.outage.cause.as_ref()?);
-        (!may_be_provoked(&cause)).then_some(Fault::Unavailable)
+        (!may_be_provoked(&cause)).then_some(ObservedFault::Unavailable)
     }
 }
 

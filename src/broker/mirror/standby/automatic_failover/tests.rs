@@ -100,7 +100,7 @@ impl Coordinator {
         let other = current();
         self.monitor
             .evidence
-            .observe(&Observation::new([("a", &other), ("b", row)], false), members);
+            .observe(&SourceObservation::new([("a", &other), ("b", row)], false), members);
     }
 
     fn pass(&mut self, duration_ms: i64, tick: &Tick) {
@@ -111,9 +111,9 @@ impl Coordinator {
     }
 
     /// `other` turns this broker's report into that of the other broker.
-    fn decide(&mut self, other: fn(Report) -> Option<Report>) -> Decision {
+    fn decide(&mut self, other: fn(PollReport) -> Option<PollReport>) -> FailoverDecision {
         let silent_ms = self.monitor.silent_ms(self.now);
-        let own = Report { silent_ms, has_direct_writers: false };
+        let own = PollReport { silent_ms, has_direct_writers: false };
         let reports = [(NodeId(1), Some(own)), (NodeId(2), other(own))].into();
         self.monitor.decide(&reports, None, AFTER_MS)
     }
@@ -167,7 +167,7 @@ fn other_broker_prevents_a_failover_unless_it_confirms_the_silence() {
     let mut coordinator = Coordinator::armed();
     coordinator.pass(AFTER_MS, &silence());
     assert!(coordinator.decide(Some).fails_over());
-    assert!(!coordinator.decide(|own| Some(Report { silent_ms: 0, ..own })).fails_over());
+    assert!(!coordinator.decide(|own| Some(PollReport { silent_ms: 0, ..own })).fails_over());
     assert_eq!(coordinator.decide(|_| None).status.state, State::Refused);
     let alone = Tick { brokers: [NodeId(1)].into(), ..silence() };
     coordinator.pass(TICK_MS, &alone);
@@ -178,7 +178,7 @@ fn other_broker_prevents_a_failover_unless_it_confirms_the_silence() {
 fn direct_write_in_the_last_moment_prevents_a_failover_for_good() {
     let mut coordinator = Coordinator::armed();
     coordinator.pass(AFTER_MS, &silence());
-    coordinator.decide(|own| Some(Report { has_direct_writers: true, ..own }));
+    coordinator.decide(|own| Some(PollReport { has_direct_writers: true, ..own }));
     assert_eq!(coordinator.wait_for_failover(&silence()), Err(Problem::RecentDirectWriters));
 }
 
@@ -300,7 +300,7 @@ fn trigger(rows: &[(&str, &Row)], is_source_replaced: bool) -> Option<Trigger> {
     let tolerances = [("usual", true), ("fragile", false)].map(|(topic, counts)| {
         (topic.to_owned(), Tolerance { stays_writable: counts, keeps_records: counts })
     });
-    Observation::new(rows.iter().copied(), is_source_replaced)
+    SourceObservation::new(rows.iter().copied(), is_source_replaced)
         .trigger(&Tolerances::from(tolerances))
 }
 

@@ -9,7 +9,7 @@ const USUAL_REPLICAS: i64 = 3;
 
 /// The settings that decide which faults a topic survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ToleranceSettings {
     pub replicas: i64,
     pub min_isr: i64,
     pub allows_unclean_election: bool,
@@ -17,16 +17,19 @@ pub struct Settings {
     pub flush_ms: i64,
 }
 
-impl Settings {
-    /// The keys that [`Settings::new`] reads.
+impl ToleranceSettings {
+    /// The keys that [`ToleranceSettings::new`] reads.
     pub const KEYS: [&str; 4] =
         ["min.insync.replicas", "unclean.leader.election.enable", "flush.messages", "flush.ms"];
 
     /// A key without a value has Kafka's built-in default.
-    pub fn new<'a>(replicas: i64, value_of: impl Fn(&str) -> Option<&'a str>) -> Settings {
+    pub fn new<'a>(
+        replicas: i64,
+        value_of: impl Fn(&str) -> Option<&'a str>,
+    ) -> ToleranceSettings {
         let [min_isr, unclean, flush_messages, flush_ms] =
-            Settings::KEYS.map(|key| value_of(key).unwrap_or_default().trim());
-        Settings {
+            ToleranceSettings::KEYS.map(|key| value_of(key).unwrap_or_default().trim());
+        ToleranceSettings {
             replicas,
             min_isr: min_isr.parse().unwrap_or(1),
             allows_unclean_election: unclean.eq_ignore_ascii_case("true"),
@@ -58,7 +61,7 @@ pub struct Tolerance {
 impl Tolerance {
     /// Compares a topic's settings with those that it would have by default.
     #[must_use]
-    pub fn of(topic: Settings, defaults: Settings) -> Tolerance {
+    pub fn of(topic: ToleranceSettings, defaults: ToleranceSettings) -> Tolerance {
         let has_replicas = topic.replicas >= defaults.replicas;
         Tolerance {
             stays_writable: has_replicas && topic.spare_replicas() >= defaults.spare_replicas(),
@@ -80,17 +83,21 @@ mod tests {
 
     #[test]
     fn topic_counts_unless_its_own_settings_make_it_more_fragile() {
-        let usual =
-            Settings { min_isr: 2, flush_messages: 1, flush_ms: 1, ..Settings::new(3, |_| None) };
+        let usual = ToleranceSettings {
+            min_isr: 2,
+            flush_messages: 1,
+            flush_ms: 1,
+            ..ToleranceSettings::new(3, |_| None)
+        };
         for (topic, stays_writable, keeps_records) in [
             (usual, true, true),
-            (Settings { replicas: 5, min_isr: 3, ..usual }, true, true),
-            (Settings { replicas: 2, min_isr: 1, ..usual }, false, false),
-            (Settings { min_isr: 3, ..usual }, false, true),
-            (Settings { min_isr: 1, ..usual }, true, false),
-            (Settings { allows_unclean_election: true, ..usual }, true, false),
-            (Settings { flush_messages: 2, ..usual }, true, false),
-            (Settings { flush_ms: 2, ..usual }, true, false),
+            (ToleranceSettings { replicas: 5, min_isr: 3, ..usual }, true, true),
+            (ToleranceSettings { replicas: 2, min_isr: 1, ..usual }, false, false),
+            (ToleranceSettings { min_isr: 3, ..usual }, false, true),
+            (ToleranceSettings { min_isr: 1, ..usual }, true, false),
+            (ToleranceSettings { allows_unclean_election: true, ..usual }, true, false),
+            (ToleranceSettings { flush_messages: 2, ..usual }, true, false),
+            (ToleranceSettings { flush_ms: 2, ..usual }, true, false),
         ] {
             let expected = Tolerance { stays_writable, keeps_records };
             assert_eq!(Tolerance::of(topic, usual), expected, "{topic:?}");

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use protocol::batch::RecordBatch;
 use protocol::ids::Offset;
 
-use super::events::{Acks, IsrSize, Sender, WriteId};
+use super::events::{Acks, IsrSize, WriteId, WriteSender};
 use super::outcome::{SourceAppend, SourceRefusal};
 use crate::problem::Problem;
 
 /// An action for the leader. Effects must be executed in order.
 #[derive(Debug)]
-pub enum Effect<R> {
+pub enum ForwardingEffect<R> {
     /// Send the batch to the source once, and report the outcome under `id`.
     Send { id: WriteId, batch: Arc<RecordBatch>, acks: Acks },
     /// Report the end of a pause, after which the sender's first write is repeated.
-    Pause { sender: Sender, pause_ms: i64 },
+    Pause { sender: WriteSender, pause_ms: i64 },
     /// Let the copy reach this offset even in an offset topic, because a write waits for it.
     RaiseCopyLimit(Offset),
     /// Respond with success.
@@ -26,12 +26,12 @@ pub enum Effect<R> {
     /// Treat the request as an ordinary write to the local log, with all its checks.
     AppendLocally(R),
     /// Respond with an error.
-    Fail { request: R, failure: Failure },
+    Fail { request: R, failure: WriteFailure },
 }
 
 /// Why a write has failed.
 #[derive(Debug)]
-pub enum Failure {
+pub enum WriteFailure {
     /// The source has refused the batch or its producer.
     Refused(SourceRefusal),
     /// The producer has to send an earlier batch again first.

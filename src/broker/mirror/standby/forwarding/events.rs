@@ -10,13 +10,13 @@ use crate::machine::WriteAccess;
 
 /// Something that may let writes continue. `R` is the leader's handle for a client's request.
 #[derive(Debug)]
-pub enum Event<R> {
+pub enum ForwardingEvent<R> {
     /// A client has sent a batch.
-    Write(Write<R>),
+    Write(ClientWrite<R>),
     /// The source has responded to a write, or failed to.
     Responded { id: WriteId, outcome: ForwardOutcome },
     /// The pause after a sender's failed attempt is over.
-    PauseEnded(Sender),
+    PauseEnded(WriteSender),
     /// The [`LeaderFacts`] may have changed.
     FactsChanged,
     /// Time has passed, so writes may have missed their deadlines.
@@ -36,7 +36,7 @@ pub enum CopyEvent<'a> {
 
 /// A client's write.
 #[derive(Debug)]
-pub struct Write<R> {
+pub struct ClientWrite<R> {
     /// The batch as it was sent. Dropping it cancels a write that still waits for a connection.
     pub batch: Arc<RecordBatch>,
     pub acks: Acks,
@@ -48,12 +48,12 @@ pub struct Write<R> {
     pub request: R,
 }
 
-impl<R> Write<R> {
-    pub(super) fn sender(&self) -> Sender {
+impl<R> ClientWrite<R> {
+    pub(super) fn sender(&self) -> WriteSender {
         if self.batch.header.has_producer_id() {
-            Sender::Producer(self.batch.header.producer_id)
+            WriteSender::Producer(self.batch.header.producer_id)
         } else {
-            Sender::Connection(self.connection)
+            WriteSender::Connection(self.connection)
         }
     }
 }
@@ -69,7 +69,7 @@ pub trait ClientRequest {
 
 /// Whose writes have to stay in order. All producers sort before all connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Sender {
+pub enum WriteSender {
     Producer(ProducerId),
     /// For batches without a producer id.
     Connection(u64),
@@ -87,7 +87,7 @@ pub enum Acks {
 /// Matches a response of the source with one attempt of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WriteId {
-    pub(super) sender: Sender,
+    pub(super) sender: WriteSender,
     pub(super) number: u64,
     pub(super) attempt: u32,
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TimestampMs};
 
-use super::effects::{Effect, Failure};
-use super::events::{Acks, ClientRequest, Sender};
+use super::effects::{ForwardingEffect, WriteFailure};
+use super::events::{Acks, ClientRequest, WriteSender};
 use super::interruption::Interruption;
 use super::outcome::ForwardError;
-use super::pending_write::{PendingWrite, Stage, Verdict};
-use super::queue::Queue;
-use super::{ATTEMPT_MS, Context, Forwarding, LastFailure, OverdueCopy, Route};
+use super::pending_write::{QueuedWrite, WriteStage, WriteVerdict};
+use super::queue::WriteQueue;
+use super::{ATTEMPT_MS, ForwardingContext, LastFailure, OverdueCopy, Route, WriteForwarding};
 use crate::problem::Problem;
 use crate::states::MirroringState;
 
@@ -23,14 +23,14 @@ const ERROR_DELAY_MS: i64 = 2_000;
 /// How long a repetition may outlast its write's hold. The client's timeout is near by then.
 const LAST_ATTEMPT_MS: i64 = 500;
 
-impl<R: ClientRequest> Forwarding<R> {
-    pub(super) fn advance_all(&mut self, context: &mut Context<'_>) {
+impl<R: ClientRequest> WriteForwarding<R> {
+    pub(super) fn advance_all(&mut self, context: &mut ForwardingContext<'_>) {
         for sender in self.queues.keys().copied().collect::<Vec<_>>() {
             self.advance(sender, context);
         }
     }
 
-    pub(super) fn advance(&mut self, sender: Sender, context: &mut Context<'_>) {
+    pub(super) fn advance(&mut self, sender: WriteSender, context: &mut ForwardingContext<'_>) {
         let Some(mut queue) = self.queues.remove(&sender) else { return };
         self.finish_in_order(sender, &mut queue, context);
         self.end_holds(&mut queue, context);
@@ -42,9 +42,9 @@ impl<R: ClientRequest> Forwarding<R> {
 
     fn finish_in_order(
         &mut self,
-        sender: Sender,
-        queue: &mut Queue<R>,
-        context: &mut Context<'_>,
+        sender: WriteSender,
+        queue: &mut WriteQueue<R>,
+        context: &mut ForwardingContext<'_>,
     ) {
         let now = context.now;
         while let Some(verdict) = self.judge_first(queue, context) {
@@ -54,7 +54,9 @@ impl<R: ClientRequest> Forwarding<R> {
                 if queue.is_repeatable() {
                     let has_source = self.route_of(first) == Route::Source;
                     let pause_ms = queue.requeue(reason.clone(), now);
-                    self.effects.extend(has_source.then_some(Effect::Pause { sender, pause_ms }));
+                    self.effects.extend(
+                        has_source.then_some(ForwardingEffect::Pause { sender, pause_ms }),
+                    );
                     continue;
                 }
                 if self.delays_error(queue, now) {
@@ -66,7 +68,7 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     /// Whether the first write, which has failed and cannot be repeated now, stays in its queue.
-    fn delays_error(&mut self, queue: &Queue<R>, now: TimestampMs) -> bool {
+    fn delays_error(&mut self, queue: &WriteQueue<R>, now: TimestampMs) -> bool {
         let first = &queue.writes[0];
         let has_reason = if first.is_in_doubt() {
             self.interruption.is_some_and(|interruption| interruption.since < first.sent_at)
@@ -79,7 +81,7 @@ impl<R: ClientRequest> Forwarding<R> {
     }
 
     /// Fails the first unsent write that has an obstacle and may wait no longer.
-    fn end_holds(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
+    fn end_holds(&mut self, queue: &mut WriteQueue<R>, context: &mut ForwardingContext<'_>) {
         for index in queue.sent_count()..queue.writes.len() {
             let pending = &queue.writes[index];
             if let Some(reason) = self.note_obstacle(pending, queue, context)
@@ -95,9 +97,9 @@ impl<R: ClientRequest> Forwarding<R> {
     /// failed write at once, so that the hold does not delay an automatic failover.
     fn note_obstacle(
         &mut self,
-        pending: &PendingWrite<R>,
-        queue: &Queue<R>,
-        context: &Context<'_>,
+        pending: &QueuedWrite<R>,
+        queue: &WriteQueue<R>,
+        context: &ForwardingContext<'_>,
     ) -> Option<Problem> {
         let acks = pending.write.acks;
         let now = context.now;
@@ -116,7 +118,7 @@ impl<R: ClientRequest> Forwarding<R> {
         Some(fault)
     }
 
-    fn may_hold(&mut self, pending: &PendingWrite<R>, now: TimestampMs) -> bool {
+    fn may_hold(&mut self, pending: &QueuedWrite<R>, now: TimestampMs) -> bool {
         let request = &pending.write.request;
         let interruption = self.interruption.as_mut();
         now < pending.held_until
@@ -131,16 +133,18 @@ impl<R: ClientRequest> Forwarding<R> {
     fn finish_at(
         &mut self,
         index: usize,
-        verdict: Verdict,
-        queue: &mut Queue<R>,
-        context: &mut Context<'_>,
+        verdict: WriteVerdict,
+        queue: &mut WriteQueue<R>,
+        context: &mut ForwardingContext<'_>,
     ) {
         let pending = queue.writes.remove(index).expect("the judged write is in the queue");
         let has_sequences = pending.header().has_producer_id();
         let fails_successors = match &verdict {
-            Verdict::Fail(Failure::Refused(_)) => has_sequences,
-            Verdict::Fail(_) => true,
-            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) | Verdict::AppendLocally => false,
+            WriteVerdict::Fail(WriteFailure::Refused(_)) => has_sequences,
+            WriteVerdict::Fail(_) => true,
+            WriteVerdict::Acknowledge(_)
+            | WriteVerdict::CompareRecords(_)
+            | WriteVerdict::AppendLocally => false,
         };
         self.finish(pending, verdict, context);
         if !fails_successors {
@@ -156,17 +160,22 @@ impl<R: ClientRequest> Forwarding<R> {
         }
     }
 
-    fn finish(&mut self, pending: PendingWrite<R>, verdict: Verdict, context: &mut Context<'_>) {
+    fn finish(
+        &mut self,
+        pending: QueuedWrite<R>,
+        verdict: WriteVerdict,
+        context: &mut ForwardingContext<'_>,
+    ) {
         pending.check_verdict(&verdict, &context.facts);
         let acks = pending.write.acks;
         match &verdict {
-            Verdict::Acknowledge(_) | Verdict::CompareRecords(_) => {
+            WriteVerdict::Acknowledge(_) | WriteVerdict::CompareRecords(_) => {
                 self.problem = None;
                 self.interruption.take_if(|interruption| interruption.acks <= acks);
             }
-            Verdict::AppendLocally => {}
-            Verdict::Fail(failure) => {
-                if matches!(failure, Failure::Retry { .. }) {
+            WriteVerdict::AppendLocally => {}
+            WriteVerdict::Fail(failure) => {
+                if matches!(failure, WriteFailure::Retry { .. }) {
                     self.note_failure(acks, context.now);
                 }
                 context.order.on_forwarding_failed(pending.header(), context.now);
@@ -183,36 +192,44 @@ impl<R: ClientRequest> Forwarding<R> {
 
     /// Decides how the first write or its current attempt ends; `None` while it has to wait. The
     /// first matching rule applies.
-    fn judge_first(&mut self, queue: &Queue<R>, context: &Context<'_>) -> Option<Verdict> {
-        let Context { facts, log, now, .. } = *context;
+    fn judge_first(
+        &mut self,
+        queue: &WriteQueue<R>,
+        context: &ForwardingContext<'_>,
+    ) -> Option<WriteVerdict> {
+        let ForwardingContext { facts, log, now, .. } = *context;
         let pending = queue.writes.front()?;
         let needs_copy = pending.write.acks == Acks::All;
         let is_late = now.0 >= pending.sent_at.0 + ATTEMPT_MS
             || queue.failed_attempts.is_some() && now.0 >= pending.held_until.0 + LAST_ATTEMPT_MS;
         let verdict = match (&pending.stage, self.route_of(pending)) {
-            (Stage::Responded(Ok(appended)), _) if !needs_copy => Verdict::Acknowledge(*appended),
-            (Stage::Responded(Ok(appended)), _) if appended.last_offset < self.committed => {
+            (WriteStage::Responded(Ok(appended)), _) if !needs_copy => {
+                WriteVerdict::Acknowledge(*appended)
+            }
+            (WriteStage::Responded(Ok(appended)), _) if appended.last_offset < self.committed => {
                 pending.judge_committed(*appended, log)
             }
-            (Stage::Queued, Route::Local) => pending.judge_after_stop(log),
-            (Stage::Queued, Route::Source)
+            (WriteStage::Queued, Route::Local) => pending.judge_after_stop(log),
+            (WriteStage::Queued, Route::Source)
                 if needs_copy && !facts.isr.is_sufficient() && !pending.is_in_doubt() =>
             {
-                Verdict::Fail(Failure::TooFewInSync(facts.isr))
+                WriteVerdict::Fail(WriteFailure::TooFewInSync(facts.isr))
             }
-            (Stage::Queued, _) => return None,
+            (WriteStage::Queued, _) => return None,
             (_, Route::Local) => pending.retry(Problem::WriteInterruptedByStop),
             (_, Route::Nowhere(state)) => pending.retry(self.not_copying(state)),
-            (Stage::Responded(Err(error)), _) => match error {
-                ForwardError::Refused(refusal) => Verdict::Fail(Failure::Refused(refusal.clone())),
+            (WriteStage::Responded(Err(error)), _) => match error {
+                ForwardError::Refused(refusal) => {
+                    WriteVerdict::Fail(WriteFailure::Refused(refusal.clone()))
+                }
                 ForwardError::OutOfSequence(refusal) => pending.judge_sequence_error(refusal, log),
                 ForwardError::NotWritten(fault) | ForwardError::InDoubt(fault) => {
                     pending.retry(self.report(fault.clone(), now))
                 }
             },
             (_, Route::Source | Route::Held) if !is_late => return None,
-            (Stage::Sent, _) => pending.retry(self.report(Problem::WritesUnanswered, now)),
-            (Stage::Responded(Ok(appended)), _) => {
+            (WriteStage::Sent, _) => pending.retry(self.report(Problem::WritesUnanswered, now)),
+            (WriteStage::Responded(Ok(appended)), _) => {
                 self.note_overdue(appended.last_offset, now);
                 pending.retry(self.report(Problem::WriteNotCopiedBack, now))
             }
@@ -233,18 +250,18 @@ impl<R: ClientRequest> Forwarding<R> {
         }
     }
 
-    /// Shows the reason in [`Forwarding::status`], and returns it.
+    /// Shows the reason in [`WriteForwarding::status`], and returns it.
     fn report(&mut self, reason: Problem, now: TimestampMs) -> Problem {
         self.problem = Some(LastFailure { reason: reason.clone(), at: now });
         reason
     }
 
     /// Whether the copy of a further write can be expected in time.
-    fn can_commit(&self, context: &Context<'_>) -> bool {
+    fn can_commit(&self, context: &ForwardingContext<'_>) -> bool {
         self.overdue.is_none() && context.facts.isr.is_sufficient()
     }
 
-    fn send_queued(&mut self, queue: &mut Queue<R>, context: &mut Context<'_>) {
+    fn send_queued(&mut self, queue: &mut WriteQueue<R>, context: &mut ForwardingContext<'_>) {
         let sent = queue.sent_count();
         let window = queue.window(context.now);
         for (index, pending) in queue.writes.iter_mut().enumerate().take(window).skip(sent) {
@@ -255,18 +272,18 @@ impl<R: ClientRequest> Forwarding<R> {
                 return;
             }
             assert!(self.is_active, "no write is forwarded once a stop is requested");
-            (pending.stage, pending.sent_at) = (Stage::Sent, context.now);
+            (pending.stage, pending.sent_at) = (WriteStage::Sent, context.now);
             context.order.on_sent(pending.header(), context.now);
             self.direct_writes.on_sent(pending.header());
             let batch = Arc::clone(&pending.write.batch);
-            self.effects.push_back(Effect::Send { id: pending.id, batch, acks });
+            self.effects.push_back(ForwardingEffect::Send { id: pending.id, batch, acks });
         }
     }
 }
 
 /// Whether a batch may be sent before its predecessors have finished. A source that does not know
 /// the producer, or has expired it, would let the batch overtake a failed one.
-fn may_pipeline(batch: &BatchHeader, context: &Context<'_>) -> bool {
+fn may_pipeline(batch: &BatchHeader, context: &ForwardingContext<'_>) -> bool {
     !batch.has_producer_id()
         || !context.order.is_idle(batch.producer_id, context.now) && (context.log)(batch).is_known
 }

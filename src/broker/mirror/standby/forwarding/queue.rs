@@ -5,16 +5,16 @@ use std::collections::VecDeque;
 use protocol::backoff::Backoff;
 use protocol::ids::TimestampMs;
 
-use super::pending_write::{PendingWrite, Stage};
+use super::pending_write::{QueuedWrite, WriteStage};
 use crate::problem::Problem;
 
 /// The pauses between the attempts of a write.
 const BACKOFF: Backoff = Backoff::new(50, 1_000);
 
 #[derive(Debug)]
-pub(super) struct Queue<R> {
+pub(super) struct WriteQueue<R> {
     /// Oldest first. Those that were sent precede the others.
-    pub writes: VecDeque<PendingWrite<R>>,
+    pub writes: VecDeque<QueuedWrite<R>>,
     /// Set from a failed attempt until the source accepts a write.
     pub failed_attempts: Option<FailedAttempts>,
 }
@@ -27,19 +27,19 @@ pub(super) struct FailedAttempts {
     repeat_at: TimestampMs,
 }
 
-impl<R> Default for Queue<R> {
+impl<R> Default for WriteQueue<R> {
     fn default() -> Self {
-        Queue { writes: VecDeque::new(), failed_attempts: None }
+        WriteQueue { writes: VecDeque::new(), failed_attempts: None }
     }
 }
 
-impl<R> Queue<R> {
+impl<R> WriteQueue<R> {
     pub fn sent_count(&self) -> usize {
-        self.writes.partition_point(PendingWrite::is_sent)
+        self.writes.partition_point(QueuedWrite::is_sent)
     }
 
     pub fn awaits_response(&self) -> bool {
-        self.writes.iter().any(|pending| matches!(pending.stage, Stage::Sent))
+        self.writes.iter().any(|pending| matches!(pending.stage, WriteStage::Sent))
     }
 
     /// Whether sending all writes again can neither double nor reorder a record.
@@ -50,7 +50,7 @@ impl<R> Queue<R> {
     /// Makes all writes unsent again, and returns the pause before the next attempt.
     pub fn requeue(&mut self, reason: Problem, now: TimestampMs) -> i64 {
         assert!(self.is_repeatable(), "only an idempotent batch is repeated while it is in doubt");
-        self.writes.iter_mut().for_each(PendingWrite::requeue);
+        self.writes.iter_mut().for_each(QueuedWrite::requeue);
         let count =
             self.failed_attempts.as_ref().map_or(0, |attempts| attempts.count).saturating_add(1);
         let seed = self.writes.front().map_or(0, |first| first.id.number);
@@ -63,7 +63,8 @@ impl<R> Queue<R> {
     /// How many of the writes may have been sent by now. None follows a write that has failed, and
     /// a single write finds out whether the source works again.
     pub fn window(&self, now: TimestampMs) -> usize {
-        if self.writes.iter().any(|pending| matches!(pending.stage, Stage::Responded(Err(_)))) {
+        if self.writes.iter().any(|pending| matches!(pending.stage, WriteStage::Responded(Err(_))))
+        {
             return 0;
         }
         let attempts = self.failed_attempts.as_ref();

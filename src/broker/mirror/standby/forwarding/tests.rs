@@ -92,7 +92,7 @@ impl fmt::Display for Request {
 }
 
 struct Script {
-    forwarding: Forwarding<Request>,
+    forwarding: WriteForwarding<Request>,
     connections: BTreeMap<u64, Rc<Connection>>,
     order: ProducerOrder,
     facts: LeaderFacts,
@@ -105,7 +105,7 @@ struct Script {
 impl Script {
     fn new() -> Script {
         let now = TimestampMs(0);
-        let mut forwarding = Forwarding::new(0, now);
+        let mut forwarding = WriteForwarding::new(0, now);
         forwarding.configure("standby", true, now);
         Script {
             forwarding,
@@ -132,7 +132,7 @@ impl Script {
             "status" => return self.status(),
             "wait" => {
                 self.now.0 += argument::<i64>(command, "ms").unwrap();
-                return self.feed(Event::Tick);
+                return self.feed(ForwardingEvent::Tick);
             }
             "copy" => {
                 let batch = batch_of(command, self.log.end()).header;
@@ -159,7 +159,7 @@ impl Script {
             }
             unknown => panic!("unknown command: {unknown}"),
         }
-        self.feed(Event::FactsChanged)
+        self.feed(ForwardingEvent::FactsChanged)
     }
 
     fn write(&mut self, command: &str) -> String {
@@ -175,7 +175,13 @@ impl Script {
         let timeout_ms = argument(command, "timeout").unwrap_or(30_000);
         let shared = Rc::clone(self.connections.entry(connection).or_default());
         let request = Request { number: request, connection: shared };
-        self.feed(Event::Write(Write { batch, acks, connection, timeout_ms, request }))
+        self.feed(ForwardingEvent::Write(ClientWrite {
+            batch,
+            acks,
+            connection,
+            timeout_ms,
+            request,
+        }))
     }
 
     fn respond(&mut self, command: &str) -> String {
@@ -188,7 +194,7 @@ impl Script {
         };
         let id = self.in_flight.remove(&request).expect("the write was sent");
         let outcome = outcome_of("orders", &self.writes[request - 1].header, &response);
-        self.feed(Event::Responded { id, outcome })
+        self.feed(ForwardingEvent::Responded { id, outcome })
     }
 
     fn status(&self) -> String {
@@ -208,10 +214,14 @@ impl Script {
         self.forwarding.observe(event, &self.order, self.now);
     }
 
-    fn feed(&mut self, event: Event<Request>) -> String {
+    fn feed(&mut self, event: ForwardingEvent<Request>) -> String {
         let log = |batch: &BatchHeader| self.log.sequences(batch);
-        let mut context =
-            Context { facts: self.facts, log: &log, order: &mut self.order, now: self.now };
+        let mut context = ForwardingContext {
+            facts: self.facts,
+            log: &log,
+            order: &mut self.order,
+            now: self.now,
+        };
         self.forwarding.handle(event, &mut context);
         let mut output = String::new();
         while let Some(effect) = self.forwarding.next_effect() {
@@ -221,23 +231,23 @@ impl Script {
         output
     }
 
-    fn execute(&mut self, effect: Effect<Request>) -> String {
+    fn execute(&mut self, effect: ForwardingEffect<Request>) -> String {
         match effect {
-            Effect::Send { id, batch, .. } => {
+            ForwardingEffect::Send { id, batch, .. } => {
                 let index = self.writes.iter().position(|write| Arc::ptr_eq(write, &batch));
                 let request = index.unwrap() + 1;
                 self.in_flight.insert(request, id);
                 format!("send #{request}")
             }
-            Effect::Pause { .. } => "back-off".to_owned(),
-            Effect::RaiseCopyLimit(offset) => format!("raise-copy-limit {offset}"),
-            Effect::Acknowledge { request, appended } => {
+            ForwardingEffect::Pause { .. } => "back-off".to_owned(),
+            ForwardingEffect::RaiseCopyLimit(offset) => format!("raise-copy-limit {offset}"),
+            ForwardingEffect::Acknowledge { request, appended } => {
                 format!("acknowledge #{request} offset={}", appended.first_offset)
             }
-            Effect::CompareRecords { request, appended, .. } => {
+            ForwardingEffect::CompareRecords { request, appended, .. } => {
                 format!("compare-records #{request} offset={}", appended.first_offset)
             }
-            Effect::AppendLocally(request) => {
+            ForwardingEffect::AppendLocally(request) => {
                 let header = self.writes[request.number - 1].header;
                 assert!(self.order.admit_local(&header, self.now));
                 if self.log.sequences(&header).duplicate_at.is_none() {
@@ -245,17 +255,21 @@ impl Script {
                 }
                 format!("append-locally #{request}")
             }
-            Effect::Fail { request, failure } => format!("fail #{request} {}", describe(&failure)),
+            ForwardingEffect::Fail { request, failure } => {
+                format!("fail #{request} {}", describe(&failure))
+            }
         }
     }
 }
 
-fn describe(failure: &Failure) -> String {
+fn describe(failure: &WriteFailure) -> String {
     match failure {
-        Failure::Refused(refusal) => format!("{:?}", refusal.code),
-        Failure::Retry { reason, is_in_doubt: true } => format!("in doubt: {reason}"),
-        Failure::Retry { reason, is_in_doubt: false } => format!("not written: {reason}"),
-        Failure::EarlierBatchMissing | Failure::OutdatedBatch | Failure::TooFewInSync(_) => {
+        WriteFailure::Refused(refusal) => format!("{:?}", refusal.code),
+        WriteFailure::Retry { reason, is_in_doubt: true } => format!("in doubt: {reason}"),
+        WriteFailure::Retry { reason, is_in_doubt: false } => format!("not written: {reason}"),
+        WriteFailure::EarlierBatchMissing
+        | WriteFailure::OutdatedBatch
+        | WriteFailure::TooFewInSync(_) => {
             format!("{failure:?}")
         }
     }

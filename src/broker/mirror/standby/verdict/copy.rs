@@ -20,7 +20,7 @@ const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
 
 /// What a mirror is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum CopyPhase {
     /// Every partition has caught up once, and is being copied from a live source.
     Copying,
     Interrupted,
@@ -30,7 +30,7 @@ pub(super) enum Phase {
 
 /// The state of the copy. [`crate::standby::protection::Protection`] explains the fields.
 pub(super) struct CopyState {
-    pub phase: Phase,
+    pub phase: CopyPhase,
     pub findings: Vec<Finding>,
     pub cause: Option<Cause>,
     pub reason: Option<Problem>,
@@ -42,12 +42,17 @@ pub(super) struct CopyState {
 
 impl CopyState {
     /// A state without times or lag.
-    fn new(facts: &Facts<'_>, phase: Phase, cause: Option<Cause>, findings: Vec<Finding>) -> Self {
+    fn new(
+        facts: &Facts<'_>,
+        phase: CopyPhase,
+        cause: Option<Cause>,
+        findings: Vec<Finding>,
+    ) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
             let rows: Vec<_> = mirrored(&facts.partitions)
                 .map(|partition| (partition.topic, partition.row))
                 .collect();
-            Forwarding::of(&rows, phase == Phase::Copying)
+            Forwarding::of(&rows, phase == CopyPhase::Copying)
         });
         let reason = cause.map(|cause| problem_of(cause, facts));
         CopyState {
@@ -64,7 +69,7 @@ impl CopyState {
 }
 
 /// A partition that is not protected.
-struct Fault<'a> {
+struct CopyFault<'a> {
     cause: Cause,
     partition: PartitionFacts<'a>,
 }
@@ -72,7 +77,7 @@ struct Fault<'a> {
 pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
     if facts.partitions.is_empty() {
         let findings = vec![Problem::NoTopics.into()];
-        return CopyState::new(facts, Phase::Interrupted, Some(Cause::NoTopics), findings);
+        return CopyState::new(facts, CopyPhase::Interrupted, Some(Cause::NoTopics), findings);
     }
     if facts.partitions.iter().all(PartitionFacts::is_writable) {
         return failed_over(facts);
@@ -82,7 +87,7 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
         .partitions
         .iter()
         .filter_map(|&partition| {
-            Some(Fault { cause: partition.cause(is_source_down)?, partition })
+            Some(CopyFault { cause: partition.cause(is_source_down)?, partition })
         })
         .collect();
     match faults.iter().map(|fault| fault.cause).min() {
@@ -99,12 +104,12 @@ fn copying(facts: &Facts<'_>) -> CopyState {
         .fold(0, i64::saturating_add);
     let seconds = behind_ms.unwrap_or(0) / 1_000 + 1;
     let problem = if lag == 0 { Problem::CaughtUp } else { Problem::Lagging { lag, seconds } };
-    let state = CopyState::new(facts, Phase::Copying, None, vec![problem.into()]);
+    let state = CopyState::new(facts, CopyPhase::Copying, None, vec![problem.into()]);
     CopyState { behind_ms, lag: Some(lag), ..state }
 }
 
 /// `cause` is the first among those of the `faults`.
-fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopyState {
+fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[CopyFault<'_>]) -> CopyState {
     let Facts { timeline, now_ms, .. } = *facts;
     let mut reason = problem_of(cause, facts);
     if cause != Cause::SourceDown {
@@ -121,16 +126,16 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[Fault<'_>]) -> CopySta
         reason: Some(reason),
         since_ms: Some(since_ms),
         behind_ms: has_copy.then_some(behind_ms),
-        ..CopyState::new(facts, Phase::Interrupted, Some(cause), fault_findings(facts, faults))
+        ..CopyState::new(facts, CopyPhase::Interrupted, Some(cause), fault_findings(facts, faults))
     }
 }
 
 /// One finding for each reason why partitions are not being copied, with their topics.
-fn fault_findings(facts: &Facts<'_>, faults: &[Fault<'_>]) -> Vec<Finding> {
+fn fault_findings(facts: &Facts<'_>, faults: &[CopyFault<'_>]) -> Vec<Finding> {
     let written = facts.partitions.iter().filter(|partition| curable::is_written(partition));
     let written: BTreeSet<_> = written.map(|partition| partition.topic).collect();
     let mut affected: BTreeMap<(Cause, String), (Problem, BTreeSet<&str>)> = BTreeMap::new();
-    for Fault { cause, partition } in faults {
+    for CopyFault { cause, partition } in faults {
         let is_separate = matches!(cause, Cause::SourceDown | Cause::Offline | Cause::DiskFull);
         if !is_separate && super::loss::explains(facts, partition.topic) {
             continue;
@@ -165,7 +170,7 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
         timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
     let cause = (recent_write_ms > stopped_ms).then_some(Cause::SourceInUse);
     let is_failing_back = partitions.iter().any(PartitionFacts::is_failing_back);
-    let phase = if is_failing_back { Phase::FailingBack } else { Phase::FailedOver };
+    let phase = if is_failing_back { CopyPhase::FailingBack } else { CopyPhase::FailedOver };
     let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
     CopyState { since_ms: stopped_ms, ..state }
 }

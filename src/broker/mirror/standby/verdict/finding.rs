@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::rating::{Severity, rate};
 use super::remedy::Remedy;
 use crate::problem::sentences::{Show, Style};
-use crate::problem::{Clusters, Field, Item, List, Permission, Problem, Subject};
+use crate::problem::{Clusters, Item, List, Permission, Problem, ProblemField, Subject};
 
 /// How many items a finding keeps. The rest are only counted.
 pub(super) const ITEMS_KEPT_MAX: usize = 100;
@@ -199,7 +199,7 @@ impl<'de> Deserialize<'de> for Finding {
     }
 }
 
-impl Field for Finding {
+impl ProblemField for Finding {
     /// The problem's object, with the finding's own keys added.
     fn to_json(&self) -> Value {
         let mut json = self.problem.to_json();

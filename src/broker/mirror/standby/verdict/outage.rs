@@ -83,7 +83,7 @@ fn brokers_of(cause: &mut Problem) -> Option<&mut Option<List<i32>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::standby::availability::Fault::{BelowMinIsr, NoLeader};
+    use crate::standby::availability::AvailabilityFault::{BelowMinIsr, NoLeader};
 
     #[test]
     fn each_cause_appears_once_with_the_brokers_of_all_its_partitions() {

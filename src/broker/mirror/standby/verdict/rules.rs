@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::copy::{CopyState, Phase};
+use super::copy::{CopyPhase, CopyState};
 use super::facts::{ClusterFacts, Facts, LoginFacts, Mechanism, SyncFacts};
 use super::finding::Finding;
 use super::rating::{self, BEHIND_MAX_SECONDS, Severity};
@@ -34,13 +34,13 @@ pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
     findings.extend(missing_coordinators(facts));
     let refused = facts.refused_ids.iter().map(Item::transactional_id);
     findings.extend(Finding::about(Problem::TransactionProtocolTooOld, refused));
-    let is_running = matches!(copy.phase, Phase::Copying | Phase::Interrupted);
+    let is_running = matches!(copy.phase, CopyPhase::Copying | CopyPhase::Interrupted);
     if is_running && super::loss::disaster(facts).is_none() {
         findings.extend(waiting_offsets(facts).map(Finding::from));
         findings.extend(silent_controllers(facts).cloned().map(Finding::from));
         findings.extend(obstacles_to_failover(facts));
     }
-    if copy.phase == Phase::Copying {
+    if copy.phase == CopyPhase::Copying {
         findings.extend(while_copying(facts, &compared));
     }
     findings.extend(copy.findings.iter().cloned());

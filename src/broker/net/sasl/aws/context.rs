@@ -14,7 +14,7 @@ use ring::{digest, hmac};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::sasl::endpoint::Endpoint;
+use crate::sasl::endpoint::HttpEndpoint;
 use crate::secrets::read_file;
 use crate::stream::Connector;
 
@@ -50,7 +50,7 @@ impl HttpSend for Http {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
         let (parts, body) = request.into_parts();
         let host = parts.uri.host().unwrap_or_default().to_owned();
-        let endpoint = Endpoint::new(parts.uri, None, self.connector.clone());
+        let endpoint = HttpEndpoint::new(parts.uri, None, self.connector.clone());
         let mut request = endpoint.request(parts.method).body(Full::from(body))?;
         // STS would respond with JSON, and the library expects its XML.
         request.headers_mut().remove(hyper::header::ACCEPT);

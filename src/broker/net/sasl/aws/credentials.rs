@@ -12,7 +12,7 @@ use reqsign_aws_v4::{
 use reqsign_core::{Context, ProvideCredentialDyn, Signer};
 use tokio::sync::Mutex;
 
-use super::{Fault, with_causes};
+use super::{SigningFault, with_causes};
 
 /// The default name of a role's session. It is part of the principal, which must not change when a
 /// connection logs in again.
@@ -40,7 +40,7 @@ impl CredentialSource {
     }
 
     /// The region that the environment or the profile names.
-    pub(super) async fn configured_region(&self) -> Result<Option<String>, Fault> {
+    pub(super) async fn configured_region(&self) -> Result<Option<String>, SigningFault> {
         let mut shared = SharedConfig::new();
         if let Some(profile) = &self.config.profile {
             shared = shared.with_profile(profile);
@@ -49,7 +49,7 @@ impl CredentialSource {
     }
 
     /// Current credentials for a cluster in this region.
-    pub(super) async fn get(&self, region: &str) -> Result<Credential, Fault> {
+    pub(super) async fn get(&self, region: &str) -> Result<Credential, SigningFault> {
         let mut cached = self.cached.lock().await;
         if let Some(fresh) =
             cached.as_ref().filter(|credentials| SystemTime::now() < credentials.renew_at)
@@ -73,7 +73,7 @@ impl CredentialSource {
         *self.cached.lock().await = None;
     }
 
-    async fn load(&self, region: &str) -> Result<Credential, Fault> {
+    async fn load(&self, region: &str) -> Result<Credential, SigningFault> {
         let Some(role) = &self.config.role else { return self.of_machine(region).await };
         let own = match &role.access_key {
             Some(key) => Credential {
@@ -91,14 +91,14 @@ impl CredentialSource {
 
     /// Uses the first source that is configured. If that fails, the library's own chain would hide
     /// the reason and go on to another identity, such as that of a Kubernetes node.
-    async fn of_machine(&self, region: &str) -> Result<Credential, Fault> {
+    async fn of_machine(&self, region: &str) -> Result<Credential, SigningFault> {
         let context = &self.context;
         let profiles = DefaultCredentialProvider::builder();
         let profiles = profiles.no_env().no_web_identity().no_process().no_ecs().no_imds();
         if let Some(name) = &self.config.profile {
             let provider = profiles.with_profile(name).build();
             let found = provider.provide_credential_dyn(context).await?;
-            return found.ok_or_else(|| Fault::EmptyProfile(name.clone()));
+            return found.ok_or_else(|| SigningFault::EmptyProfile(name.clone()));
         }
         let providers: [Provider; 4] = [
             Box::new(EnvCredentialProvider::new()),
@@ -114,8 +114,10 @@ impl CredentialSource {
         let instance = IMDSv2CredentialProvider::new();
         match instance.provide_credential_dyn(context).await {
             Ok(Some(credential)) => Ok(credential),
-            Ok(None) => Err(Fault::NoCredentials("AWS_EC2_METADATA_DISABLED is set".to_owned())),
-            Err(error) => Err(Fault::NoCredentials(with_causes(&error))),
+            Ok(None) => {
+                Err(SigningFault::NoCredentials("AWS_EC2_METADATA_DISABLED is set".to_owned()))
+            }
+            Err(error) => Err(SigningFault::NoCredentials(with_causes(&error))),
         }
     }
 

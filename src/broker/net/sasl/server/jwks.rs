@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LoginError;
 use super::signatures::PublicKey;
-use crate::sasl::endpoint::{Endpoint, RESPONSE_BYTES_MAX};
+use crate::sasl::endpoint::{HttpEndpoint, RESPONSE_BYTES_MAX};
 use crate::stream::TcpConnector;
 
 /// Minimum interval between loads, because anyone can present a token with an unknown key.
@@ -129,7 +129,7 @@ async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
             tokio::task::spawn_blocking(read).await?
         }
         JwksLocation::Http(url, truststore) => {
-            let endpoint = Endpoint::new(url, truststore, Arc::new(TcpConnector));
+            let endpoint = HttpEndpoint::new(url, truststore, Arc::new(TcpConnector));
             let request = endpoint.request(Method::GET).body(Full::default());
             match endpoint.send(request.map_err(io::Error::other)?).await? {
                 (status, body) if status.is_success() => Ok(body.into()),

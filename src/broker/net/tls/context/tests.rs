@@ -17,15 +17,15 @@ fn issue(authority: &CertificateAuthority, name: &str) -> Secret {
     authority.issue(name, &["node".to_owned()]).unwrap()
 }
 
-fn tls(trusted: &str, keystore: Option<Store>) -> TlsConfig {
+fn tls(trusted: &str, keystore: Option<TlsStore>) -> TlsConfig {
     TlsConfig {
-        truststore: Some(Store::Pem(Secret::new(trusted))),
+        truststore: Some(TlsStore::Pem(Secret::new(trusted))),
         keystore: keystore.map(|store| KeyStore { store, key_password: None }),
         ..TlsConfig::default()
     }
 }
 
-fn listener(trusted: &str, keystore: Store, client_auth: ClientAuth) -> ListenerTls {
+fn listener(trusted: &str, keystore: TlsStore, client_auth: ClientAuth) -> ListenerTls {
     ListenerTls {
         tls: tls(trusted, Some(keystore)),
         is_server: true,
@@ -39,7 +39,7 @@ fn listener(trusted: &str, keystore: Store, client_auth: ClientAuth) -> Listener
 
 /// The user as whom the server accepts a client; `None` if the handshake fails.
 async fn user(server: &TlsContext, trusted: &str, keystore: Option<Secret>) -> Option<String> {
-    let config = client_config(&tls(trusted, keystore.map(Store::Pem)), false).unwrap();
+    let config = client_config(&tls(trusted, keystore.map(TlsStore::Pem)), false).unwrap();
     let (near, far) = tokio::io::duplex(1 << 16);
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
     let connecting = connector.connect("node".try_into().unwrap(), near);
@@ -61,7 +61,7 @@ async fn client_auth_and_mapping_rules_decide_who_is_accepted() {
         (ClientAuth::Requested, [Some("anonymous"), Some("ADA"), None, None]),
         (ClientAuth::Required, [None, Some("ADA"), None, None]),
     ] {
-        let config = listener(&ours.certificate, Store::Pem(issue(&ours, "node")), client_auth);
+        let config = listener(&ours.certificate, TlsStore::Pem(issue(&ours, "node")), client_auth);
         let server = TlsContext::new("SSL", config);
         for (client, expected) in clients.clone().into_iter().zip(expected) {
             let user = user(&server, &ours.certificate, client).await;
@@ -80,7 +80,7 @@ async fn client_in_the_truststore_is_accepted_but_cannot_sign_for_others() {
     let own = ada_key.serialize_pem() + &ada.self_signed(&ada_key).unwrap().pem();
     let forged = admin.signed_by(&admin_key, &Issuer::new(ada, ada_key)).unwrap().pem();
     let ours = authority();
-    let config = listener(&own, Store::Pem(issue(&ours, "node")), ClientAuth::Required);
+    let config = listener(&own, TlsStore::Pem(issue(&ours, "node")), ClientAuth::Required);
     let server = TlsContext::new("SSL", config);
     for (keystore, expected) in [(own, Some("ADA")), (forged + &admin_key.serialize_pem(), None)] {
         let user = user(&server, &ours.certificate, Some(Secret::new(keystore))).await;
@@ -94,7 +94,7 @@ async fn replaced_keystore_is_used_at_once_and_a_damaged_one_is_not() {
     let new = authority();
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().display().to_string();
-    let store = Store::File { path, format: None, password: None };
+    let store = TlsStore::File { path, format: None, password: None };
     let server = TlsContext::new("SSL", listener(&old.certificate, store, ClientAuth::None));
     assert!(server.check(false).await.is_err());
     let first = issue(&old, "node");
@@ -112,7 +112,7 @@ async fn replaced_keystore_is_used_at_once_and_a_damaged_one_is_not() {
 async fn keystore_change_must_keep_subject_hosts_and_trust() {
     let ours = authority();
     let config =
-        |keystore| listener(&ours.certificate, Store::Pem(keystore), ClientAuth::Required);
+        |keystore| listener(&ours.certificate, TlsStore::Pem(keystore), ClientAuth::Required);
     let server = TlsContext::new("SSL", config(issue(&ours, "node")));
     server.check_change(config(issue(&ours, "node")), true).await.unwrap();
     for (keystore, expected) in [
@@ -130,7 +130,7 @@ async fn keystore_change_must_keep_subject_hosts_and_trust() {
 
 #[tokio::test(start_paused = true)]
 async fn silent_and_plaintext_clients_are_dropped() {
-    let keystore = Store::Pem(issue(&authority(), "node"));
+    let keystore = TlsStore::Pem(issue(&authority(), "node"));
     let server =
         TlsContext::new("SSL", listener(&authority().certificate, keystore, ClientAuth::None));
     for (bytes, kind) in [(0, io::ErrorKind::TimedOut), (20, io::ErrorKind::InvalidData)] {

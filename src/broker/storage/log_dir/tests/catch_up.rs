@@ -10,9 +10,9 @@ use crate::background::Job;
 /// The number of records in a large append.
 const LARGE: i64 = 4_000;
 
-fn large(origin: Origin, from: i64) -> Append {
+fn large(origin: Origin, from: i64) -> LogAppend {
     let batches = (from..from + LARGE).step_by(200).flat_map(|base| batch_at(base, 200, 0));
-    Append { origin, ..replica(batches.collect()) }
+    LogAppend { origin, ..replica(batches.collect()) }
 }
 
 /// A log with a large append that the copy thread has not written yet.

@@ -14,7 +14,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
 use super::writer::{Replies, finish_all, hold_jobs, only_writer, partition};
 use super::{Bench, DIR, advance, call, client, produced, read_all, replica, small};
-use crate::background::{Job, Outcome};
+use crate::background::{Job, JobOutcome};
 use crate::compaction::reach::CompactionReach;
 use crate::config::CompactionConfig;
 use crate::disk::ReadMode;
@@ -62,7 +62,7 @@ fn batch(producer: i64, sequence: i32, at: i64, changes: &[Change]) -> BatchBuil
     })
 }
 
-fn marker(producer: i64, end: TransactionEnd) -> Append {
+fn marker(producer: i64, end: TransactionEnd) -> LogAppend {
     let marker = EndTransactionMarker {
         end,
         producer_id: ProducerId(producer),
@@ -70,7 +70,7 @@ fn marker(producer: i64, end: TransactionEnd) -> Append {
         coordinator_epoch: 0,
         timestamp: TimestampMs(500),
     };
-    Append { origin: Origin::Coordinator, ..client(end_transaction_marker(&marker)) }
+    LogAppend { origin: Origin::Coordinator, ..client(end_transaction_marker(&marker)) }
 }
 
 /// The newest record of each key, with its offset, as `read_committed` consumers see it.
@@ -564,7 +564,7 @@ fn segments_deleted_meanwhile_do_not_stop_a_compaction() {
     let segments = view.segments();
     view.replace_segments(segments[1..].to_vec());
     drop(swap);
-    let Some(Outcome::Compacted(outcome)) = compaction.join().unwrap() else { unreachable!() };
+    let Some(JobOutcome::Compacted(outcome)) = compaction.join().unwrap() else { unreachable!() };
     let compacted = outcome.result.unwrap();
     assert_eq!(compacted.end, segments.last().unwrap().base);
     assert!(compacted.bytes_after < compacted.bytes_before);
@@ -614,7 +614,7 @@ fn epoch_end_offsets_survive_compaction_of_all_their_records() {
             let changes = [(1, Some(1))];
             let batch = batch(7, run.sequences.get(&7).copied().unwrap_or(0), 0, &changes);
             *run.sequences.entry(7).or_insert(0) += 1;
-            let append = Append { leader_epoch: LeaderEpoch(epoch), ..client(batch.build()) };
+            let append = LogAppend { leader_epoch: LeaderEpoch(epoch), ..client(batch.build()) };
             run.bench.append(&run.lease, append).unwrap();
         }
     }

@@ -178,7 +178,7 @@ impl Run {
         match step {
             LogAction::Produce(_) => {
                 for batch in placed {
-                    let append = Append {
+                    let append = LogAppend {
                         leader_epoch: LeaderEpoch(self.model.epoch),
                         origin: crate::Origin::Coordinator,
                         ..client(batch.0.bytes.clone())

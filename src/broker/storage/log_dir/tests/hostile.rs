@@ -119,7 +119,7 @@ fn run(bench: &mut Bench, lease: &mut Lease, step: &LogAction) {
         LogAction::Append(batch) => {
             let batches = build(batch, lease.view.log_end());
             let leader_epoch = LeaderEpoch(100);
-            let append = Append { origin: batch.origin, leader_epoch, ..client(batches) };
+            let append = LogAppend { origin: batch.origin, leader_epoch, ..client(batches) };
             // The log may accept or refuse it.
             let _taken = bench.append(lease, append);
         }

@@ -21,7 +21,7 @@ fn filled(config: LogConfig) -> (Bench, Lease) {
     for at in 0..30 {
         let producer = (ProducerId(3), ProducerEpoch(0), Sequence(at * 3));
         let batch = records(3, i64::from(at) * 100).producer(producer.0, producer.1, producer.2);
-        let append = Append { now: TimestampMs(i64::from(at) * 100), ..client(batch.build()) };
+        let append = LogAppend { now: TimestampMs(i64::from(at) * 100), ..client(batch.build()) };
         bench.append(&lease, append).unwrap();
     }
     advance(&lease, 90);

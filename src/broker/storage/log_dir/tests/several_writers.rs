@@ -142,7 +142,7 @@ fn registration_is_recorded_only_when_every_writer_has_updated_its_checkpoints()
             let now = TimestampMs(0);
             let cleanup = CleanupConfig::default();
             call(&bench.dir, |reply| {
-                bench.dir.push(writer, Command::Tick { now, cleanup, reply })
+                bench.dir.push(writer, WriterCommand::Tick { now, cleanup, reply })
             })
             .unwrap();
         }

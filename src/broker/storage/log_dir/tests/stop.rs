@@ -65,7 +65,7 @@ fn new_leader_epoch_of_an_idle_log_is_written_only_with_its_first_batch() {
         call(&bench.dir, |reply| bench.dir.start_leader_epoch(&lease, leader_epoch, reply))
             .unwrap();
         if !is_idle {
-            bench.append(&lease, Append { leader_epoch, ..client(produced(1)) }).unwrap();
+            bench.append(&lease, LogAppend { leader_epoch, ..client(produced(1)) }).unwrap();
         }
         bench.stop_and_start();
         assert_eq!(bench.dir.disk().read(&path).unwrap() == before, is_idle);
@@ -86,7 +86,7 @@ fn new_leader_epochs_rename_no_file_while_they_fit_into_a_sector() {
     let lease = bench.lease();
     let renames_for = |numbers: std::ops::Range<i32>| {
         for leader_epoch in numbers.map(|number| LeaderEpoch(1_000 * number)) {
-            bench.append(&lease, Append { leader_epoch, ..client(produced(1)) }).unwrap();
+            bench.append(&lease, LogAppend { leader_epoch, ..client(produced(1)) }).unwrap();
         }
         renamed.try_iter().filter(|is_epochs| *is_epochs).count()
     };
@@ -100,7 +100,7 @@ fn new_leader_epochs_rename_no_file_while_they_fit_into_a_sector() {
 fn power_cut_while_the_epochs_are_overwritten_loses_no_synced_record_or_epoch() {
     for seed in 0..40 {
         let mut bench = Bench::new();
-        let append = |epoch| Append { leader_epoch: LeaderEpoch(epoch), ..client(produced(3)) };
+        let append = |epoch| LogAppend { leader_epoch: LeaderEpoch(epoch), ..client(produced(3)) };
         bench.append(&bench.lease(), append(4)).unwrap();
         bench.stop_and_start();
         bench.append(&bench.lease(), append(5)).unwrap();

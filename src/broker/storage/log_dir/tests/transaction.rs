@@ -22,11 +22,11 @@ pub(super) fn transactional(producer: i64, sequence: i32, count: u8) -> Bytes {
         .build()
 }
 
-fn coordinator(batches: Bytes) -> Append {
-    Append { origin: Origin::Coordinator, ..client(batches) }
+fn coordinator(batches: Bytes) -> LogAppend {
+    LogAppend { origin: Origin::Coordinator, ..client(batches) }
 }
 
-pub(super) fn marker(producer: i64, end: TransactionEnd) -> Append {
+pub(super) fn marker(producer: i64, end: TransactionEnd) -> LogAppend {
     coordinator(end_transaction_marker(&EndTransactionMarker {
         end,
         producer_id: ProducerId(producer),
@@ -213,7 +213,7 @@ fn deferred_reset_is_appended_once_and_only_with_an_accepted_batch() {
         let guard = TransactionGuard::OwnEpoch;
         let batch = transactional(1, sequence, count);
         bench
-            .append(&lease, Append { reset, guard, ..client(batch) })
+            .append(&lease, LogAppend { reset, guard, ..client(batch) })
             .map(|appended| appended.first_offset)
     };
     send(1, 1).expect_err("after the reset, the producer has to begin at sequence 0");
@@ -235,7 +235,7 @@ fn marker_from_a_stale_coordinator_is_refused() {
     }));
     let refused = bench.append(&lease, old).unwrap_err();
     assert!(matches!(refused, Error::Producer(_)), "{refused}");
-    let behind = Append { leader_epoch: LeaderEpoch(-1), ..client(produced(1)) };
+    let behind = LogAppend { leader_epoch: LeaderEpoch(-1), ..client(produced(1)) };
     assert!(matches!(bench.append(&lease, behind), Err(Error::EpochDecreased { .. })));
 }
 

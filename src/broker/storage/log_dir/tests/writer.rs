@@ -11,11 +11,11 @@ use crate::background::{Background, Job};
 use crate::disk::MemoryDisk;
 use crate::log_dir::*;
 use crate::open_files::Files;
-use crate::writer::Writer;
+use crate::writer::LogWriter;
 use crate::{Origin, WritePriority};
 
 /// The writer of a bench that has only one.
-pub(super) fn only_writer(bench: &Bench) -> MappedMutexGuard<'_, Writer> {
+pub(super) fn only_writer(bench: &Bench) -> MappedMutexGuard<'_, LogWriter> {
     assert_eq!(bench.dir.writer_count(), 1);
     MutexGuard::map(bench.dir.shared.writers.inline.lock(), |all| all[0].as_mut().unwrap())
 }
@@ -31,7 +31,7 @@ pub(super) fn hold_jobs(bench: &Bench) -> mpsc::Receiver<Job> {
 pub(super) fn finish(bench: &Bench, job: Job) {
     let files = Files::new(Disk::Memory(bench.disk.clone()), Path::new(DIR), OpenFiles::new(10));
     if let Some(outcome) = job.run(&files) {
-        bench.dir.push(0, Command::Done(outcome));
+        bench.dir.push(0, WriterCommand::Done(outcome));
         bench.dir.run_pending();
     }
 }
@@ -48,7 +48,7 @@ pub(super) fn finish_all(bench: &Bench, jobs: &mpsc::Receiver<Job>) {
 pub(super) struct Replies(Arc<Mutex<Vec<String>>>);
 
 impl Replies {
-    pub(super) fn note<T: Send + 'static>(&self, what: impl Into<String>) -> Reply<T> {
+    pub(super) fn note<T: Send + 'static>(&self, what: impl Into<String>) -> LogReply<T> {
         let replies = self.clone();
         let what = what.into();
         Box::new(move |result: Result<T, Error>| {
@@ -377,7 +377,7 @@ fn full_disk_refuses_records_but_keeps_the_log_open_for_internal_writes() {
     assert_eq!(bench.produce(&lease, produced(1)), Err(Error::DiskFull));
     bench.produce(&internal, produced(1)).unwrap();
     let reset = protocol::control::mirror_pid_reset("source", TimestampMs(0));
-    bench.append(&lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
+    bench.append(&lease, LogAppend { origin: Origin::Coordinator, ..client(reset) }).unwrap();
     bench.disk.set_free_bytes(u64::MAX);
     bench.dir.measure_space();
     assert_eq!(bench.produce(&lease, produced(1)).unwrap().first_offset, Offset(1));

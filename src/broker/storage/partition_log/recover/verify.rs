@@ -23,7 +23,7 @@ use crate::disk::ReadMode;
 use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
 use crate::open_files::Files;
-use crate::partition_log::listing::Listing;
+use crate::partition_log::listing::SegmentListing;
 use crate::scan::{FoundBatch, Scan};
 use crate::segment::{Indexes, Segment, SegmentFile, read_file};
 use crate::summary::{self, Summary};
@@ -34,7 +34,7 @@ pub(super) type Summaries = BTreeMap<Offset, Option<Summary>>;
 pub(super) fn read_summaries(
     files: &Files,
     dir: &Path,
-    listing: &Listing,
+    listing: &SegmentListing,
 ) -> Result<Summaries, Error> {
     let mut summaries = Summaries::new();
     for &base in &listing.bases {

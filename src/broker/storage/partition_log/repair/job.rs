@@ -22,7 +22,7 @@ use crate::damage_scan::DamagedFile;
 use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
 use crate::error::Error;
-use crate::lease::{Append, Lease, Reply};
+use crate::lease::{Lease, LogAppend, LogReply};
 use crate::open_files::Files;
 use crate::origin::Origin;
 use crate::partition_log::PartitionLog;
@@ -32,7 +32,7 @@ use crate::read_view::{Loss, ReadUpTo};
 use crate::scan::size_of_batch;
 use crate::segment::Segment;
 use crate::set_aside;
-use crate::summary::Order;
+use crate::summary::BatchOrder;
 
 /// Bytes written at a time.
 const WRITE_BYTES: u64 = 1 << 20;
@@ -40,7 +40,7 @@ const WRITE_BYTES: u64 = 1 << 20;
 /// A repair that has begun.
 pub(crate) struct RepairJob {
     pub(crate) lease: Lease,
-    pub(crate) reply: Reply<()>,
+    pub(crate) reply: LogReply<()>,
     plan: RepairPlan,
     dir: Arc<Path>,
     config: LogConfig,
@@ -68,7 +68,7 @@ impl RepairJob {
         lease: Lease,
         plan: RepairPlan,
         is_stopping: Arc<AtomicBool>,
-        reply: Reply<()>,
+        reply: LogReply<()>,
     ) -> Box<Self> {
         let config = log.config.clone();
         Box::new(Self { lease, reply, plan, dir: log.directory(), config, is_stopping })
@@ -120,7 +120,7 @@ impl RepairJob {
         let old = &rewrite.segment;
         let segments = self.lease.view.segments();
         let next = segments.iter().find(|segment| segment.base > old.base);
-        let mut order = Order::new(old, next.map_or(old.base, |next| next.base));
+        let mut order = BatchOrder::new(old, next.map_or(old.base, |next| next.base));
         let mut file = DamagedFile::open(&files.disk, old.path(), old.bytes())?;
         let mut replacements = rewrite.replacements.iter().peekable();
         let mut position = 0;
@@ -261,7 +261,7 @@ fn append_salvaged(
     batches: Bytes,
     salvage: &Salvage,
 ) -> Result<(), Error> {
-    let append = Append {
+    let append = LogAppend {
         batches,
         leader_epoch: salvage.leader_epoch,
         origin: Origin::Replica,

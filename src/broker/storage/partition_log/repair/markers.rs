@@ -15,7 +15,7 @@ use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use super::{Replacement, SegmentExtent, directory_of};
 use crate::aborted::AbortedTransaction;
-use crate::damage_scan::{Damage, Part};
+use crate::damage_scan::{Damage, FilePart};
 use crate::error::Error;
 use crate::partition_log::producer_state::{replay_batch, states_at};
 use crate::producers::{OpenTransaction, ProducerStates};
@@ -64,8 +64,8 @@ pub(super) fn rewrite_lost(
     let mut scan = extent.scan(view)?;
     while let Some(part) = scan.next()? {
         let batches = match part {
-            Part::Intact(_, batch) => vec![batch],
-            Part::Damaged(_) => {
+            FilePart::Intact(_, batch) => vec![batch],
+            FilePart::Damaged(_) => {
                 let changed = Error::Contended { truncations: view.truncations() };
                 let replacement = replacements.next().ok_or(changed)?;
                 if replacement.is_lost && may_have_marker(&replacement.damage) {
@@ -101,7 +101,7 @@ impl Outcomes {
         let still_open = view.open_transactions();
         let mut scan = extent.scan(view)?;
         while let Some(part) = scan.next()? {
-            if let Part::Intact(_, batch) = part
+            if let FilePart::Intact(_, batch) = part
                 && batch.header.is_control()
                 && let Ok(Some(ControlRecord::EndTransaction { end, .. })) =
                     ControlRecord::of_batch(&batch)

@@ -14,7 +14,9 @@ use protocol::batch::{BatchHeader, RecordBatch, TRANSACTIONAL_BIT};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 
 use super::{RepairPlan, Replacement, Work, directory_of, markers};
-use crate::damage_scan::{Damage, DamageScan, DamagedFile, Expectation, Part, countable_offsets};
+use crate::damage_scan::{
+    Damage, DamageScan, DamagedFile, Expectation, FilePart, countable_offsets,
+};
 use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::partition_log::producer_state::replay_batch;
@@ -141,7 +143,7 @@ fn transactional_producers(
         let content = DamagedFile::open_whole(&view.files().disk, &file.path)?;
         let mut scan = DamageScan::new(content, file.base, expectation);
         while let Some(part) = scan.next()? {
-            if let Part::Intact(_, batch) = part
+            if let FilePart::Intact(_, batch) = part
                 && batch.header.is_transactional()
             {
                 producers.insert(batch.header.producer_id);
@@ -178,7 +180,7 @@ impl Planner<'_> {
         let mut follows_missing_offsets = file.base > self.plan.log_end;
         while let Some(part) = scan.next()? {
             match part {
-                Part::Damaged(damage) if damage.offsets.end > self.plan.log_end => {
+                FilePart::Damaged(damage) if damage.offsets.end > self.plan.log_end => {
                     self.damage = Some(match self.damage.take() {
                         // It continues the damage that has ended the previous file.
                         Some(earlier) if earlier.offsets.start < damage.offsets.start => {
@@ -188,18 +190,18 @@ impl Planner<'_> {
                         Some(_) | None => damage,
                     });
                 }
-                Part::Intact(_, batch) if self.has_other_history(&batch.header) => break,
-                Part::Intact(position, batch) if self.has_damaged_epoch(&batch.header) => {
+                FilePart::Intact(_, batch) if self.has_other_history(&batch.header) => break,
+                FilePart::Intact(position, batch) if self.has_damaged_epoch(&batch.header) => {
                     self.damage = Some(Damage::of_batch(position, batch));
                 }
-                Part::Intact(position, batch) if self.is_continued_by(&batch) => {
+                FilePart::Intact(position, batch) if self.is_continued_by(&batch) => {
                     if self.damage.is_some() || follows_missing_offsets {
                         self.skip_to(batch.header.base_offset, batch.header.leader_epoch);
                     }
                     follows_missing_offsets = false;
                     self.add_stored(&file.path, position, &batch);
                 }
-                Part::Damaged(_) | Part::Intact(..) => {}
+                FilePart::Damaged(_) | FilePart::Intact(..) => {}
             }
         }
         Ok(())

@@ -11,12 +11,12 @@ use protocol::ids::{
     LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicName,
 };
 use storage::{
-    Append, Disk, Error, Lease, LogConfig, LogDir, LogDirOptions, LogId, Origin, Reply,
+    Disk, Error, Lease, LogAppend, LogConfig, LogDir, LogDirOptions, LogId, LogReply, Origin,
 };
 
 const WAIT: Duration = Duration::from_secs(60);
 
-pub fn call<T: Send + 'static>(command: impl FnOnce(Reply<T>)) -> Result<T, Error> {
+pub fn call<T: Send + 'static>(command: impl FnOnce(LogReply<T>)) -> Result<T, Error> {
     let (sender, receiver) = mpsc::channel();
     command(Box::new(move |result| {
         sender.send(result).ok();
@@ -41,7 +41,7 @@ pub fn lease(dir: &LogDir) -> Lease {
 }
 
 pub fn append(dir: &LogDir, lease: &Lease, epoch: i32, origin: Origin, batches: Bytes) {
-    let append = Append {
+    let append = LogAppend {
         batches,
         leader_epoch: LeaderEpoch(epoch),
         origin,

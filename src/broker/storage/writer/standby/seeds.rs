@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::log_id::LogId;
 use crate::partition_log::PartitionLog;
 use crate::partition_log::standby::seed::{SeedJob, SeedOutcome};
-use crate::writer::Writer;
+use crate::writer::LogWriter;
 
 /// A seed that is being built.
 pub(super) struct PendingSeed {
@@ -19,7 +19,7 @@ pub(super) struct PendingSeed {
     pub(super) leases: Vec<LeaseRequest>,
 }
 
-impl Writer {
+impl LogWriter {
     /// Grants the lease of a staging log, which is seeded first if it is new.
     pub(super) fn lease_seeded(&mut self, lease: LeaseRequest, live: &LogId, divergence: Offset) {
         let key = lease.id.key();
@@ -69,7 +69,10 @@ impl Writer {
     }
 }
 
-pub(in crate::writer) fn on_seeded(writer: &mut Writer, SeedOutcome { job, seed }: SeedOutcome) {
+pub(in crate::writer) fn on_seeded(
+    writer: &mut LogWriter,
+    SeedOutcome { job, seed }: SeedOutcome,
+) {
     let key = job.id.key();
     let pending = Weak::upgrade(&job.request).and_then(|request| {
         let pending = writer.standby.seeds.remove(&key)?;

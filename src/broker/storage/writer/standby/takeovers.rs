@@ -13,13 +13,13 @@
 use protocol::ids::{Offset, TopicId};
 
 use crate::background::Job;
-use crate::command::{Command, LeaseRequest};
+use crate::command::{LeaseRequest, WriterCommand};
 use crate::error::Error;
 use crate::lease::is_damaged_id;
 use crate::log_id::LogId;
 use crate::standby::{Lineage, OldLogFate};
 use crate::strays;
-use crate::writer::Writer;
+use crate::writer::LogWriter;
 
 /// A lease that waits for the takeover of a staging log.
 pub(super) struct Takeover {
@@ -28,7 +28,7 @@ pub(super) struct Takeover {
     pub(super) verified_end: Offset,
 }
 
-impl Writer {
+impl LogWriter {
     /// Grants the lease of a swapped log, or queues the takeover that must come first.
     pub(super) fn lease_swapped(&mut self, takeover: Takeover) {
         self.standby.cancel_seed(&takeover.staging);
@@ -68,9 +68,9 @@ impl Writer {
     }
 
     /// Whether a command needs the outcome of a queued takeover.
-    pub(super) fn follows_takeover(&self, command: &Command) -> bool {
+    pub(super) fn follows_takeover(&self, command: &WriterCommand) -> bool {
         let is_queued = |id: &LogId| self.standby.takeovers.contains_key(&id.key());
-        let Command::Lease(lease) = command else { return command.directory().is_some() };
+        let WriterCommand::Lease(lease) = command else { return command.directory().is_some() };
         is_queued(&lease.id)
             || matches!(&lease.lineage, Lineage::Staging { live, .. } if is_queued(live))
     }
@@ -134,7 +134,7 @@ impl Writer {
 }
 
 /// Runs the queued takeovers, and replies to their leases.
-pub(in crate::writer) fn run_takeovers(writer: &mut Writer) {
+pub(in crate::writer) fn run_takeovers(writer: &mut LogWriter) {
     if writer.standby.takeovers.is_empty() {
         return;
     }
@@ -165,7 +165,7 @@ pub(in crate::writer) fn run_takeovers(writer: &mut Writer) {
 }
 
 /// Carries out the fate of the log that `id` has replaced, or leaves it for the next tick.
-pub(in crate::writer) fn dispose_of_old_log(writer: &mut Writer, id: LogId, fate: OldLogFate) {
+pub(in crate::writer) fn dispose_of_old_log(writer: &mut LogWriter, id: LogId, fate: OldLogFate) {
     let earlier = writer.standby.old_logs.remove(&id);
     let fate = earlier.filter(|fate| matches!(fate, OldLogFate::SetAside { .. })).unwrap_or(fate);
     let Some(log) = writer.log_named(&id).filter(|log| log.id == id) else { return };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use registry::{Error, NewSchema, Registry, State, Version};
+use registry::{Error, NewSchema, Registry, RegistryState, Version};
 
 use super::subjects::Subject;
 
@@ -37,7 +37,7 @@ pub async fn register(
         differences.push(format!("{place}: the schema of '{name}' was not registered: {why}"));
     }
     let subjects = subjects.to_vec();
-    let compare = move |state: &State| {
+    let compare = move |state: &RegistryState| {
         for subject in &subjects {
             differences.extend(leftovers(state, subject, versions.get(&subject.name)));
         }
@@ -65,7 +65,7 @@ async fn register_one(
 }
 
 /// What a subject has beyond its declaration.
-fn leftovers(state: &State, subject: &Subject, declared: Option<&Version>) -> Vec<String> {
+fn leftovers(state: &RegistryState, subject: &Subject, declared: Option<&Version>) -> Vec<String> {
     let Subject { name, place, .. } = subject;
     let mut kept = Vec::new();
     if let (Some(declared), Some(latest)) = (declared, state.versions(name).pop())

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use registry::{Decision, NewSchema, Reference, State, Version};
+use registry::{NewSchema, Reference, RegistryDecision, RegistryState, Version};
 use schemas::{Format, Schema, protobuf_imports};
 
-use crate::file::{Entry, Error, Node, Place, Schemas, TopicSchema};
+use crate::file::{Error, FilePlace, Schemas, TopicSchema, YamlEntry, YamlNode};
 
 const KEYS: [&str; 7] =
     ["file", "text", "type", "references", "message", "compatibility", "normalize"];
@@ -16,13 +16,13 @@ const KEYS: [&str; 7] =
 #[derive(Debug, Clone)]
 pub(crate) struct Subject {
     pub name: String,
-    pub place: Place,
+    pub place: FilePlace,
     pub compatibility: Option<String>,
     pub normalize: Option<bool>,
     format: Format,
     text: String,
     /// The start of the schema's own file, if it has one.
-    pub source: Option<Place>,
+    pub source: Option<FilePlace>,
     /// The subject for each name that the schema refers to.
     references: Vec<(String, String)>,
     message: Option<String>,
@@ -30,7 +30,7 @@ pub(crate) struct Subject {
 
 impl Subject {
     /// Reads a file name, or a map with the [`KEYS`].
-    fn read(name: String, node: &Node) -> Result<Subject, Error> {
+    fn read(name: String, node: &YamlNode) -> Result<Subject, Error> {
         if !node.is_scalar() {
             node.check_keys(&KEYS)?;
         }
@@ -86,11 +86,15 @@ impl Subject {
         Ok(NewSchema { format: self.format, text: self.text.clone(), references })
     }
 
-    fn register(&self, state: &mut State, schema: &NewSchema) -> Result<Version, registry::Error> {
+    fn register(
+        &self,
+        state: &mut RegistryState,
+        schema: &NewSchema,
+    ) -> Result<Version, registry::Error> {
         if let Some(level) = &self.compatibility {
             state.decide_compatibility(Some(&self.name), level)?;
         }
-        let Decision { records, response } = state.decide_register(&self.name, schema)?;
+        let RegistryDecision { records, response } = state.decide_register(&self.name, schema)?;
         for record in records {
             state.replay(&record.key, record.value.as_deref())?;
         }
@@ -113,8 +117,8 @@ impl Subject {
 /// Reads and checks the schemas of a file, with those of its `topics`. Each subject comes after
 /// those that it refers to.
 pub(crate) fn read_subjects(
-    root: &Node,
-    topics: &[Entry],
+    root: &YamlNode,
+    topics: &[YamlEntry],
 ) -> Result<(Vec<Subject>, Schemas), Error> {
     let mut subjects = declared_subjects(root, topics)?;
     let is_enabled = root.parsed("schema_registry", "true or false")?;
@@ -126,7 +130,7 @@ pub(crate) fn read_subjects(
     Ok((subjects, schemas))
 }
 
-fn declared_subjects(root: &Node, topics: &[Entry]) -> Result<Vec<Subject>, Error> {
+fn declared_subjects(root: &YamlNode, topics: &[YamlEntry]) -> Result<Vec<Subject>, Error> {
     let mut subjects = Vec::new();
     for entry in root.entries_of("schemas", "a map of SUBJECT: SCHEMA")? {
         subjects.push(Subject::read(entry.key.clone(), &entry.value)?);
@@ -198,7 +202,7 @@ fn add_imports(subjects: &mut Vec<Subject>) -> Result<(), Error> {
 
 /// Parses the schemas, and moves each subject behind those that it refers to.
 fn check(subjects: &mut [Subject]) -> Result<Schemas, Error> {
-    let mut state = State::default();
+    let mut state = RegistryState::default();
     let mut registered = BTreeMap::new();
     let mut parsed = BTreeMap::new();
     for done in 0..subjects.len() {

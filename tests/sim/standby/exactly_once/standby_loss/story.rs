@@ -72,7 +72,7 @@ const INCIDENTS: [Incident; 10] = [
 
 /// Something that a run has been seen to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Event {
+pub enum LossEvent {
     Incident(Incident),
     Window(Window),
     PowerCutLostOffsets,
@@ -82,16 +82,19 @@ pub enum Event {
     SourceLost,
 }
 
-impl Event {
-    pub fn all() -> impl Iterator<Item = Event> {
+impl LossEvent {
+    pub fn all() -> impl Iterator<Item = LossEvent> {
         let others = [
-            Event::PowerCutLostOffsets,
-            Event::PowerCutLostOutputs,
-            Event::PowerCutAfterReset,
-            Event::StandbyLost,
-            Event::SourceLost,
+            LossEvent::PowerCutLostOffsets,
+            LossEvent::PowerCutLostOutputs,
+            LossEvent::PowerCutAfterReset,
+            LossEvent::StandbyLost,
+            LossEvent::SourceLost,
         ];
-        others.into_iter().chain(INCIDENTS.map(Event::Incident)).chain(WINDOWS.map(Event::Window))
+        others
+            .into_iter()
+            .chain(INCIDENTS.map(LossEvent::Incident))
+            .chain(WINDOWS.map(LossEvent::Window))
     }
 }
 
@@ -102,11 +105,11 @@ pub struct Story<'a> {
     counter: Option<Application>,
     /// Whether the applications use the source's address.
     is_direct: bool,
-    events: BTreeSet<Event>,
+    events: BTreeSet<LossEvent>,
 }
 
 impl Story<'_> {
-    pub async fn run(clusters: &mut Clusters) -> BTreeSet<Event> {
+    pub async fn run(clusters: &mut Clusters) -> BTreeSet<LossEvent> {
         let groups = [false, true]
             .map(|is_transactional| Group::new(is_transactional, clusters.pair.below(3) > 0));
         let counter = (clusters.pair.below(4) == 0).then(|| Application::new(clusters));
@@ -141,7 +144,7 @@ impl Story<'_> {
         self.clusters.pair.standby.sleep_up_to(limit_ms).await;
     }
 
-    fn record(&mut self, event: Event) {
+    fn record(&mut self, event: LossEvent) {
         self.clusters.note(&format!("story: {event:?}"));
         self.events.insert(event);
     }
@@ -188,13 +191,13 @@ impl Story<'_> {
         while timeout(Duration::from_secs(1), hold.reached()).await.is_err() {
             self.work();
         }
-        self.record(Event::Window(window));
+        self.record(LossEvent::Window(window));
         self.pause(80).await;
         Some(hold)
     }
 
     async fn go_through(&mut self, incident: Incident) {
-        self.record(Event::Incident(incident));
+        self.record(LossEvent::Incident(incident));
         match incident {
             Incident::Fault(fault) => {
                 let hold = self.aim().await;
@@ -240,8 +243,8 @@ impl Story<'_> {
         let reader = reader(&self.clusters.pair.standby);
         let mut ends = Vec::new();
         for (target, event) in [
-            (group_coordinator(), Event::PowerCutLostOffsets),
-            (partitions(&[STATUS]).remove(1), Event::PowerCutLostOutputs),
+            (group_coordinator(), LossEvent::PowerCutLostOffsets),
+            (partitions(&[STATUS]).remove(1), LossEvent::PowerCutLostOutputs),
         ] {
             ends.push((reader.log(&target).await.high_watermark(), target, event));
         }
@@ -281,7 +284,7 @@ impl Story<'_> {
         };
         join!(Box::pin(reset), release);
         if self.happens(3) {
-            self.record(Event::PowerCutAfterReset);
+            self.record(LossEvent::PowerCutAfterReset);
             self.cut_power().await;
         }
     }
@@ -313,7 +316,7 @@ impl Story<'_> {
             self.catch_up().await;
         }
         let hold = if self.happens(4) { None } else { self.aim().await };
-        self.record(Event::StandbyLost);
+        self.record(LossEvent::StandbyLost);
         let cluster = &mut self.clusters.pair.standby.cluster;
         cluster.crash(&cluster.nodes(), Crash::Kill).await;
         self.move_to_source(hold).await;
@@ -326,7 +329,7 @@ impl Story<'_> {
             counter.catch_up(&self.clusters.pair.standby).await;
         }
         let _hold = self.aim().await;
-        self.record(Event::SourceLost);
+        self.record(LossEvent::SourceLost);
         let cluster = &mut self.clusters.pair.source.cluster;
         cluster.crash(&cluster.nodes(), Crash::Kill).await;
         if self.happens(2) {

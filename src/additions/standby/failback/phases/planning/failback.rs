@@ -4,27 +4,27 @@ use operations::standby::check::Cause;
 use operations::start::needs_consent;
 
 use super::AfterPlanning;
-use super::steps::{self, Source};
-use crate::backfill::Report;
+use super::steps::{self, FoundSource};
+use crate::backfill::BackfillReport;
 use crate::failback::blocker::Blocker;
 use crate::failback::error::refuse_if_any;
-use crate::failback::operator::{Event, Operator, Question};
+use crate::failback::operator::{FailbackEvent, Operator, Question};
 use crate::failback::options::Goal;
 use crate::failback::phases::binding::{Binding, groups_with_members};
 use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::phases::following::Following;
 use crate::failback::phases::resuming::Resuming;
-use crate::failback::run::{Run, RunResult};
+use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::start;
 use crate::usage::{self, Usage};
 
-pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
-    let Run { admin, options, scope, .. } = *run;
+pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, AfterPlanning> {
+    let FailbackRun { admin, options, scope, .. } = *run;
     if scope.topics.literals.is_empty() {
         return plan_without_stopped_topics(run).await;
     }
     steps::check_shifted_topics(run)?;
-    let source = Box::pin(Source::examine(run)).await?;
+    let source = Box::pin(FoundSource::examine(run)).await?;
     let previews = match source.rebinding {
         // The brokers cannot use this source yet, so Binding makes the check.
         Some(_) => Vec::new(),
@@ -58,12 +58,12 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
 
 /// Either nothing has failed over, or an earlier run has ended after its swap.
 async fn plan_without_stopped_topics<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
 ) -> RunResult<O, AfterPlanning> {
     let topics = run.scope.blocked_topics.clone();
     refuse_if_any((!topics.is_empty()).then_some(Blocker::UncopiedRecords { topics }))?;
     if !run.scope.has_only_settings_left() {
-        run.show(Event::NothingToDo);
+        run.show(FailbackEvent::NothingToDo);
         return Ok(AfterPlanning::CatchUp(CatchingUp::AllTopics));
     }
     refuse_if_any(run.scope.settings_blocker(run.options.goal))?;
@@ -74,7 +74,10 @@ async fn plan_without_stopped_topics<O: Operator>(
 /// Whether applications have written to the source since the failover. The brokers watch the
 /// source as a whole, which says nothing about this run's topics once other topics have failed
 /// back. In that case the records' timestamps decide, although producers choose them.
-async fn is_source_in_use<O>(run: &Run<'_, O>, preview: &Report) -> client::Result<bool> {
+async fn is_source_in_use<O>(
+    run: &FailbackRun<'_, O>,
+    preview: &BackfillReport,
+) -> client::Result<bool> {
     if run.scope.has_other_topics_at_source {
         return Ok(preview.partitions.iter().any(|partition| partition.totals.is_source_in_use));
     }

@@ -6,16 +6,16 @@ use operations::admin::MirrorAdmin;
 use operations::rows::PartitionRow;
 
 use super::AfterPlanning;
-use super::steps::{self, Source};
+use super::steps::{self, FoundSource};
 use crate::failback::blocker::Blocker;
 use crate::failback::error::refuse_if_any;
-use crate::failback::operator::{Event, Operator};
+use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::options::Options;
 use crate::failback::phases::binding::{Binding, groups_with_members};
 use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::rebinding;
-use crate::failback::run::{Run, RunResult};
-use crate::failback::scope::Scope;
+use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::scope::FailbackScope;
 use crate::{backfill, stuck_commits};
 
 /// Only the source shows which topics it has lost.
@@ -23,16 +23,16 @@ pub(super) async fn find_scope<O: Operator>(
     admin: &MirrorAdmin,
     options: &Options,
     operator: &O,
-) -> RunResult<O, Scope> {
+) -> RunResult<O, FailbackScope> {
     let source = Box::pin(steps::connect_to_source(operator)).await?;
     Box::pin(rebinding::check_identity::<O::Error>(admin, &source, options)).await?;
-    Ok(Box::pin(Scope::find_losses(admin, &source, options)).await?)
+    Ok(Box::pin(FailbackScope::find_losses(admin, &source, options)).await?)
 }
 
-pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPlanning> {
-    let Run { admin, options, scope, .. } = *run;
+pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, AfterPlanning> {
+    let FailbackRun { admin, options, scope, .. } = *run;
     if scope.selected_topics.is_empty() {
-        run.show(Event::NothingToDo);
+        run.show(FailbackEvent::NothingToDo);
         return Ok(AfterPlanning::CatchUp(CatchingUp::Topics(Vec::new())));
     }
     steps::check_shifted_topics(run)?;
@@ -41,7 +41,7 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
     topics.retain(|topic| stuck.contains(topic));
     refuse_if_any((!topics.is_empty()).then_some(Blocker::CommitInFlight { topics }))?;
 
-    let source = Box::pin(Source::examine(run)).await?;
+    let source = Box::pin(FoundSource::examine(run)).await?;
     let backfill_options =
         backfill::Options { are_frozen: true, ..scope.backfill_options(options) };
     let mut plan = Box::pin(steps::compare(run, source, backfill_options)).await?;
@@ -64,7 +64,7 @@ pub(super) async fn plan<O: Operator>(run: &Run<'_, O>) -> RunResult<O, AfterPla
 
 /// Whether the topics were only deleted, so that the standby has kept following the source's ACLs.
 /// The topics that are not selected may show a greater loss.
-async fn is_mere_deletion<O>(run: &Run<'_, O>) -> client::Result<bool> {
+async fn is_mere_deletion<O>(run: &FailbackRun<'_, O>) -> client::Result<bool> {
     let is_deleted = |row: &PartitionRow| row.loss.is_some_and(TopicLoss::is_deletion);
     if !run.scope.rows.iter().all(is_deleted) {
         return Ok(false);

@@ -8,23 +8,23 @@ use operations::request::TopicSelector;
 use protocol::messages::describe_staged_topics_request::QueriedTopic;
 
 use crate::backfill::staging::{missing_space, needed_bytes};
-use crate::backfill::{self, Backfill, Report, topics};
-use crate::failback::access::{self, Access};
+use crate::backfill::{self, Backfill, BackfillReport, topics};
+use crate::failback::access::{self, MissingAccess};
 use crate::failback::blocker::{self, Blocker};
 use crate::failback::compaction;
 use crate::failback::creation::Creation;
 use crate::failback::error::{Error, refuse_if_any};
 use crate::failback::losses::LostTopics;
-use crate::failback::operator::{Event, Operator, Question};
+use crate::failback::operator::{FailbackEvent, Operator, Question};
 use crate::failback::options::Goal;
 use crate::failback::phases::binding::plan_creation;
-use crate::failback::plan::Plan;
+use crate::failback::plan::FailbackPlan;
 use crate::failback::rebinding::Rebinding;
-use crate::failback::run::{Run, RunResult};
-use crate::failback::scope::Scope;
+use crate::failback::run::{FailbackRun, RunResult};
+use crate::failback::scope::FailbackScope;
 
 /// Refuses to shift the offsets of topics that the run does not copy.
-pub(super) fn check_shifted_topics<O: Operator>(run: &Run<'_, O>) -> RunResult<O> {
+pub(super) fn check_shifted_topics<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O> {
     let mut topics = run.options.shifted_topics.clone();
     topics.retain(|name| !run.scope.returning_topics().contains(name));
     refuse_if_any((!topics.is_empty()).then_some(Blocker::UnknownTopics { topics }))
@@ -37,7 +37,7 @@ pub(super) async fn connect_to_source<O: Operator>(operator: &O) -> RunResult<O,
 }
 
 /// The source as the run finds it.
-pub(super) struct Source {
+pub(super) struct FoundSource {
     admin: Admin,
     pub lost_topics: Vec<String>,
     /// Whether it once had any of the `lost_topics`.
@@ -45,13 +45,13 @@ pub(super) struct Source {
     pub rebinding: Option<Rebinding>,
 }
 
-impl Source {
-    pub async fn examine<O: Operator>(run: &Run<'_, O>) -> RunResult<O, Source> {
+impl FoundSource {
+    pub async fn examine<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, FoundSource> {
         let source = Box::pin(connect_to_source(run.operator)).await?;
         let lost = Box::pin(LostTopics::find(run.admin, &source, &run.scope.rows)).await?;
         let rebinding =
             Rebinding::plan::<O::Error>(run.admin, &source, run.options, lost.were_mirrored);
-        Ok(Source {
+        Ok(FoundSource {
             rebinding: Box::pin(rebinding).await?,
             lost_topics: lost.names.into_iter().collect(),
             has_lost_mirrored_topics: lost.were_mirrored,
@@ -62,10 +62,10 @@ impl Source {
 
 /// Compares the clusters. Returns a plan that only creates topics and copies records.
 pub(super) async fn compare<O: Operator>(
-    run: &Run<'_, O>,
-    source: Source,
+    run: &FailbackRun<'_, O>,
+    source: FoundSource,
     backfill_options: backfill::Options,
-) -> RunResult<O, Box<Plan>> {
+) -> RunResult<O, Box<FailbackPlan>> {
     let creation = Box::pin(plan_creation(run, &source.admin, &source.lost_topics)).await?;
     if creation.missing.len() + creation.existing.len() < source.lost_topics.len() {
         // A login that may not create a topic usually cannot preview its copy either.
@@ -77,11 +77,11 @@ pub(super) async fn compare<O: Operator>(
         run.staging_lease.client().unseal().await?;
     }
     let preview = Box::pin(preview_backfill(run, &source, &backfill_options)).await?;
-    run.show(Event::Previewed(&preview));
+    run.show(FailbackEvent::Previewed(&preview));
     let has_lost_data = source.has_lost_mirrored_topics
         || run.scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
         || preview.partitions.iter().any(|partition| partition.source_lost_mirrored_records);
-    Ok(Box::new(Plan {
+    Ok(Box::new(FailbackPlan {
         source: source.admin,
         preview,
         creation,
@@ -103,11 +103,11 @@ pub(super) async fn compare<O: Operator>(
 }
 
 async fn preview_backfill<O: Operator>(
-    run: &Run<'_, O>,
-    source: &Source,
+    run: &FailbackRun<'_, O>,
+    source: &FoundSource,
     options: &backfill::Options,
-) -> backfill::Result<Report> {
-    let Scope { selected_topics, new_topics, left_behind, .. } = run.scope;
+) -> backfill::Result<BackfillReport> {
+    let FailbackScope { selected_topics, new_topics, left_behind, .. } = run.scope;
     let options = backfill::Options {
         // The new topics cannot be opened, because they are not in the mirror yet.
         topics: Some(TopicSelector::names(selected_topics.clone())),
@@ -115,13 +115,14 @@ async fn preview_backfill<O: Operator>(
         accepts_new_cluster: source.rebinding.is_some(),
         ..options.clone()
     };
-    let on_progress = &|event: backfill::Event<'_>| run.show(Event::BackfillProgress(event));
+    let on_progress =
+        &|event: backfill::BackfillEvent<'_>| run.show(FailbackEvent::BackfillProgress(event));
     let now = run.operator.now();
     let opening = Backfill::open(run.admin, source.admin.clone(), options, now, on_progress);
     Box::pin(Box::pin(opening).await?.dry_run()).await
 }
 
-fn time_since_failover<O: Operator>(run: &Run<'_, O>) -> Option<Duration> {
+fn time_since_failover<O: Operator>(run: &FailbackRun<'_, O>) -> Option<Duration> {
     let failover_ms = run.scope.rows.iter().filter_map(|row| row.stop.failover.time_ms).min();
     let elapsed_ms = run.operator.now().0.saturating_sub(failover_ms?);
     u64::try_from(elapsed_ms).ok().map(Duration::from_millis)
@@ -129,18 +130,20 @@ fn time_since_failover<O: Operator>(run: &Run<'_, O>) -> Option<Duration> {
 
 /// Finds the ACLs, quotas and users that a source has lost with its data.
 pub(super) async fn plan_access<O: Operator>(
-    run: &Run<'_, O>,
+    run: &FailbackRun<'_, O>,
     source: &Admin,
-) -> RunResult<O, Access> {
-    Box::pin(Access::plan(run.admin, source, &run.options.mirror)).await.map_err(access::explain)
+) -> RunResult<O, MissingAccess> {
+    Box::pin(MissingAccess::plan(run.admin, source, &run.options.mirror))
+        .await
+        .map_err(access::explain)
 }
 
 /// Returns the reasons to refuse the plan. Adds its questions, and the space that it needs.
 pub(super) async fn find_blockers<O: Operator>(
-    run: &Run<'_, O>,
-    plan: &mut Plan,
+    run: &FailbackRun<'_, O>,
+    plan: &mut FailbackPlan,
 ) -> RunResult<O, Vec<Blocker>> {
-    let Run { admin, options, scope, .. } = *run;
+    let FailbackRun { admin, options, scope, .. } = *run;
     let mut blockers =
         blocker::of_plan(&plan.preview, &scope.new_topics, &plan.creation, options.is_forced);
     let mut intact = scope.selected_topics.clone();
@@ -177,8 +180,11 @@ pub(super) async fn find_blockers<O: Operator>(
 }
 
 /// Fails unless the operator agrees to the plan, and to each of its questions.
-pub(super) async fn confirm<O: Operator>(run: &Run<'_, O>, plan: &Plan) -> RunResult<O> {
-    run.show(Event::TopicsRemain(&run.scope.new_topics.unmatched));
+pub(super) async fn confirm<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &FailbackPlan,
+) -> RunResult<O> {
+    run.show(FailbackEvent::TopicsRemain(&run.scope.new_topics.unmatched));
     run.confirm(Question::Backfill { scope: run.scope, plan }).await?;
     for (index, question) in plan.questions.iter().enumerate() {
         if !run.operator.overrules(question).await {
@@ -189,7 +195,7 @@ pub(super) async fn confirm<O: Operator>(run: &Run<'_, O>, plan: &Plan) -> RunRe
 }
 
 /// The staging topics that the run will need, as far as they matter for disk space.
-fn staging_topics(preview: &Report, creation: &Creation) -> Vec<QueriedTopic> {
+fn staging_topics(preview: &BackfillReport, creation: &Creation) -> Vec<QueriedTopic> {
     let topic =
         |name: &str, divergences| QueriedTopic { topic_name: name.to_owned(), divergences };
     let stopped = preview.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|all| {

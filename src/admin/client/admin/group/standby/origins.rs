@@ -7,7 +7,7 @@ use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::offset_origin::OffsetOrigin;
 
-use crate::admin::group::Group;
+use crate::admin::group::GroupClient;
 use crate::{Result, only};
 
 /// The origins of a group's offsets, by partition.
@@ -24,14 +24,14 @@ pub struct StoredOffset {
 /// A group's stored offsets, by partition.
 pub type StoredOffsets = BTreeMap<TopicPartition, StoredOffset>;
 
-impl Group {
+impl GroupClient {
     /// Reads the origins of the group's committed offsets, or of a share group's start offsets.
     pub async fn origins(&self) -> Result<Origins> {
         let stored = self.stored_offsets().await?;
         Ok(stored.into_iter().map(|(id, stored)| (id, stored.origin)).collect())
     }
 
-    /// Like [`Group::origins`], with the offsets.
+    /// Like [`GroupClient::origins`], with the offsets.
     pub async fn stored_offsets(&self) -> Result<StoredOffsets> {
         if self.is_share {
             return self.admin.retry(|| self.stored_start_offsets()).await;

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use crate::groups::consumer::assignor::{Assignor, Slot, Subscriber};
+use crate::groups::consumer::assignor::{Assignor, PartitionSlot, Subscriber};
 
-fn subscribers(topics: usize, shares: Vec<Vec<Slot>>) -> Vec<Subscriber> {
+fn subscribers(topics: usize, shares: Vec<Vec<PartitionSlot>>) -> Vec<Subscriber> {
     let subscriber = |previous| Subscriber { topics: (0..topics).collect(), previous };
     shares.into_iter().map(subscriber).collect()
 }
 
 /// How many partitions their previous owners lose.
-fn moved(members: &[Subscriber], shares: &[Vec<Slot>]) -> usize {
-    let lost = |(member, share): (&Subscriber, &Vec<Slot>)| {
+fn moved(members: &[Subscriber], shares: &[Vec<PartitionSlot>]) -> usize {
+    let lost = |(member, share): (&Subscriber, &Vec<PartitionSlot>)| {
         member.previous.iter().filter(|slot| !share.contains(slot)).count()
     };
     members.iter().zip(shares).map(lost).sum()
@@ -63,7 +63,7 @@ proptest! {
         let topics: BTreeSet<usize> =
             members.iter().flat_map(|member| member.topics.clone()).collect();
         let slots = |topic: usize| (0..sizes[topic]).map(move |index| (topic, index));
-        let expected: Vec<Slot> = topics.into_iter().flat_map(slots).collect();
+        let expected: Vec<PartitionSlot> = topics.into_iter().flat_map(slots).collect();
         for assignor in [Assignor::Uniform, Assignor::Range] {
             let shares = assignor.assign(&sizes, &members);
             for (member, share) in members.iter().zip(&shares) {

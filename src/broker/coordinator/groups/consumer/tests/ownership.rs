@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::groups::cluster_metadata::FakeCluster;
 use crate::groups::mirrored::FakeMirror;
-use crate::groups::modern::member::{Partitions, by_topic, of_topic};
+use crate::groups::modern::member::{PartitionSet, by_topic, of_topic};
 use crate::groups::*;
 
 const CLIENTS: usize = 4;
@@ -80,8 +80,8 @@ struct Client {
     epoch: i32,
     /// It subscribes to this many of the topics.
     topics: usize,
-    assigned: Partitions,
-    owned: Partitions,
+    assigned: PartitionSet,
+    owned: PartitionSet,
     /// Its request in progress, and whether it will get the response.
     request: Option<(RequestId, bool)>,
 }
@@ -93,7 +93,7 @@ struct World {
     clients: Vec<Client>,
     last_request: u64,
     last_response: Option<ConsumerGroupHeartbeatResponse>,
-    appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
+    appends: VecDeque<(EffectToken, Vec<CoordinatorRecord>)>,
     log: Vec<CoordinatorRecord>,
 }
 
@@ -154,11 +154,11 @@ impl World {
         self.take(effects);
     }
 
-    fn take(&mut self, effects: Vec<Effect<GroupResponse, GroupTimer>>) {
+    fn take(&mut self, effects: Vec<CoordinatorEffect<GroupResponse, GroupTimer>>) {
         for effect in effects {
-            if let Effect::Append { records, token } = effect {
+            if let CoordinatorEffect::Append { records, token } = effect {
                 self.appends.push_back((token, records));
-            } else if let Effect::Reply { to, response } = effect
+            } else if let CoordinatorEffect::Reply { to, response } = effect
                 && let GroupResponse::ConsumerHeartbeat(response) = response
             {
                 for client in &mut self.clients {
@@ -170,7 +170,7 @@ impl World {
             }
         }
         let owned: Vec<_> = self.clients.iter().flat_map(|client| &client.owned).collect();
-        let distinct: Partitions = owned.iter().map(|partition| **partition).collect();
+        let distinct: PartitionSet = owned.iter().map(|partition| **partition).collect();
         assert_eq!(owned.len(), distinct.len(), "two owners: {:#?}", self.clients);
     }
 
@@ -313,9 +313,9 @@ proptest! {
         world.settle();
         let subscribed = world.clients.iter().map(|client| client.topics).max().unwrap_or(0);
         let topics = TOPICS[..subscribed].iter().filter_map(|name| world.cluster.topic(name));
-        let expected: Partitions =
+        let expected: PartitionSet =
             topics.flat_map(|(id, size)| (0..size).map(move |index| (id, index))).collect();
-        let owned: Partitions =
+        let owned: PartitionSet =
             world.clients.iter().flat_map(|client| client.owned.clone()).collect();
         prop_assert_eq!(owned, expected);
 

@@ -9,12 +9,12 @@ use protocol::offset_origin::OffsetOrigin;
 use super::{Call, OwnedPartitions};
 use crate::groups::mirrored::partition_id;
 use crate::groups::offset_store::name_of;
-use crate::groups::offsets::{self, Sender};
+use crate::groups::offsets::{self, CommitSender};
 use crate::groups::removal::{Removal, RemovalReply};
 use crate::groups::standby::refusal::OffsetRefusal;
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
-use crate::machine::{Effect, Effects, RequestId};
-use crate::standby::offset_call::{OffsetFailure, OffsetResult, OffsetStep, Position};
+use crate::machine::{CoordinatorEffect, Effects, RequestId};
+use crate::standby::offset_call::{GroupPosition, OffsetFailure, OffsetResult, OffsetStep};
 
 impl GroupMachine {
     /// Checks a commit, and adds the offsets that the source owns to the call.
@@ -32,7 +32,7 @@ impl GroupMachine {
         };
         let (groups, mut cx) = self.split(now);
         let mut commit =
-            offsets::check(groups, &mut cx, request.clone(), *api_version, Sender::Client);
+            offsets::check(groups, &mut cx, request.clone(), *api_version, CommitSender::Client);
         let mut needs_source = false;
         for ((_, index), committed) in &mut commit.offsets {
             let id = partition_id(committed.topic_id, *index);
@@ -46,7 +46,8 @@ impl GroupMachine {
                     transaction_offset: previous.transaction_offset,
                     ..cx.mirrored.origin_of_copy(id, offset, now, previous)
                 };
-                positions.insert(id, Position { offset, metadata: committed.metadata.clone() });
+                positions
+                    .insert(id, GroupPosition { offset, metadata: committed.metadata.clone() });
                 needs_source = true;
             }
         }
@@ -130,7 +131,7 @@ impl GroupMachine {
                 self.handle_here(now, to, command)
             }
             (Err(failure), _) => {
-                vec![Effect::Reply {
+                vec![CoordinatorEffect::Reply {
                     to,
                     response: GroupResponse::Standby(OffsetRefusal::NotForwarded(failure.code())),
                 }]

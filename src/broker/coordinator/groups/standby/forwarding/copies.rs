@@ -8,8 +8,8 @@ use protocol::messages::OffsetCommitRequest;
 
 use crate::groups::GroupMachine;
 use crate::groups::mirrored::partition_id;
-use crate::groups::offset_store::Place;
-use crate::groups::offsets::Commit;
+use crate::groups::offset_store::OffsetPlace;
+use crate::groups::offsets::PendingCommit;
 use crate::groups::standby::refusal::OffsetRefusal;
 
 /// The version of a copy that was read before any commit could be forwarded.
@@ -22,7 +22,7 @@ const BEFORE_FORWARDING: i64 = 0;
 pub(in crate::groups) fn outdated_copies(
     machine: &GroupMachine,
     request: &OffsetCommitRequest,
-) -> Result<BTreeSet<Place>, OffsetRefusal> {
+) -> Result<BTreeSet<OffsetPlace>, OffsetRefusal> {
     let group_id = &request.group_id;
     let versions = &machine.standby.versions;
     let comparable = versions.known_since..machine.mirrored.next_version();
@@ -58,7 +58,7 @@ pub(in crate::groups) fn outdated_copies(
 pub(in crate::groups) fn remove_lost_offsets(
     machine: &GroupMachine,
     group_id: &str,
-    commit: &mut Commit,
+    commit: &mut PendingCommit,
 ) {
     commit.offsets.retain(|(place, copy)| {
         let lost = machine.lost_offsets(group_id, partition_id(copy.topic_id, place.1), place);
@@ -71,7 +71,7 @@ pub(in crate::groups) fn remove_lost_offsets(
 pub(in crate::groups) fn removes_floor(
     machine: &GroupMachine,
     group_id: &str,
-    commit: &Commit,
+    commit: &PendingCommit,
 ) -> bool {
     commit.offsets.iter().any(|(place, copy)| {
         let old = machine.current_offset(group_id, partition_id(copy.topic_id, place.1), place);

@@ -14,14 +14,15 @@ use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
 
 use super::{Call, OwnedPartitions};
 use crate::groups::mirrored::partition_id;
-use crate::groups::offset_store::{CommittedOffset, Place};
+use crate::groups::offset_store::{CommittedOffset, OffsetPlace};
 use crate::groups::offsets::places_in_transactions;
 use crate::groups::standby::refusal::OffsetRefusal;
 use crate::groups::standby::seals::names_sealed_topic;
 use crate::groups::{GroupCommand, GroupMachine, GroupResponse};
-use crate::machine::{Effect, Effects};
+use crate::machine::{CoordinatorEffect, Effects};
 use crate::standby::offset_call::{
-    LocalPosition, LocalPositions, OffsetFailure, OffsetResult, OffsetStep, Position, Positions,
+    GroupPosition, LocalPosition, LocalPositions, OffsetFailure, OffsetResult, OffsetStep,
+    Positions,
 };
 
 impl GroupMachine {
@@ -29,7 +30,7 @@ impl GroupMachine {
         &self,
         group_id: &str,
         id: TopicIdPartition,
-        place: &Place,
+        place: &OffsetPlace,
     ) -> Option<CommittedOffset> {
         let stored = self.offsets.finder(group_id)(place)?;
         stored
@@ -55,7 +56,7 @@ impl GroupMachine {
         &self,
         group_id: &str,
         id: TopicIdPartition,
-        place: &Place,
+        place: &OffsetPlace,
     ) -> Option<RangeInclusive<i64>> {
         let stored = self.offsets.finder(group_id)(place)?.offset;
         let CommittedOffset { offset, origin, .. } = self.current_offset(group_id, id, place)?;
@@ -85,7 +86,7 @@ impl GroupMachine {
                 current.map_or((-1, String::new()), |current| (current.offset, current.metadata));
             let revoked = late_commits.revoked(id).filter(|late| *late > offset).collect();
             let lost = self.lost_offsets(group_id, id, &place);
-            let position = Position { offset, metadata };
+            let position = GroupPosition { offset, metadata };
             (id, LocalPosition { position, metadata_end, floor, revoked, lost })
         });
         positions.collect()
@@ -114,7 +115,7 @@ impl GroupMachine {
 
     pub(super) fn finish_read(&self, call: &Call, result: &OffsetResult) -> Effects<Self> {
         let found = result.as_ref().ok().map(|report| &report.found);
-        let replies = call.requests.iter().map(|(to, command)| Effect::Reply {
+        let replies = call.requests.iter().map(|(to, command)| CoordinatorEffect::Reply {
             to: *to,
             response: self.read_response(&call.group_id, command, found),
         });

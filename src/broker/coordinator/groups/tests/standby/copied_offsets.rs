@@ -13,7 +13,7 @@ use crate::groups::standby::StandbyMetadata;
 use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
 use crate::machine::{
-    Effect, Machine, RequestId, Token, TransactionalAppend, TransactionalProducer,
+    CoordinatorEffect, EffectToken, Machine, RequestId, TransactionalAppend, TransactionalProducer,
 };
 
 const PRODUCER: ProducerId = ProducerId(7);
@@ -65,7 +65,7 @@ fn copy(shard: &mut Shard, offset: i64) -> i64 {
 }
 
 /// A group at the copied offset 5, for which a transaction is appending the offset 10.
-fn appending(mirror: RunningMirror) -> (Shard, Token) {
+fn appending(mirror: RunningMirror) -> (Shard, EffectToken) {
     let mut shard = Shard::new(&[("t", 1)]);
     shard.machine.mirrored = Box::new(mirror);
     copy(&mut shard, 5);
@@ -73,7 +73,9 @@ fn appending(mirror: RunningMirror) -> (Shard, Token) {
     let producer = TransactionalProducer { id: PRODUCER, epoch: ProducerEpoch(0), guard };
     let command = GroupCommand::CommitInTransaction { request: commit_of(10), producer };
     let effect = shard.machine.handle(NOW, RequestId(2), command).pop();
-    let Some(Effect::AppendTransactional { append, token }) = effect else { panic!("no append") };
+    let Some(CoordinatorEffect::AppendTransactional { append, token }) = effect else {
+        panic!("no append")
+    };
     let TransactionalAppend::Records(_, records) = append else { panic!("a marker") };
     // A reload finds the offset as if its transaction had been committed.
     shard.log.extend(records);

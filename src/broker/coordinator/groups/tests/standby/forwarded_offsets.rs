@@ -23,9 +23,11 @@ use crate::groups::mirrored::{MirroredPartitions, partition_id};
 use crate::groups::standby::{OffsetRefusal, RepairTimer, StandbyMetadata};
 use crate::groups::tests::shard::{Shard, client, topic_id};
 use crate::groups::{ConsumerHeartbeat, GroupCommand, GroupMachine, GroupResponse, GroupTimer};
-use crate::machine::{Effect, Effects, Machine, RequestId, Token, TransactionalProducer};
+use crate::machine::{
+    CoordinatorEffect, EffectToken, Effects, Machine, RequestId, TransactionalProducer,
+};
 use crate::standby::offset_call::{
-    OffsetFailure, OffsetReport, OffsetResult, OffsetStep, Position, Positions,
+    GroupPosition, OffsetFailure, OffsetReport, OffsetResult, OffsetStep, Positions,
 };
 use crate::standby::{Call, CallResult};
 
@@ -76,7 +78,7 @@ impl MirroredPartitions for Arc<Mirror> {
 struct Standby {
     machine: GroupMachine,
     mirror: Arc<Mirror>,
-    call: Option<(Token, OffsetStep)>,
+    call: Option<(EffectToken, OffsetStep)>,
     replies: BTreeMap<RequestId, GroupResponse>,
     requests: u64,
     syncs: usize,
@@ -87,7 +89,7 @@ fn partition() -> TopicIdPartition {
 }
 
 fn at(offset: i64) -> Positions {
-    Positions::from([(partition(), Position { offset, metadata: String::new() })])
+    Positions::from([(partition(), GroupPosition { offset, metadata: String::new() })])
 }
 
 fn found(offset: i64) -> OffsetResult {
@@ -110,15 +112,15 @@ impl Standby {
     fn execute(&mut self, effects: Effects<GroupMachine>) {
         let mut effects = VecDeque::from(effects);
         while let Some(effect) = effects.pop_front() {
-            if let Effect::Append { token, .. } | Effect::AppendTransactional { token, .. } =
-                effect
+            if let CoordinatorEffect::Append { token, .. }
+            | CoordinatorEffect::AppendTransactional { token, .. } = effect
             {
                 self.syncs += usize::from(self.machine.needs_sync(token));
                 effects.extend(self.machine.on_appended(NOW, token, Ok(())));
-            } else if let Effect::Standby { call, token } = effect {
+            } else if let CoordinatorEffect::Standby { call, token } = effect {
                 let Call::Offsets(call) = *call else { panic!("groups forward only offsets") };
                 assert_eq!(self.call.replace((token, call.step)), None, "a second call");
-            } else if let Effect::Reply { to, response } = effect {
+            } else if let CoordinatorEffect::Reply { to, response } = effect {
                 assert_eq!(self.replies.insert(to, response), None, "a second reply");
             }
         }

@@ -15,10 +15,10 @@ use crate::groups::mirrored::MirroredPartitions;
 use crate::groups::standby::{OffsetRefusal, StandbyMetadata};
 use crate::groups::tests::shard::{Shard, topic_id};
 use crate::groups::{GroupCommand, GroupResponse};
-use crate::machine::{Effect, Machine, RequestId};
+use crate::machine::{CoordinatorEffect, Machine, RequestId};
 use crate::shares::{
-    EpochStart, Operation, ShareKey, ShareMachine, ShareResult, ShareState, ShareStateCommand,
-    StateBatch,
+    EpochStart, ShareKey, ShareMachine, ShareOperation, ShareResult, ShareState,
+    ShareStateCommand, StateBatch,
 };
 
 /// A failback of the topic `t`, whose logs diverge at offset 10.
@@ -115,7 +115,7 @@ fn fetch_of_all_offsets_waits_for_a_commit_that_was_accepted_before_the_seal() {
     let now = TimestampMs(1);
     let command = GroupCommand::CommitOffsets { request: commit_of(20), api_version: 10 };
     let effect = shard.machine.handle(now, RequestId(2), command).pop();
-    let Some(Effect::Append { token, .. }) = effect else { panic!("no append") };
+    let Some(CoordinatorEffect::Append { token, .. }) = effect else { panic!("no append") };
     shard.machine.mirrored = Box::new(Failback::Sealed);
     let fetch = GroupCommand::FetchOffsets(OffsetFetchRequestGroup::all_offsets("g"));
     assert_eq!(shard.send(fetch), GroupResponse::Standby(OffsetRefusal::Sealed));
@@ -141,23 +141,23 @@ fn swapped_offset_that_is_stored_again_for_its_expiry_is_translated_once() {
     assert_eq!(stored(&mut shard), (25, OffsetAuthor::Mirror, 25));
 }
 
-fn run(machine: &mut ShareMachine, operation: Operation) -> ShareResult {
+fn run(machine: &mut ShareMachine, operation: ShareOperation) -> ShareResult {
     let key = ShareKey { group: "g".into(), topic_id: topic_id("t"), partition: 0 };
     let now = TimestampMs(1);
     let mut effect =
         machine.handle(now, RequestId(1), ShareStateCommand::One(key, operation)).pop();
-    if let Some(Effect::Append { token, .. }) = effect {
+    if let Some(CoordinatorEffect::Append { token, .. }) = effect {
         effect = machine.on_appended(now, token, Ok(())).pop();
     }
-    let Some(Effect::Reply { response, .. }) = effect else { panic!("no reply") };
+    let Some(CoordinatorEffect::Reply { response, .. }) = effect else { panic!("no reply") };
     response
 }
 
 /// A share group that has finished the offsets below 20, and 30 to 32, in leader epoch 1.
 fn share_group_at_20(failback: Failback) -> (ShareMachine, ShareState) {
     let mut machine = ShareMachine::new(10);
-    run(&mut machine, Operation::Initialize { state_epoch: 1, start_offset: 20 }).unwrap();
-    let read = Operation::Read { leader_epoch: 1, epoch_starts: Vec::new() };
+    run(&mut machine, ShareOperation::Initialize { state_epoch: 1, start_offset: 20 }).unwrap();
+    let read = ShareOperation::Read { leader_epoch: 1, epoch_starts: Vec::new() };
     let mut state = run(&mut machine, read).unwrap();
     state.batches = vec![StateBatch {
         first_offset: 30,
@@ -165,7 +165,7 @@ fn share_group_at_20(failback: Failback) -> (ShareMachine, ShareState) {
         delivery_state: 2,
         delivery_count: 1,
     }];
-    run(&mut machine, Operation::Write(state.clone())).unwrap();
+    run(&mut machine, ShareOperation::Write(state.clone())).unwrap();
     (machine.with_mirrors(Box::new(failback)), state)
 }
 
@@ -173,23 +173,26 @@ fn share_group_at_20(failback: Failback) -> (ShareMachine, ShareState) {
 fn sealed_share_state_can_be_described_but_neither_loaded_nor_changed() {
     let (mut machine, state) = share_group_at_20(Failback::Sealed);
     for operation in [
-        Operation::Read { leader_epoch: 9, epoch_starts: Vec::new() },
-        Operation::Write(state),
-        Operation::Initialize { state_epoch: -1, start_offset: 3 },
+        ShareOperation::Read { leader_epoch: 9, epoch_starts: Vec::new() },
+        ShareOperation::Write(state),
+        ShareOperation::Initialize { state_epoch: -1, start_offset: 3 },
     ] {
         assert_eq!(run(&mut machine, operation), Err(ErrorCode::CoordinatorLoadInProgress));
     }
-    assert_eq!(run(&mut machine, Operation::Summarize).unwrap().start_offset, 20);
+    assert_eq!(run(&mut machine, ShareOperation::Summarize).unwrap().start_offset, 20);
 }
 
 #[test]
 fn swap_moves_a_share_group_forgets_its_shifted_records_and_fences_the_old_leader() {
     for shift in [-15, -5, 0, 5] {
         let (mut machine, old) = share_group_at_20(Failback::Swapped(shift));
-        assert_eq!(run(&mut machine, Operation::Write(old)), Err(ErrorCode::FencedLeaderEpoch));
+        assert_eq!(
+            run(&mut machine, ShareOperation::Write(old)),
+            Err(ErrorCode::FencedLeaderEpoch)
+        );
         let epoch_starts = vec![EpochStart { epoch: 2, start_offset: 10 }];
-        run(&mut machine, Operation::Read { leader_epoch: 9, epoch_starts }).unwrap();
-        let state = run(&mut machine, Operation::Summarize).unwrap();
+        run(&mut machine, ShareOperation::Read { leader_epoch: 9, epoch_starts }).unwrap();
+        let state = run(&mut machine, ShareOperation::Summarize).unwrap();
         assert_eq!((state.start_offset, state.batches.len()), (20 + shift, 0));
         let copy = OffsetOrigin::of_copy(20 + shift, TimestampMs::NONE);
         assert_eq!(state.origin, OffsetOrigin { is_swapped: true, ..copy });

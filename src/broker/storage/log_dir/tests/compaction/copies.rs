@@ -46,7 +46,7 @@ fn kept_tombstones_include_those_of_earlier_transactions() {
 
 /// A batch with one record, copied from a log of which compaction may have read the records below
 /// `read_to`, with epochs up to `read_epoch`.
-fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -> Append {
+fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -> LogAppend {
     let batch = batch(-1, -1, at, &[(1, Some(1))]).base_offset(Offset(at));
     let reach = CompactionReach {
         end: Offset(read_to),
@@ -54,7 +54,7 @@ fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -
         at_source: origin == Origin::Mirror,
     };
     let batch = batch.leader_epoch(LeaderEpoch(epoch)).build();
-    Append { origin, compacted: vec![reach], ..replica(batch) }
+    LogAppend { origin, compacted: vec![reach], ..replica(batch) }
 }
 
 #[test]
@@ -103,8 +103,8 @@ fn stop_during_the_first_copy_of_a_compacted_log_keeps_the_copy() {
             bench.append(&lease, copy_of(Origin::Mirror, at, 3, 50, 3)).unwrap();
         }
         let reset = mirror_pid_reset("source", TimestampMs(500));
-        let append = Append { leader_epoch: LeaderEpoch(9), ..client(reset) };
-        bench.append(&lease, Append { origin: Origin::Coordinator, ..append }).unwrap();
+        let append = LogAppend { leader_epoch: LeaderEpoch(9), ..client(reset) };
+        bench.append(&lease, LogAppend { origin: Origin::Coordinator, ..append }).unwrap();
         advance(&lease, 7);
         restart(&mut bench);
         let lease = bench.lease_with(compacted());
@@ -170,7 +170,7 @@ fn log_permanently_records_replacements_below_the_compaction_point() {
     call(&bench.dir, |reply| bench.dir.start_leader_epoch(&lease, epoch, reply)).unwrap();
     for value in 0..60 {
         let written = batch(-1, -1, 0, &[(value % 3, Some(value))]).build();
-        bench.append(&lease, Append { leader_epoch: epoch, ..client(written) }).unwrap();
+        bench.append(&lease, LogAppend { leader_epoch: epoch, ..client(written) }).unwrap();
     }
     advance(&lease, 66);
     compact(&bench, 2_000);
@@ -191,7 +191,7 @@ fn log_permanently_records_replacements_below_the_compaction_point() {
 
 /// Whether the log may lack records that another one has, in which this batch is next and begins a
 /// new epoch.
-fn is_outdated_by(lease: &Lease, next: &Append) -> bool {
+fn is_outdated_by(lease: &Lease, next: &LogAppend) -> bool {
     let batch = protocol::batch::split(next.batches.clone()).next().unwrap().unwrap();
     let BatchHeader { leader_epoch: epoch, base_offset: start, .. } = batch.header;
     lease.view.is_outdated_by(&[EpochStart { epoch, start }], &next.compacted)
@@ -290,7 +290,9 @@ fn a_crash_while_a_log_is_emptied_leaves_no_part_of_it() {
 fn producer_reset_is_never_compacted_away() {
     let mut run = filled();
     let reset = mirror_pid_reset("source", TimestampMs(500));
-    run.bench.append(&run.lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
+    run.bench
+        .append(&run.lease, LogAppend { origin: Origin::Coordinator, ..client(reset) })
+        .unwrap();
     run.sequences.clear();
     for value in 0..40 {
         run.run(&LogAction::Write(vec![(1, Some(value))]));

@@ -269,7 +269,7 @@ fn staging_log_that_is_deleted_while_it_is_seeded_leaves_nothing() {
     );
     let seeded = jobs.try_recv().unwrap().run(&files).unwrap();
     call(&bench.dir, |reply| bench.dir.delete(staging_id(), reply)).unwrap();
-    bench.dir.push(0, Command::Done(seeded));
+    bench.dir.push(0, WriterCommand::Done(seeded));
     bench.dir.run_pending();
     finish_all(&bench, &jobs);
     assert_eq!(replies.take(), ["lease refused"]);
