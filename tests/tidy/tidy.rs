@@ -815,4 +815,5 @@ mod extensions;
 mod files;
 mod groups;
 mod sentences;
+mod standby_calls;
 mod words;
