@@ -28,6 +28,7 @@ fn read(text: &str) -> Result<ClusterFile, Error> {
 }
 
 #[test]
+#[cfg(feature = "registry")]
 fn mistake_names_its_line_before_the_directory_is_created() {
     let topic = |lines: &str| format!("topics:\n  t:\n    {}", lines.replace('\n', "\n    "));
     let seeded_with = |setting: &str| {
@@ -115,6 +116,7 @@ fn merged_entries_yield_to_own_ones_and_to_options() {
 }
 
 #[test]
+#[cfg(feature = "registry")]
 fn subject_is_registered_after_its_references() {
     let list = "{type: avro, text: {type: array, items: Order}, references: {Order: order}}";
     let file = read(&format!("schemas: {{list: {list}, order: order.avsc}}")).unwrap();
