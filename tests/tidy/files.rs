@@ -8,11 +8,12 @@ use wildmatch::WildMatch;
 use crate::{root, run};
 
 /// The project is below these. Anything else in the root belongs to whoever is trying it out.
-pub const ROOT_ENTRIES: [&str; 20] = [
+pub const ROOT_ENTRIES: [&str; 21] = [
     ".biome.jsonc",
     ".cargo",
     ".ci",
     ".clippy.toml",
+    ".git-blame-ignore-revs",
     ".github",
     ".gitignore",
     ".ruff.toml",
