@@ -393,17 +393,17 @@ apis! {
         // mirroring unless it lists both keys.
         ListMirrors, Clients, InHandler(ClusterMirror, Describe): mirrors::list(&context);
         DescribeMirrors, Clients, InHandler(ClusterMirror, Describe):
-            mirrors::descriptions::standard(&context, request).await;
+            mirrors::descriptions::describe_mirrors(&context, request).await;
         CreateMirror, MirrorAdmins, Mirror(Create), also_needs(mirror_permissions::create):
             mirrors::create(&context, request).await;
         DeleteMirror, MirrorAdmins, Mirror(Alter), also_needs(mirror_permissions::delete):
             mirrors::delete(&context, request).await;
         StartMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::standard_start):
-            mirrors::start::standard(&context, request).await.summarized();
+            mirrors::start::start_mirror_topics(&context, request).await.summarized();
         StopMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::standard_stop):
-            mirrors::stop::standard(&context, request).await.summarized();
+            mirrors::stop::stop_mirror_topics(&context, request).await.summarized();
         PauseMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::nothing):
             mirrors::pause::pause(&context, request).await.summarized();
@@ -438,22 +438,23 @@ apis! {
             mirrors::stop::preview(&context, request).await.summarized();
         LeaseMirrorDrain, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
         also_needs(mirror_permissions::lease_drain), audit_if(mirrors::drain_lease::is_change):
-            mirrors::drain_lease::everywhere(&context.broker.host, &request).await.summarized();
+            mirrors::drain_lease::lease_mirror_drain(&context.broker.host, &request)
+                .await.summarized();
 
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
         DescribeBootstrapPort, Brokers, Cluster(ClusterAction):
-            mirrors::bootstrap_ports::here(&context.broker, &request).await;
+            mirrors::bootstrap_ports::describe_bootstrap_port(&context.broker, &request).await;
         FindTransaction, Brokers, Cluster(ClusterAction):
             copied_commits::find_transaction(&context.broker, &request);
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewTruncations, Brokers, Cluster(ClusterAction):
-            mirrors::start::truncations::here(&context, &request).await;
+            mirrors::start::truncations::preview_truncations(&context, &request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
-            mirrors::retry::here(&context, &request);
+            mirrors::retry::retry_mirror_topics(&context, &request);
         ApplyDrainLease, Brokers, Cluster(ClusterAction):
-            mirrors::drain_lease::here(&context.broker.host, &request).await;
+            mirrors::drain_lease::apply_drain_lease(&context.broker.host, &request).await;
         AwaitTopics, Brokers, Cluster(ClusterAction):
             await_topics(&context.broker, &request).await;
         ReadMirrorStates, Brokers, Cluster(ClusterAction):

@@ -376,7 +376,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let mut is_link = false;
     let mut is_closing = false;
     let mut unset_route = Some(route);
-    let mut admitted = cost::admit_connection(context, pacing, false)?;
+    let mut admitted = cost::admit_connection(context, pacing, cost::Identity::Unknown)?;
     while let Some(frame) = frames.next().await? {
         pacing.yield_if_due().await;
         let is_keepalive = is_link && frame.bytes.is_empty();
@@ -396,7 +396,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         if let Some(route) = unset_route.take() {
             Box::pin(injection::identify(context, frame.bytes.clone(), &route)).await?;
             drop(admitted);
-            admitted = cost::admit_connection(context, pacing, true)?;
+            admitted = cost::admit_connection(context, pacing, cost::Identity::Known)?;
             Box::pin(hold_until_unfenced(context)).await?;
         }
         if context.claimed_node.is_some() {
@@ -415,7 +415,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 break;
             }
             if admitted.is_none() {
-                admitted = cost::admit_connection(context, pacing, true)?;
+                admitted = cost::admit_connection(context, pacing, cost::Identity::Known)?;
             }
             continue;
         }

@@ -91,15 +91,16 @@ impl ControllerHandle {
     /// [`ActorRefusal::NotController`] when this node does not lead or lost its leadership
     /// meanwhile.
     pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {
-        let not_controller = || Error::from(ActorRefusal::NotController);
-        let leader = self.leader.load_full().ok_or_else(not_controller)?;
+        let leader = self.leader.load_full().ok_or(ActorRefusal::NotController)?;
         leader.submit(request, COMMIT_TIMEOUT).await
     }
 
     /// Handles one Raft RPC.
     pub(crate) async fn on_raft_rpc(&self, payload: bytes::Bytes) -> RaftRpcResponse {
         match self.host.consensus() {
-            Some(own) => RaftRpcResponse { error_code: 0, payload: own.on_rpc(payload).await },
+            Some(consensus) => {
+                RaftRpcResponse { error_code: 0, payload: consensus.on_rpc(payload).await }
+            }
             None => RaftRpcResponse {
                 error_code: ErrorCode::NotController.code(),
                 ..RaftRpcResponse::default()
@@ -114,9 +115,9 @@ impl ControllerHandle {
     ) -> FetchMetadataResponse {
         let me = Some(self.host.node_id());
         let fetched = match self.host.consensus().filter(|_| self.leader.load().is_some()) {
-            Some(own) => tokio::select! {
+            Some(consensus) => tokio::select! {
                 biased;
-                fetched = own.fetch(&request) => fetched,
+                fetched = consensus.fetch(&request) => fetched,
                 () = self.host.wait_for_quorum_leader(|leader| leader != me) => {
                     Err(FetchError::NotLeader)
                 }
@@ -140,12 +141,12 @@ impl ControllerHandle {
     /// delays the first start of the cluster.
     pub(crate) async fn on_quorum_hello(&self) -> QuorumHelloResponse {
         let host = &self.host;
-        let own = self.host.consensus();
-        let is_new = match &own {
-            Some(own) => !own.is_initialised().await.unwrap_or(true),
+        let consensus = self.host.consensus();
+        let is_new = match &consensus {
+            Some(consensus) => !consensus.is_initialised().await.unwrap_or(true),
             None => false,
         };
-        let metrics = own.map(|own| own.metrics());
+        let metrics = consensus.map(|consensus| consensus.metrics());
         let members = metrics.iter().flat_map(|metrics| metrics.voting_members());
         let voters = members.map(|(id, member)| ListedVoter {
             node_id: member.node_id.0,
@@ -191,7 +192,7 @@ pub enum ControllerMsg {
     GiveUp(String),
 }
 
-/// What it is started with.
+/// The controller's start arguments.
 #[derive(Debug, Clone)]
 pub struct ControllerArgs {
     pub host: Arc<Host>,
@@ -217,7 +218,7 @@ pub struct ControllerState {
     directory: NodeDirectory,
     children: Children<ControllerChild>,
     leadership: Leadership,
-    /// The term in which the leader actor decides or is about to.
+    /// The term for which the leader actor is running or starting.
     deciding: Option<u64>,
     /// Wakes the task of [`Membership`].
     changed: Arc<Notify>,
@@ -233,15 +234,16 @@ impl Supervisor for ControllerState {
         let ControllerArgs { host, handle, store, progress, directory } = args;
         let store_path = store.directory().display().to_string();
         let progress_path = progress.path.clone();
-        // The Raft core is not a child: it survives a killed owner, and the successor takes it
-        // over.
+        // The Raft core is not a child: it survives a kill of this actor, and the restarted actor
+        // takes it over.
         let consensus = match host.consensus() {
             Some(running) => (*running).clone(),
             None => start_consensus(&host, store, progress).await?,
         };
         host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
-        let follow = AbortOnDrop::new(tokio::spawn(follow(consensus.clone(), myself.clone())));
+        let forwarder =
+            AbortOnDrop::new(tokio::spawn(forward_leadership(consensus.clone(), myself.clone())));
         let actor = myself.clone();
         let changed = Arc::<Notify>::default();
         let membership = Membership {
@@ -255,7 +257,8 @@ impl Supervisor for ControllerState {
             let Membership { host, consensus, directory, .. } = &membership;
             let joined = async {
                 let has_leader = || host.has_quorum_leader();
-                catch_up::run(consensus, &store_path, &progress_path, has_leader).await?;
+                catch_up::wait_until_caught_up(consensus, &store_path, &progress_path, has_leader)
+                    .await?;
                 bootstrap::run(host, consensus).await;
                 older_cluster::watch(host, directory).await
             };
@@ -281,7 +284,7 @@ impl Supervisor for ControllerState {
             deciding: None,
             directory,
             changed,
-            _tasks: [follow, AbortOnDrop::new(join), AbortOnDrop::new(warn)],
+            _tasks: [forwarder, AbortOnDrop::new(join), AbortOnDrop::new(warn)],
         };
         let publisher = ControllerChild::Publisher;
         let args = state.publisher_args();
@@ -367,12 +370,12 @@ async fn start_consensus(
     Consensus::start(options, transport).await
 }
 
-/// Forwards every leadership change until the owner is gone.
-async fn follow(consensus: Consensus, myself: ActorRef<ControllerMsg>) {
+/// Forwards every leadership change to the actor, until that is gone.
+async fn forward_leadership(consensus: Consensus, myself: ActorRef<ControllerMsg>) {
     let mut leadership = consensus.leadership();
     loop {
-        let now = leadership.borrow_and_update().clone();
-        if myself.cast(ControllerMsg::LeadershipChanged(now)).is_err() {
+        let current = leadership.borrow_and_update().clone();
+        if myself.cast(ControllerMsg::LeadershipChanged(current)).is_err() {
             return;
         }
         if leadership.changed().await.is_err() {
@@ -382,7 +385,8 @@ async fn follow(consensus: Consensus, myself: ActorRef<ControllerMsg>) {
 }
 
 impl ControllerState {
-    /// Starts deciding once elected and caught up; stops when deposed.
+    /// Starts the leader actor once this node is elected and caught up, and stops it when the node
+    /// loses the leadership.
     fn follow_leadership(&mut self) {
         let Leadership { term, ready, .. } = self.leadership;
         match self.deciding {
@@ -425,8 +429,9 @@ impl ControllerState {
 
 /// If this node leads the quorum, hands that over to a voter that is not `leaving`.
 pub async fn resign(host: &Host, leaving: &[NodeId]) {
-    let (Some(own), node) = (host.consensus(), host.node_id()) else { return };
-    let Some(successor) = own.resign(leaving).await else { return };
+    let Some(consensus) = host.consensus() else { return };
+    let node = host.node_id();
+    let Some(successor) = consensus.resign(leaving).await else { return };
     let elected = host.wait_for_quorum_leader(|leader| leader.is_some_and(|id| id != node));
     match tokio::time::timeout(RESIGN_TIMEOUT, elected).await {
         Ok(()) => tracing::info!(%node, %successor, "handed over the leadership of the quorum"),

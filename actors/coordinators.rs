@@ -16,7 +16,9 @@ mod coordinator_shard;
 pub(crate) mod shard_machine;
 
 mod appends;
+mod batches;
 mod current_image;
+mod in_flight;
 mod load;
 mod load_source;
 mod markers;
@@ -40,9 +42,9 @@ use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
 use crate::supervision::registry::ActorRegistry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
-use appends::InFlight;
 use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
 pub(crate) use handle::ShardHandle;
+use in_flight::InFlight;
 use load_source::LoadSource;
 pub(crate) use locate::Shards;
 use markers::MarkerSender;
@@ -206,8 +208,8 @@ impl CoordinatorsState {
                 continue;
             };
             for partition in topic.partitions.keys() {
-                let at = TopicIdPartition { topic_id: topic.id, partition: *partition };
-                self.reconcile(&image, kind, at).await?;
+                let partition_id = TopicIdPartition { topic_id: topic.id, partition: *partition };
+                self.reconcile(&image, kind, partition_id).await?;
             }
         }
         Ok(())
@@ -215,20 +217,21 @@ impl CoordinatorsState {
 
     async fn on_image_changed(&mut self, delta: &MetadataDelta) -> ActorResult {
         let image = self.host.image();
-        for at in &delta.removed_partitions {
-            let shards = self
-                .led
-                .iter()
-                .filter(|(id, led)| led.topic_id == at.topic_id && id.partition == at.partition);
+        for partition_id in &delta.removed_partitions {
+            let shards = self.led.iter().filter(|(id, led)| {
+                led.topic_id == partition_id.topic_id && id.partition == partition_id.partition
+            });
             for id in shards.map(|(id, _)| *id).collect::<Vec<_>>() {
                 self.resign(id);
             }
         }
-        for at in &delta.partitions {
-            let kind =
-                image.topics.name_of(at.topic_id).and_then(|name| ShardKind::of_topic(name));
+        for partition_id in &delta.partitions {
+            let kind = image
+                .topics
+                .name_of(partition_id.topic_id)
+                .and_then(|name| ShardKind::of_topic(name));
             if let Some(kind) = kind {
-                self.reconcile(&image, kind, *at).await?;
+                self.reconcile(&image, kind, *partition_id).await?;
             }
         }
         self.remove_stale(delta);
@@ -240,13 +243,15 @@ impl CoordinatorsState {
         &mut self,
         image: &MetadataImage,
         kind: ShardKind,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
     ) -> ActorResult {
         let me = self.host.node_id();
-        let id = ShardId { kind, partition: at.partition };
-        let wanted = image.topics.partition(at).filter(|found| found.leader == Some(me));
-        let wanted = wanted
-            .map(|found| LedPartition { topic_id: at.topic_id, leader_epoch: found.leader_epoch });
+        let id = ShardId { kind, partition: partition_id.partition };
+        let wanted = image.topics.partition(partition_id).filter(|found| found.leader == Some(me));
+        let wanted = wanted.map(|found| LedPartition {
+            topic_id: partition_id.topic_id,
+            leader_epoch: found.leader_epoch,
+        });
         let before = self.led.get(&id).copied();
         match (before, wanted) {
             (None, None) => Ok(()),

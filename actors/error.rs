@@ -81,8 +81,7 @@ pub enum ActorRefusal {
         required: usize,
     },
     /// Too few replicas have space for new records. Nothing was written.
-    #[error(
-        "{}", Problem::disks_full(.brokers))]
+    #[error("{}", Problem::disks_full(.brokers))]
     DiskFull { brokers: BTreeSet<NodeId> },
     /// Replicas left the ISR while a write with acks=all was in progress. It may stay in the log.
     #[error("the record was written, but to fewer in-sync replicas than required")]
@@ -90,7 +89,7 @@ pub enum ActorRefusal {
     /// The producer has to send an earlier batch again first.
     #[error("an earlier batch of this transaction could not be verified yet")]
     EarlierBatchUnverified,
-    /// The same around a mirror's stop.
+    /// An earlier batch was refused while a mirror stopped; the producer has to resend it first.
     #[error("an earlier batch of this producer was refused, and has to be sent again first")]
     EarlierBatchRefused,
     /// Only the mirror writes this topic.
@@ -109,14 +108,14 @@ pub enum ActorRefusal {
          add the id to mirror.transactional.ids, or connect the producer to the source"
     )]
     NotForwarded { topic: String },
-    /// A forwarded write failed for a reason that may pass.
+    /// A forwarded write failed for a reason that may be temporary.
     #[error("the forwarded write has to be retried: {reason}")]
     ForwardingFailed {
         reason: Problem,
         /// Whether the source may have the batch.
         is_in_doubt: bool,
     },
-    /// A batch came again so late that the log no longer knows its offset.
+    /// A batch was retried so late that the log no longer knows its offset.
     #[error("the batch is older than the last five of its producer")]
     OutdatedBatch,
     /// A backfill has made a stopped topic read-only.

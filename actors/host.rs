@@ -287,7 +287,9 @@ impl Host {
                 self.security.apply(image.configs.settings(own.kind, &own.name));
             }
         }
-        delta.brokers.iter().for_each(|broker| self.update_address(&image, *broker));
+        for broker in &delta.brokers {
+            self.update_address(&image, *broker);
+        }
         let has_other_names = !delta.topics.is_empty()
             || !delta.removed_topics.is_empty()
             || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
@@ -344,16 +346,18 @@ impl Host {
                 own.name
             );
         }
-        registered
-            .into_iter()
-            .for_each(|broker| reachability::warn_of_shared_address(image, broker));
-        let address = listener.map(|at| HostPort::new(at.host.clone(), at.port));
+        if let Some(registered) = registered {
+            reachability::warn_of_shared_address(image, registered);
+        }
+        let address = listener.map(|listener| HostPort::new(listener.host.clone(), listener.port));
         self.peers.set_broker_address(broker, address);
     }
 
     fn notify_subscribers(&self, delta: &Arc<MetadataDelta>) {
         let subscribers: Vec<Subscriber> = self.subscribers.read().values().cloned().collect();
-        subscribers.iter().for_each(|on_change| on_change(delta));
+        for on_change in &subscribers {
+            on_change(delta);
+        }
     }
 
     /// The Raft index of the last entry in the image.

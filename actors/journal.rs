@@ -103,7 +103,9 @@ pub(crate) fn short_name(name: &str) -> String {
 }
 
 fn shorten<const N: usize>(names: [&mut Option<String>; N]) {
-    names.into_iter().flatten().for_each(|name| *name = short_name(name));
+    for name in names.into_iter().flatten() {
+        *name = short_name(name);
+    }
 }
 
 /// Truncates a text, and replaces control characters, with which a client could forge lines.
@@ -111,10 +113,9 @@ fn one_line(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.to_owned();
     }
-    let printable = |character: char| {
+    let mut chars = text.chars().map(|character| {
         if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }
-    };
-    let mut chars = text.chars().map(printable);
+    });
     let kept: String = chars.by_ref().take(chars_max).collect();
     if chars.next().is_some() { kept + "..." } else { kept }
 }
@@ -240,7 +241,7 @@ impl<T: RingEntry + Clone> Found<T> {
     ) -> Page<T> {
         let Found { mut entries, dropped, next } = self;
         entries.retain(|entry| matches(entry));
-        entries.sort_by(|one, other| one.time_ms().total_cmp(&other.time_ms()));
+        entries.sort_by(|left, right| left.time_ms().total_cmp(&right.time_ms()));
         let skipped = last.map_or(0, |last| entries.len().saturating_sub(last));
         let entries = entries.drain(skipped..).map(Arc::unwrap_or_clone).collect();
         Page { entries, dropped, next, warnings }

@@ -2,8 +2,8 @@
 //! node runs every mirror in the image; partition leaders decide what a mirror fetches here. Talks
 //! to no source itself.
 //!
-//! **If you have come from KIP-1279, skip everything that is named `standby`.** It serves only
-//! `heliograph standby`, which is not in the KIP.
+//! **If you have come from KIP-1279, skip everything that is named `standby`.** It serves
+//! `heliograph standby` and the protections that are off by default, which are not in the KIP.
 //!
 //! # Where the KIP's parts are
 //!
@@ -135,8 +135,11 @@ impl Supervisor for MirrorsState {
 
     async fn start(myself: ActorRef<MirrorsMsg>, args: Self::Args) -> ActorResult<Self> {
         let MirrorsArgs { host, partitions, mirrors } = args;
-        // These ended with this actor's predecessor, and may have been deleted since.
-        mirrors.entries().iter().for_each(|(name, _)| mirrors.remove(name));
+        // Mirrors that are still registered ended with this actor's predecessor, and may have been
+        // deleted since.
+        for (name, _) in &mirrors.entries() {
+            mirrors.remove(name);
+        }
         host.subscribe(Part::Mirrors, &myself, MirrorsMsg::ImageChanged);
         let children = host
             .children(Part::Mirrors.name(), &myself, MirrorsMsg::Child, |_| RestartPolicy::Always);
@@ -181,9 +184,10 @@ impl Supervisor for MirrorsState {
         self.mirrors.insert(name.clone(), handle.clone());
         // The image may have changed while it was starting.
         handle.send(MirrorMsg::ImageChanged);
-        // Its fetchers are gone.
-        let restarted = |_| MirrorInput::MirrorRestarted;
-        mirror::notify_partitions(&self.host, &self.partitions, &name, restarted);
+        // A restarted mirror has no fetchers, so its partitions must start fetching again.
+        mirror::notify_partitions(&self.host, &self.partitions, &name, |_| {
+            MirrorInput::MirrorRestarted
+        });
     }
 
     fn on_child_ended(&mut self, ended: &EndedChild<MirrorName>) -> ActorResult {
@@ -211,7 +215,9 @@ impl MirrorsState {
         });
         let changed: BTreeSet<MirrorName> =
             delta.mirrors.iter().cloned().chain(configured).chain(elsewhere).collect();
-        changed.iter().for_each(|name| self.reconcile(name));
+        for name in &changed {
+            self.reconcile(name);
+        }
         // The offsets of a topic's groups should be here soon after its records.
         let topics = delta.topics.iter().filter_map(|id| image.topics.visible_by_id(*id));
         let members = topics.filter_map(|topic| topic.mirror.as_ref());

@@ -1,8 +1,8 @@
-//! One node: its runtimes, what its parts share, and the supervisor of the parts. It lives on the
-//! process's runtime, so that it survives a crash of what it supervises.
+//! One node: its runtimes, the state that its parts share, and their supervisor. The supervisor
+//! runs on the process's runtime, so that it survives a crash of the parts.
 //!
-//! Its modules hold the parts that no lower layer needs (`edge`, `lifecycle`, `log_manager`), and
-//! what needs all of them: `wiring`, `metrics` and `readiness`.
+//! `edge`, `lifecycle` and `log_manager` are parts that no lower layer depends on. `wiring`,
+//! `metrics` and `readiness` are here because they depend on all parts.
 
 mod edge;
 mod lifecycle;
@@ -19,7 +19,7 @@ use protocol::ids::{BrokerEpoch, NodeId};
 use ractor::{ActorCell, ActorId, ActorRef, RpcReplyPort, SpawnErr};
 use raft::consensus::StoreLocation;
 use storage::disk::Disk;
-use storage::{Driver, LogDir};
+use storage::{CloseMode, Driver, LogDir};
 
 use crate::host::directory::NodeDirectory;
 use crate::host::peers::{LinkMode, Neighbours, PeerService, Peers};
@@ -45,7 +45,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) struct NodeArgs {
     /// Name of its cluster within the process.
     pub cluster: String,
-    /// Its settings.
     pub config: Arc<config::BrokerConfig>,
     /// The id of its cluster; `None` accepts any, and gives a new cluster a random one.
     pub cluster_id: Option<String>,
@@ -60,7 +59,7 @@ pub(crate) struct NodeArgs {
     /// The cluster's nodes in this process.
     pub neighbours: Arc<Neighbours>,
     pub clock: Clock,
-    /// Its random numbers.
+    /// The source of all its randomness.
     pub entropy: Entropy,
     /// Data threads; `None` runs everything on the current runtime (simulation).
     pub data_threads: Option<usize>,
@@ -101,7 +100,7 @@ pub(crate) enum NodeMsg {
     },
     /// Leave the cluster as a broker: move the leaderships of partitions to other nodes.
     HandOver {
-        /// Sent when they have moved, or cannot.
+        /// Sent when the leaderships have moved, or cannot be moved.
         reply: RpcReplyPort<()>,
     },
     /// Write checkpoints and end, after handing over the leadership of the quorum.
@@ -222,13 +221,16 @@ impl Supervisor for NodeState {
             NodeMsg::Child,
         );
         let mut state = NodeState { args, host, wiring, directory, runtimes, children, myself };
+        if state.is_simulated() {
+            state.advertise_simulated_listeners();
+        }
         for part in state.parts() {
             let start = state.spawn_part(part);
-            if let Err(why) = state.children.start_required(part, part.name(), start).await {
-                // An earlier part that has failed for good is the cause.
-                let why = state.host.failure().map_or(why, Into::into);
+            if let Err(error) = state.children.start_required(part, part.name(), start).await {
+                // An earlier part that has failed permanently is the real cause.
+                let error = state.host.failure().map_or(error, Into::into);
                 state.on_failure().await;
-                return Err(why);
+                return Err(error);
             }
             if part == Part::Controller {
                 // Raft has to run before peers can send requests.
@@ -245,9 +247,9 @@ impl Supervisor for NodeState {
     async fn handle(&mut self, message: NodeMsg) -> ActorResult {
         match message {
             NodeMsg::Child(message) => self.on_child_message(message).await?,
-            NodeMsg::LogWriterFailed(why) => self.on_log_writer_failed(&why)?,
+            NodeMsg::LogWriterFailed(error) => self.on_log_writer_failed(&error)?,
             NodeMsg::Crash { reply } => {
-                self.end_at_once().await;
+                self.stop_abruptly().await;
                 respond(reply, ());
                 self.myself.stop(None);
             }
@@ -259,7 +261,7 @@ impl Supervisor for NodeState {
             }
             NodeMsg::Stop { leaving, reply } => {
                 self.host.tree.resume_all();
-                self.end_in_order(&leaving).await;
+                self.stop_cleanly(&leaving).await;
                 respond(reply, ());
                 self.myself.stop(None);
             }
@@ -281,23 +283,23 @@ impl Supervisor for NodeState {
         if self.host.stopped.is_cancelled() {
             return Ok(());
         }
-        if let Some(why) = self.host.failure() {
-            return Err(why.to_owned().into());
+        if let Some(error) = self.host.failure() {
+            return Err(error.to_owned().into());
         }
-        ended.escalate().map_err(|why| {
-            let why = format!("node {} stops: its {why}", self.host.node_id());
-            tracing::error!("{why}");
-            why.into()
+        ended.escalate().map_err(|error| {
+            let error = format!("node {} stops: its {error}", self.host.node_id());
+            tracing::error!("{error}");
+            error.into()
         })
     }
 
     async fn on_stop(&mut self) {
-        self.end_at_once().await;
+        self.stop_abruptly().await;
     }
 
-    /// Ends a node that cannot start or continue: what it owns besides actors (Raft's core, the
-    /// log directory, sockets) would live on. If it never registered, it has changed no log, so a
-    /// directory that was closed cleanly before stays marked as clean.
+    /// Stops a node that cannot start or continue. Otherwise Raft's core, the log directory and
+    /// the sockets would outlive its actors. A node that never registered has changed no log, so
+    /// a directory that was closed cleanly before stays marked as clean.
     async fn on_failure(&mut self) {
         if self.host.broker_epoch() == BrokerEpoch::NONE
             && let Ok(log_dir) = self.host.log_dir()
@@ -305,18 +307,27 @@ impl Supervisor for NodeState {
         {
             self.close_logs(&log_dir).await;
         }
-        self.end_at_once().await;
+        self.stop_abruptly().await;
     }
 }
 
 impl NodeState {
-    /// The parts this node starts. A simulated node opens no sockets: it gets its requests over
-    /// links.
+    /// A simulated node opens no sockets: it gets its requests over links.
+    fn is_simulated(&self) -> bool {
+        self.args.data_threads.is_none()
+    }
+
+    /// The parts this node starts.
     fn parts(&self) -> Vec<Part> {
         let parts = if self.host.config.roles.broker { Part::ALL } else { &CONTROLLER_PARTS };
-        if self.args.data_threads.is_some() {
+        if !self.is_simulated() {
             return parts.to_vec();
         }
+        parts.iter().copied().filter(|part| *part != Part::Edge).collect()
+    }
+
+    /// Advertises a made-up address for each listener, since a simulated node binds none.
+    fn advertise_simulated_listeners(&self) {
         let listeners = self.host.config.listeners.iter();
         let simulated = listeners
             .filter(|listener| listener.kind == config::ListenerKind::Broker)
@@ -327,10 +338,9 @@ impl NodeState {
                 security_protocol: listener.protocol.id(),
             });
         self.host.set_advertised(simulated.collect());
-        parts.iter().copied().filter(|part| *part != Part::Edge).collect()
     }
 
-    /// A function that starts one part on its runtime.
+    /// Returns a function that starts one part on its runtime.
     fn spawn_part(
         &self,
         part: Part,
@@ -353,16 +363,16 @@ impl NodeState {
         }
     }
 
-    /// The writer is not restarted, because what its logs hold in memory may be wrong. The node
-    /// has to end: as long as its heartbeats continue, no other node takes over its partitions.
-    fn on_log_writer_failed(&self, why: &str) -> ActorResult {
+    /// The writer is not restarted, because the in-memory state of its logs may be wrong. The node
+    /// must stop: as long as its heartbeats continue, no other node takes over its partitions.
+    fn on_log_writer_failed(&self, error: &str) -> ActorResult {
         if self.host.stopped.is_cancelled() {
             return Ok(());
         }
         let node = self.host.node_id();
-        let why = format!("node {node} stops: the writer of its logs failed: {why}");
-        tracing::error!("{why}");
-        Err(why.into())
+        let error = format!("node {node} stops: the writer of its logs failed: {error}");
+        tracing::error!("{error}");
+        Err(error.into())
     }
 
     /// Closes the logs cleanly. A node that never registered keeps the epoch of its last clean
@@ -377,12 +387,14 @@ impl NodeState {
         close_cleanly(log_dir).await;
     }
 
-    /// Stops everything where it is, like a killed process.
-    async fn end_at_once(&self) {
+    /// Stops everything without flushing, like a killed process.
+    async fn stop_abruptly(&self) {
         self.host.stopped.cancel();
         self.args.neighbours.leave(self.host.node_id());
         // In this order, so that a frozen node serves nothing that has queued up.
-        self.wiring.sockets.get().inspect(|sockets| sockets.give_up());
+        if let Some(sockets) = self.wiring.sockets.get() {
+            sockets.give_up();
+        }
         self.host.runtimes.thaw();
         self.wiring.sockets.close().await;
         let consensus = self.host.consensus();
@@ -416,7 +428,7 @@ impl NodeState {
     }
 
     /// Hands over the leadership of the quorum, then closes the logs cleanly.
-    async fn end_in_order(&mut self, leaving: &[NodeId]) {
+    async fn stop_cleanly(&mut self, leaving: &[NodeId]) {
         let ordered = async {
             crate::controller::resign(&self.host, leaving).await;
             for part in STOP_ORDER {
@@ -430,7 +442,7 @@ impl NodeState {
             let node = self.host.node_id();
             tracing::warn!(%node, "the shutdown took too long: ending at once");
         }
-        self.end_at_once().await;
+        self.stop_abruptly().await;
     }
 }
 
@@ -457,7 +469,7 @@ impl Drop for NodeState {
 
 async fn close_cleanly(log_dir: &LogDir) {
     let (sender, closed) = tokio::sync::oneshot::channel();
-    log_dir.close(true, Box::new(move |result| drop(sender.send(result))));
+    log_dir.close(CloseMode::Clean, Box::new(move |result| drop(sender.send(result))));
     match closed.await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::error!(%error, "the logs were not closed cleanly"),

@@ -66,7 +66,7 @@ pub(crate) use handle::{PartitionHandle, PartitionShared, PendingLease, RunningP
 /// Longest interval between checks of the followers while there is something to check.
 const TICK_MAX: Duration = Duration::from_millis(500);
 
-/// Ticks fire at this many moments in each interval, so that busy partitions share wake-ups.
+/// Ticks are aligned to this many slots in each interval, so that busy partitions share wake-ups.
 const TICK_SLOTS: u32 = 20;
 
 /// Where an appended batch landed.
@@ -110,12 +110,12 @@ pub struct AppendRequest {
     pub acks: Acks,
     /// The leader epoch the writer expects; `None` for clients, which do not name one.
     pub expected_epoch: Option<LeaderEpoch>,
-    /// What keeps a late write out of its producer's next transaction.
+    /// Keeps a delayed write out of its producer's next transaction.
     pub guard: TransactionGuard,
     /// The admission permit, held until the response.
     pub permit: AppendPermit,
-    /// Gets the time at which the leader's log had the append: from then on only the followers are
-    /// awaited.
+    /// Receives the time at which the local append completed. From then on, the write waits only
+    /// for the followers.
     pub taken: Option<oneshot::Sender<Instant>>,
 }
 
@@ -134,7 +134,7 @@ pub(crate) struct ReplicaAppend {
     pub log_start: Offset,
     /// The epochs that begin in the leader's log from `fetched_from` on.
     pub newer_epochs: Vec<EpochStart>,
-    /// How far compaction may have read there, as far as that is above `fetched_from`.
+    /// How far compaction may have read in the leader's log; only entries above `fetched_from`.
     pub compacted: Vec<CompactionReach>,
 }
 
@@ -143,7 +143,8 @@ pub(crate) struct ReplicaAppend {
 pub(crate) struct Divergence {
     /// The leader epoch of the fetch.
     pub leader_epoch: LeaderEpoch,
-    /// The leader's largest epoch that is not above the follower's, and its end there.
+    /// The leader's largest epoch that is not above the follower's, and where it ends in the
+    /// leader's log.
     pub common: ::mirror::epochs::EpochEnd,
     /// How far the leader's log may be committed.
     pub committed: Offset,
@@ -161,7 +162,7 @@ pub(crate) struct ComparedLog {
 /// A follower's position, from its Fetch or from its acknowledgement on a stream.
 #[derive(Debug)]
 pub(crate) struct PositionReport {
-    /// What its position was compared with.
+    /// The state of the leader's log when the position was validated.
     pub compared: ComparedLog,
     /// The follower.
     pub replica: NodeId,
@@ -174,11 +175,17 @@ pub(crate) struct PositionReport {
     pub session: FollowerSession,
 }
 
+/// Whether a deletion of records requires `delete` in the topic's `cleanup.policy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CleanupPolicyCheck {
+    Enforce,
+    Skip,
+}
+
 /// A request to delete records.
 #[derive(Debug)]
 pub(crate) struct Deletion {
-    /// Also if the topic's `cleanup.policy` lacks `delete`.
-    pub ignores_policy: bool,
+    pub cleanup_policy: CleanupPolicyCheck,
     /// The new log start; −1 stands for the high watermark.
     pub to: Offset,
     /// How long the followers may take.
@@ -197,7 +204,7 @@ pub struct SourceBounds {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Where a follower's log stands after an append or a truncation.
+/// The end of a follower's log after an append or a truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerPosition {
     /// One past the last offset.
@@ -258,7 +265,7 @@ pub(crate) enum PartitionMsg {
         /// The request.
         deletion: Deletion,
     },
-    /// Report where this replica's log ends, once its earlier changes are done.
+    /// Report where this replica's log ends, once the queued changes to it are done.
     Position(RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Batches from the leader.
     ReplicaAppend(ReplicaAppend, PositionCallback),
@@ -303,7 +310,7 @@ pub(crate) enum PartitionMsg {
     DropDamaged(LeaderEpoch, Offset, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Replace the damaged batches of this replica's log.
     Repair(Box<RepairPlan>, RpcReplyPort<Result<(), Error>>),
-    /// A mirror's log has taken back what it could of the records that it had set aside.
+    /// A mirror's log has restored as many of its set-aside records as it could.
     SalvageEnded,
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
@@ -353,14 +360,15 @@ pub(crate) struct PartitionState {
     /// The settings that were last passed to the log.
     log_config: LogConfig,
     role: Role,
-    /// Cloned by each truncation of a follower's log until that is done.
+    /// Counts the truncations in progress on a follower: each holds a clone.
     running_truncations: Arc<()>,
     /// Whether another actor served the partition before, and may have refused writes.
     is_successor: bool,
     /// The leader's high watermark in its last response to this follower, with the leader epoch
     /// and the number of this log's truncations at that time.
     last_committed: Option<(LeaderEpoch, u64, Offset)>,
-    /// The epoch of the last leader that this follower has reported, and when it last did.
+    /// The epoch of the last leader that this follower reported to the controller as incomplete,
+    /// and the time of the latest report.
     reported_leader: Option<(LeaderEpoch, Instant)>,
     /// `None` until this follower sets records aside.
     set_aside_backoff: Option<Box<SetAsideBackoff>>,
@@ -371,8 +379,9 @@ pub(crate) struct PartitionState {
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
     standby: PartitionStandby,
-    /// Guards the writes of a mirror partition, and those that a full disk has refused. It is
-    /// cleared whenever the leadership or the mirror's state machine ends.
+    /// Keeps a producer's later batches from overtaking a refused one, on a mirror partition or
+    /// after the disk was full. It is cleared whenever the leadership or the mirror's state
+    /// machine ends.
     producer_order: ProducerOrder,
     /// Whether a tick is scheduled.
     has_tick: bool,
@@ -388,8 +397,7 @@ impl Worker for PartitionState {
         let (lease, log_config) = lease?.receive().await?;
         let is_successor = shared.view().is_some() || lease.view.log_end() > Offset::ZERO;
         let partition = myself.clone();
-        let on_changed = move || send(&partition, PartitionMsg::LogChanged);
-        shared.publish_view(&lease, on_changed);
+        shared.publish_view(&lease, move || send(&partition, PartitionMsg::LogChanged));
         let mut state = PartitionState {
             host,
             isr_changes,
@@ -419,7 +427,7 @@ impl Worker for PartitionState {
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
-        self.notice_log_end();
+        self.refresh_log_end();
         match message {
             PartitionMsg::Append(append, reply) => {
                 panic_point("partition-append", self.topic());
@@ -452,11 +460,11 @@ impl Worker for PartitionState {
             PartitionMsg::OutOfRange { leader_epoch, leader_log_start, reply } => {
                 self.on_out_of_range(leader_epoch, leader_log_start, reply.into());
             }
-            PartitionMsg::PositionReported(fetch) => {
-                if self.leading_epoch() == Some(fetch.compared.leader_epoch)
-                    && self.lease.view.truncations() == fetch.compared.truncations
+            PartitionMsg::PositionReported(report) => {
+                if self.leading_epoch() == Some(report.compared.leader_epoch)
+                    && self.lease.view.truncations() == report.compared.truncations
                 {
-                    self.on_position_report(&fetch);
+                    self.on_position_report(&report);
                 }
             }
             PartitionMsg::ImageChanged => self.on_image_changed(),
@@ -495,8 +503,8 @@ fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
 }
 
 impl PartitionState {
-    /// Schedules a tick if time alone can give this partition something to do. Idle partitions
-    /// need none.
+    /// Schedules a tick if this partition has work that depends on time. Idle partitions need
+    /// none.
     fn schedule_tick(&mut self) {
         if self.has_tick || !(self.leader_needs_tick() || self.standby.needs_tick()) {
             return;
@@ -529,13 +537,13 @@ impl PartitionState {
         }
         self.log_config = config.clone();
         let id = self.shared.id();
-        let configured = move |result: Result<(), storage::Error>| {
+        let on_configured = move |result: Result<(), storage::Error>| {
             if let Err(error) = result {
                 // The next lease passes the settings again.
                 tracing::debug!(partition = %id, %error, "the log kept its old settings");
             }
         };
-        log_dir.configure(&self.lease, config, Box::new(configured));
+        log_dir.configure(&self.lease, config, Box::new(on_configured));
     }
 
     /// The topic's name.

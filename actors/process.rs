@@ -32,7 +32,7 @@ pub(crate) enum ProcessMsg {
 #[derive(Debug)]
 pub(crate) struct Process;
 
-/// What the process is started with: nothing.
+/// The process takes no arguments.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct ProcessArgs;
 

@@ -165,7 +165,9 @@ impl Supervisor for ReplicasState {
             ReplicasMsg::RepairEnded(id) => self.on_repair_ended(id),
             // Each partition then reports its fault again.
             ReplicasMsg::DiskSpaceChanged => {
-                self.partitions.all().iter().for_each(PartitionHandle::image_changed);
+                for partition in &self.partitions.all() {
+                    partition.image_changed();
+                }
             }
         }
         Ok(())
@@ -213,6 +215,14 @@ impl Supervisor for ReplicasState {
         }
         Ok(())
     }
+}
+
+/// What happens to the log of a replica that leaves this node.
+#[derive(Debug, Clone, Copy)]
+enum LogDisposal {
+    Delete,
+    /// Keeps it for a while as a stray.
+    SetAside,
 }
 
 impl ReplicasState {
@@ -280,7 +290,7 @@ impl ReplicasState {
             }
         }
         for (id, _) in image.topics.partitions_with_staging() {
-            self.reconcile(&image, id, true);
+            self.reconcile(&image, id, LogDisposal::SetAside);
         }
         self.caught_up = true;
     }
@@ -290,15 +300,17 @@ impl ReplicasState {
             return self.start_if_caught_up();
         }
         let image = self.host.image();
+        let disposal =
+            if delta.from_snapshot { LogDisposal::SetAside } else { LogDisposal::Delete };
         for id in &delta.removed_partitions {
             // The image may be newer than the delta, and what runs here may already be the
             // successor.
             if self.shared.get(id).is_none_or(|shared| !shared.is_current(&image)) {
-                self.remove(&image, *id, delta.from_snapshot);
+                self.remove(&image, *id, disposal);
             }
         }
         for id in &delta.partitions {
-            self.reconcile(&image, *id, delta.from_snapshot);
+            self.reconcile(&image, *id, disposal);
         }
         standby::after_reconciling(self);
         for broker in &delta.brokers {
@@ -314,7 +326,9 @@ impl ReplicasState {
                 }
                 // Topics inherit what they have not set themselves.
                 ResourceKind::Broker => {
-                    self.partitions.all().iter().for_each(PartitionHandle::image_changed);
+                    for partition in &self.partitions.all() {
+                        partition.image_changed();
+                    }
                 }
                 // It says whether their retention applies.
                 ResourceKind::Mirror => {
@@ -366,14 +380,14 @@ impl ReplicasState {
     }
 
     /// Brings one partition of this node in line with the image. If it has moved to other brokers,
-    /// its log is deleted, or set aside if `keep_log`.
-    fn reconcile(&mut self, image: &MetadataImage, id: TopicIdPartition, keep_log: bool) {
+    /// `disposal` says what happens to its log.
+    fn reconcile(&mut self, image: &MetadataImage, id: TopicIdPartition, disposal: LogDisposal) {
         let me = self.host.node_id();
         let Some(partition) = image.topics.partition(id) else {
             return;
         };
         if !partition.is_replica(me) {
-            return self.remove(image, id, keep_log);
+            return self.remove(image, id, disposal);
         }
         standby::prepare_related_replicas(self, image, id);
         if let Some(handle) = self.partitions.get(&id) {
@@ -441,8 +455,8 @@ impl ReplicasState {
         }
     }
 
-    /// Ends a replica. Its log is deleted, or set aside if `keep_log`.
-    fn remove(&mut self, image: &MetadataImage, id: TopicIdPartition, keep_log: bool) {
+    /// Ends a replica. `disposal` says what happens to its log.
+    fn remove(&mut self, image: &MetadataImage, id: TopicIdPartition, disposal: LogDisposal) {
         if let Some(key) = self.assigned.remove(&id)
             && let Some(fetcher) = self.fetchers.get(&key)
         {
@@ -467,10 +481,9 @@ impl ReplicasState {
         let log =
             LogId { incarnation: shared.view().map(|_| shared.incarnation), ..shared.log_id() };
         let Ok(log_dir) = self.host.log_dir() else { return };
-        if keep_log {
-            strays::set_aside(&log_dir, log, self.host.clock.wall_time());
-        } else {
-            delete_log(&log_dir, log);
+        match disposal {
+            LogDisposal::SetAside => strays::set_aside(&log_dir, log, self.host.clock.wall_time()),
+            LogDisposal::Delete => delete_log(&log_dir, log),
         }
     }
 

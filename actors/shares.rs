@@ -55,12 +55,16 @@ impl SharePartitions {
         let unavailable = ErrorCode::NotLeaderOrFollower;
         if self.running.get(key).is_none() {
             let supervisor = self.supervisor.lock().clone().ok_or(unavailable)?;
-            let start = |reply| SharesMsg::Start(key.clone(), reply);
-            mailbox::call(&supervisor, Some(TIMEOUT), start).await.or(Err(unavailable))?;
+            mailbox::call(&supervisor, Some(TIMEOUT), |reply| {
+                SharesMsg::Start(key.clone(), reply)
+            })
+            .await
+            .or(Err(unavailable))?;
         }
         let actor = self.running.get(key).ok_or(unavailable)?;
-        let message = |reply| SharePartitionMsg::Exchange(exchange, reply);
-        mailbox::call(&actor, Some(TIMEOUT), message).await.or(Err(unavailable))?
+        mailbox::call(&actor, Some(TIMEOUT), |reply| SharePartitionMsg::Exchange(exchange, reply))
+            .await
+            .or(Err(unavailable))?
     }
 
     /// Releases the record locks that a member holds in a share partition.

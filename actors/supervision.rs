@@ -23,7 +23,7 @@ pub(crate) mod worker;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// What happens to a child that ends by itself again and again. Every child is restarted first.
+/// What happens to a child that keeps failing. Under every policy, it is restarted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RestartPolicy {
     /// It is restarted for ever.
@@ -70,7 +70,7 @@ pub(crate) enum SupervisorAction {
     Escalate,
 }
 
-/// The restarts of one child that still count.
+/// The recent restarts of one child, for its backoff and its restart limit.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RestartHistory {
     restarts: VecDeque<Duration>,
@@ -97,28 +97,28 @@ pub(crate) fn on_child_ended(
         Ending::Killed(_) => return SupervisorAction::Restart(Duration::ZERO),
         Ending::Failed(_) | Ending::StartFailed(_) => {}
     }
-    let (restarts, window, verdict) = match policy {
+    let (restarts_max, window, action_at_limit) = match policy {
         RestartPolicy::Always => (usize::MAX, WINDOW_MAX, SupervisorAction::GiveUp),
         RestartPolicy::ThenOffline => (10, Duration::from_secs(60), SupervisorAction::GiveUp),
         RestartPolicy::ThenEscalate => (5, Duration::from_secs(30), SupervisorAction::Escalate),
     };
     history.forget_before(now.saturating_sub(WINDOW_MAX));
-    if history.within(now, window) >= restarts {
-        return verdict;
+    if history.count_within(now, window) >= restarts_max {
+        return action_at_limit;
     }
     SupervisorAction::Restart(history.record(now))
 }
 
 impl RestartHistory {
     fn forget_before(&mut self, oldest: Duration) {
-        while self.restarts.front().is_some_and(|at| *at < oldest) {
+        while self.restarts.front().is_some_and(|time| *time < oldest) {
             self.restarts.pop_front();
         }
     }
 
-    fn within(&self, now: Duration, window: Duration) -> usize {
+    fn count_within(&self, now: Duration, window: Duration) -> usize {
         let oldest = now.saturating_sub(window);
-        self.restarts.iter().filter(|at| **at >= oldest).count()
+        self.restarts.iter().filter(|time| **time >= oldest).count()
     }
 
     fn record(&mut self, now: Duration) -> Duration {

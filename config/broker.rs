@@ -274,8 +274,9 @@ impl BrokerConfig {
 
     /// Whether the inter-broker listener is the only one for clients too.
     pub fn clients_share_inter_broker(&self) -> bool {
-        let mut brokers = self.listeners.iter().filter(|at| at.kind == ListenerKind::Broker);
-        brokers.all(|at| Some(&at.name) == self.inter_broker_listener.as_ref())
+        let mut brokers =
+            self.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker);
+        brokers.all(|listener| Some(&listener.name) == self.inter_broker_listener.as_ref())
     }
 
     fn check_required(&self, faults: &mut Vec<ConfigFault>) {
@@ -304,8 +305,11 @@ impl BrokerConfig {
                 ));
             }
         }
-        let on_port = |port| self.listeners.iter().find(|at| port != 0 && at.bind.port == port);
-        if let Some(listener) = self.http_listener.as_ref().and_then(|at| on_port(at.port)) {
+        let on_port =
+            |port| self.listeners.iter().find(|listener| port != 0 && listener.bind.port == port);
+        if let Some(listener) =
+            self.http_listener.as_ref().and_then(|address| on_port(address.port))
+        {
             conflict(format!("'http.listener' has the port of listener {}", listener.name));
         }
         let own = self.voters.iter().find(|voter| voter.node_id == self.node_id);
@@ -351,7 +355,7 @@ pub fn validate_broker_change(
 ) -> Result<(), ConfigFault> {
     // Check this first: advice to restart with it would be wrong for a setting that is not built.
     check(name, value)?;
-    check_scope(name, scope == ChangeScope::Broker)
+    check_scope(name, scope)
 }
 
 #[cfg(test)]

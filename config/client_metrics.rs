@@ -1,7 +1,7 @@
 //! The settings of a subscription to client metrics (KIP-714). Like Kafka without a telemetry
 //! plugin, the broker stores these settings but never requests metrics from a client.
 
-use crate::describe::{Described, SettingSource, synonym};
+use crate::describe::{SettingDescription, SettingSource, synonym};
 use crate::error::ConfigFault;
 use crate::schema::SettingKind::{Int, List};
 use crate::schema::{SettingKey, Valid, split_list};
@@ -47,13 +47,15 @@ pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), ConfigF
 }
 
 /// Every setting of a subscription with its value and source.
-pub fn describe_client_metrics(own: &Properties) -> Vec<Described> {
-    let describe = |key: &SettingKey| {
-        let value = match own.get(key.name) {
-            Some(raw) => synonym(key.name, raw, SettingSource::DynamicClientMetrics),
-            None => synonym(key.name, key.default.unwrap_or_default(), SettingSource::Default),
-        };
-        Described::new(key, false, vec![value])
-    };
-    CLIENT_METRICS_KEYS.iter().map(describe).collect()
+pub fn describe_client_metrics(own: &Properties) -> Vec<SettingDescription> {
+    CLIENT_METRICS_KEYS
+        .iter()
+        .map(|key| {
+            let value = match own.get(key.name) {
+                Some(raw) => synonym(key.name, raw, SettingSource::DynamicClientMetrics),
+                None => synonym(key.name, key.default.unwrap_or_default(), SettingSource::Default),
+            };
+            SettingDescription::new(key, vec![value])
+        })
+        .collect()
 }

@@ -46,40 +46,42 @@ pub struct Synonym {
 
 /// One setting as DescribeConfigs shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct SettingDescription {
     /// Kafka's name.
     pub name: Cow<'static, str>,
     /// The value in force; `None` for a secret or null.
     pub value: Option<String>,
-    /// Where it comes from.
+    /// The source of the value in force.
     pub source: SettingSource,
     /// True if it cannot be changed at run time.
     pub read_only: bool,
-    /// True for secrets.
+    /// Whether the value is a secret, and therefore hidden.
     pub sensitive: bool,
-    /// Its type; `kind.id()` is the number on the wire.
+    /// The type of the value; `kind.id()` is the number on the wire.
     pub kind: SettingKind,
-    /// What it means.
+    /// The help text for operators.
     pub documentation: &'static str,
     /// Every place that gives it a value, highest precedence first.
     pub synonyms: Vec<Synonym>,
 }
 
-impl Described {
-    /// Builds the entry from its values, highest precedence first.
-    pub(crate) fn new(key: &SettingKey, read_only: bool, mut synonyms: Vec<Synonym>) -> Described {
+impl SettingDescription {
+    /// Describes a writable setting, given its values with the highest precedence first.
+    pub(crate) fn new(key: &SettingKey, mut synonyms: Vec<Synonym>) -> SettingDescription {
         if key.is_sensitive() {
-            synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+            for synonym in &mut synonyms {
+                synonym.value = None;
+            }
         }
         let (value, source) = match synonyms.first() {
             Some(first) => (first.value.clone(), first.source),
             None => (None, SettingSource::Default),
         };
-        Described {
+        SettingDescription {
             name: key.name.into(),
             value,
             source,
-            read_only,
+            read_only: false,
             sensitive: key.is_sensitive(),
             kind: key.kind,
             documentation: key.doc,

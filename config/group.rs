@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::broker_synonyms;
 use crate::broker::{consumer_groups, share_groups, streams_groups, table};
-use crate::describe::{Described, SettingSource, synonym};
+use crate::describe::{SettingDescription, SettingSource, synonym};
 use crate::error::ConfigFault;
 use crate::schema::SettingKey;
 
@@ -34,21 +34,29 @@ pub fn check_group_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
 }
 
 /// Every setting of a group with its value and source.
-pub fn describe_group(own: &BTreeMap<String, String>, broker: &DynamicConfig) -> Vec<Described> {
-    let describe = |key: &SettingKey| {
-        let own = own.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicGroup));
-        let defaults = key.synonyms.iter().filter_map(|name| table::find(name));
-        let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
-        let mut described = Described::new(key, false, own.into_iter().chain(defaults).collect());
-        if described.synonyms.is_empty() {
-            // No setting of the broker supplies the default.
-            described.value = key.default.map(str::to_owned);
-        }
-        described
-    };
+pub fn describe_group(
+    own: &BTreeMap<String, String>,
+    broker: &DynamicConfig,
+) -> Vec<SettingDescription> {
     let is_shown =
         |name: &str| own.contains_key(name) || !streams_groups::INTERNAL.contains(&name);
-    keys().filter(|key| is_shown(key.name)).map(describe).collect()
+    keys().filter(|key| is_shown(key.name)).map(|key| describe_setting(key, own, broker)).collect()
+}
+
+fn describe_setting(
+    key: &SettingKey,
+    own: &BTreeMap<String, String>,
+    broker: &DynamicConfig,
+) -> SettingDescription {
+    let own = own.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicGroup));
+    let defaults = key.synonyms.iter().filter_map(|name| table::find(name));
+    let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
+    let mut described = SettingDescription::new(key, own.into_iter().chain(defaults).collect());
+    if described.synonyms.is_empty() {
+        // No setting of the broker supplies the default.
+        described.value = key.default.map(str::to_owned);
+    }
+    described
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_metrics::{
     CLIENT_METRICS_KEYS, check_client_metrics_setting, describe_client_metrics,
 };
-pub use describe::{Described, SettingSource, Synonym};
+pub use describe::{SettingDescription, SettingSource, Synonym};
 pub use error::{ConfigFault, Error};
 pub use group::{check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};

@@ -11,7 +11,7 @@ use std::time::Duration;
 use self::client_files::{canonical, is_ignored_client_key};
 use self::keys::{MIRROR, START_POSITION, find, mirror_key_name};
 use self::start_position::StartPosition;
-use crate::describe::{Described, SettingSource, Synonym, synonym};
+use crate::describe::{SettingDescription, SettingSource, Synonym, synonym};
 use crate::error::{ConfigFault, Error};
 use crate::schema::{Function, SettingKey, is_true, split_list};
 use crate::security::connection::{self, SourceSecurity};
@@ -33,8 +33,8 @@ pub struct MirrorConfig {
     pub topics_include: Vec<String>,
     /// `mirror.topics.exclude`, patterns.
     pub topics_exclude: Vec<String>,
-    /// `mirror.topic.properties.exclude`, patterns. Also has the settings of replication, and with
-    /// `mirror.local.retention` those of retention.
+    /// `mirror.topic.properties.exclude`, patterns. It always includes the replication settings,
+    /// and with `mirror.local.retention` also the retention settings.
     pub topic_properties_exclude: Vec<String>,
     /// `mirror.groups.include`, patterns.
     pub groups_include: Vec<String>,
@@ -75,7 +75,7 @@ impl MirrorConfig {
             let why = format!("it needs {}=true; set that, or unset this", keys::AFTER_RECORDS);
             faults.push(ConfigFault::invalid(keys::OFFSET_TOPICS, &offset_topics.join(","), why));
         }
-        // Settings that are invalid by themselves are reported once.
+        // Check the combination only if each setting is valid, so that no fault is reported twice.
         let combined = if faults.is_empty() {
             combined_security(settings)
         } else {
@@ -85,11 +85,8 @@ impl MirrorConfig {
             faults.push(fault);
             SourceSecurity::default()
         });
-        let list = |name: &str| {
-            let default = || find(name).and_then(|key| key.default).unwrap_or_default();
-            split_list(settings.get(name).map_or_else(default, String::as_str))
-        };
-        let mut topic_properties_exclude = list("mirror.topic.properties.exclude");
+        let mut topic_properties_exclude =
+            list_or_default(settings, "mirror.topic.properties.exclude");
         for name in REPLICATION_SETTINGS.map(str::to_owned) {
             if !topic_properties_exclude.contains(&name) {
                 topic_properties_exclude.push(name);
@@ -101,13 +98,13 @@ impl MirrorConfig {
         let text = |name: &str| settings.get(name).map_or("", |raw| raw.trim());
         let config = MirrorConfig {
             bootstrap_servers: source_servers(settings),
-            topics_include: list("mirror.topics.include"),
-            topics_exclude: list("mirror.topics.exclude"),
+            topics_include: list_or_default(settings, "mirror.topics.include"),
+            topics_exclude: list_or_default(settings, "mirror.topics.exclude"),
             topic_properties_exclude,
             start_position: text(START_POSITION).parse().unwrap_or_default(),
             replication_factor: text("mirror.replication.factor").parse().ok(),
-            groups_include: list("mirror.groups.include"),
-            groups_exclude: list("mirror.groups.exclude"),
+            groups_include: list_or_default(settings, "mirror.groups.include"),
+            groups_exclude: list_or_default(settings, "mirror.groups.exclude"),
             offsets_wait_for_records,
             offset_topics,
             security,
@@ -124,6 +121,12 @@ pub fn client_security(settings: &BTreeMap<String, String>) -> Result<SourceSecu
     let faults = settings.iter().filter_map(|(name, raw)| check_mirror_setting(name, raw).err());
     Error::from_faults(faults.collect())?;
     Ok(combined_security(settings)?)
+}
+
+/// The entries of a list setting, or of its default if it is not set.
+fn list_or_default(settings: &BTreeMap<String, String>, name: &str) -> Vec<String> {
+    let raw = settings.get(name).map(String::as_str).or_else(|| find(name)?.default);
+    split_list(raw.unwrap_or_default())
 }
 
 fn combined_security(settings: &BTreeMap<String, String>) -> Result<SourceSecurity, ConfigFault> {
@@ -188,12 +191,13 @@ pub fn has_local_retention(settings: &BTreeMap<String, String>) -> bool {
     is_true(settings.get("mirror.local.retention"))
 }
 
-/// All settings of a mirror, built or not.
+/// All settings of a mirror, including those that are not implemented.
 pub fn mirror_keys() -> &'static [SettingKey] {
     MIRROR
 }
 
-/// Checks one setting of a mirror. A setting that is not built is refused at any value.
+/// Checks one setting of a mirror. A setting that is not implemented is refused, whatever its
+/// value.
 pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     let key = match find(name) {
         Some(key) => key,
@@ -229,8 +233,9 @@ pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), ConfigFault> {
     }
 }
 
-/// The settings of a mirror as DescribeConfigs shows them: the built ones, and any others set.
-pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<Described> {
+/// The settings of a mirror as DescribeConfigs shows them: those that are implemented, and any
+/// others that are set.
+pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<SettingDescription> {
     MIRROR
         .iter()
         .filter(|key| key.function != Function::NotBuilt || settings.contains_key(key.name))
@@ -240,7 +245,7 @@ pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<Described> {
                 .map(|raw| synonym(key.name, raw, SettingSource::DynamicBroker));
             let default = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
             let synonyms: Vec<Synonym> = own.into_iter().chain(default).collect();
-            Described::new(key, false, synonyms)
+            SettingDescription::new(key, synonyms)
         })
         .collect()
 }

@@ -162,9 +162,11 @@ fn valid_values(valid: Valid) -> Option<String> {
 }
 
 fn quoted(words: &[&str]) -> String {
-    let quote =
-        |word: &&str| if word.is_empty() { "empty".to_owned() } else { format!("`{word}`") };
-    words.iter().map(quote).collect::<Vec<_>>().join(", ")
+    words
+        .iter()
+        .map(|word| if word.is_empty() { "empty".to_owned() } else { format!("`{word}`") })
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Plain text as the cell of a table.

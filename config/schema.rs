@@ -285,12 +285,8 @@ pub enum Value {
 /// Splits a comma-separated list; ignores empty entries and blanks around entries.
 /// The comma in a pattern's repetition, such as `{1,3}`, separates nothing.
 pub fn split_list(raw: &str) -> Vec<String> {
-    let is_digit = |c: char| c.is_ascii_digit();
-    let separates = |at: &usize| {
-        !(raw[..*at].trim_end_matches(is_digit).ends_with('{')
-            && raw[at + 1..].trim_start_matches(is_digit).starts_with('}'))
-    };
-    let ends = raw.match_indices(',').map(|(at, _)| at).filter(separates).chain([raw.len()]);
+    let commas = raw.match_indices(',').map(|(index, _)| index);
+    let ends = commas.filter(|index| !is_in_quantifier(raw, *index)).chain([raw.len()]);
     let mut start = 0;
     let entries = ends.map(|end| raw[std::mem::replace(&mut start, end + 1)..end].trim());
     entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
@@ -313,18 +309,28 @@ fn one_of(text: &str, allowed: &[&str]) -> Result<(), String> {
 
 /// Parses `host:count,host:count`.
 pub(crate) fn host_counts(text: &str) -> Result<Vec<(String, usize)>, String> {
-    let pair = |entry: &String| {
-        let (host, count) = entry.rsplit_once(':')?;
-        let host = Some(host.trim().trim_matches(['[', ']'])).filter(|host| !host.is_empty())?;
-        Some((host.to_owned(), count.trim().parse().ok()?))
-    };
-    let pairs: Option<_> = split_list(text).iter().map(pair).collect();
+    let pairs: Option<_> = split_list(text)
+        .iter()
+        .map(|entry| {
+            let (host, count) = entry.rsplit_once(':')?;
+            let host =
+                Some(host.trim().trim_matches(['[', ']'])).filter(|host| !host.is_empty())?;
+            Some((host.to_owned(), count.trim().parse().ok()?))
+        })
+        .collect();
     pairs.ok_or_else(|| "it must be a list of host:count".to_owned())
 }
 
 /// Whether a boolean setting is set to `true`.
 pub(crate) fn is_true(raw: Option<&String>) -> bool {
     raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether the comma at this index is part of a regular expression's quantifier, such as `{1,3}`.
+fn is_in_quantifier(text: &str, comma: usize) -> bool {
+    let before = text[..comma].trim_end_matches(|c: char| c.is_ascii_digit());
+    let after = text[comma + 1..].trim_start_matches(|c: char| c.is_ascii_digit());
+    before.ends_with('{') && after.starts_with('}')
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use self::keys::TOPIC;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::{Layers, broker_synonyms};
 use crate::broker::table;
-use crate::describe::{Described, SettingSource, Synonym, synonym};
+use crate::describe::{SettingDescription, SettingSource, Synonym, synonym};
 use crate::error::ConfigFault;
 use crate::resolved::Resolved;
 use crate::schema::{SettingKey, Value};
@@ -140,9 +140,13 @@ impl TopicConfig {
             }
         }
         let mut config = TopicConfig::of(values);
-        let decides = |name: &&str| *name == "cleanup.policy" || name.starts_with("retention.");
-        let spares = |name: &&str| ["delete.retention.ms", "min.compaction.lag.ms"].contains(name);
-        if broker.keeps_records || unreadable.iter().any(|name| decides(name) || spares(name)) {
+        let controls_retention =
+            |name: &&str| *name == "cleanup.policy" || name.starts_with("retention.");
+        let delays_compaction =
+            |name: &&str| ["delete.retention.ms", "min.compaction.lag.ms"].contains(name);
+        if broker.keeps_records
+            || unreadable.iter().any(|name| controls_retention(name) || delays_compaction(name))
+        {
             config.keep_records();
         }
         (config, faults)
@@ -203,12 +207,14 @@ pub(crate) type TopicValues = BTreeMap<&'static str, Value>;
 
 /// The settings of a topic that has none of its own, on a broker with these layers.
 pub(crate) fn default_values(layers: &Layers) -> TopicValues {
-    let value = |key: &'static SettingKey| {
-        let given = key.synonyms.iter().find_map(|name| Some((*name, layers.given(name)?)));
-        let given = given.and_then(|(name, raw)| key.parse(&in_topic_units(name, raw)).ok());
-        Some((key.name, given.or_else(|| key.default_value())?))
-    };
-    TOPIC.iter().filter_map(value).collect()
+    TOPIC
+        .iter()
+        .filter_map(|key| {
+            let given = key.synonyms.iter().find_map(|name| Some((*name, layers.given(name)?)));
+            let given = given.and_then(|(name, raw)| key.parse(&in_topic_units(name, raw)).ok());
+            Some((key.name, given.or_else(|| key.default_value())?))
+        })
+        .collect()
 }
 
 /// All topic settings, sorted by name.
@@ -277,34 +283,37 @@ pub fn is_never_mirrored(name: &str) -> bool {
 pub fn describe_topic(
     overrides: &BTreeMap<String, String>,
     broker: &DynamicConfig,
-) -> Vec<Described> {
-    let describe = |key: &SettingKey| {
-        let own =
-            overrides.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicTopic));
-        let mut synonyms: Vec<Synonym> = own.into_iter().collect();
-        for name in key.synonyms {
-            synonyms.extend(
-                table::find(name)
-                    .into_iter()
-                    .flat_map(|key| broker_synonyms(key, broker.layers())),
-            );
-        }
-        let fallback = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
-        if key.synonyms.is_empty() || synonyms.is_empty() {
-            synonyms.extend(fallback.clone());
-        }
-        let inherited =
-            synonyms.first().map(|first| first.source) != Some(SettingSource::DynamicTopic);
-        let value_here = synonyms
-            .first()
-            .and_then(|first| first.value.as_deref().map(|raw| in_topic_units(&first.name, raw)));
-        let mut described = Described::new(key, false, synonyms);
-        if inherited {
-            described.value = value_here.or_else(|| fallback.and_then(|fallback| fallback.value));
-        }
-        described
-    };
-    TOPIC.iter().map(describe).collect()
+) -> Vec<SettingDescription> {
+    TOPIC.iter().map(|key| describe_setting(key, overrides, broker)).collect()
+}
+
+fn describe_setting(
+    key: &SettingKey,
+    overrides: &BTreeMap<String, String>,
+    broker: &DynamicConfig,
+) -> SettingDescription {
+    let own =
+        overrides.get(key.name).map(|raw| synonym(key.name, raw, SettingSource::DynamicTopic));
+    let mut synonyms: Vec<Synonym> = own.into_iter().collect();
+    for name in key.synonyms {
+        synonyms.extend(
+            table::find(name).into_iter().flat_map(|key| broker_synonyms(key, broker.layers())),
+        );
+    }
+    let fallback = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
+    if key.synonyms.is_empty() || synonyms.is_empty() {
+        synonyms.extend(fallback.clone());
+    }
+    let inherited =
+        synonyms.first().map(|first| first.source) != Some(SettingSource::DynamicTopic);
+    let value_here = synonyms
+        .first()
+        .and_then(|first| first.value.as_deref().map(|raw| in_topic_units(&first.name, raw)));
+    let mut described = SettingDescription::new(key, synonyms);
+    if inherited {
+        described.value = value_here.or_else(|| fallback.and_then(|fallback| fallback.value));
+    }
+    described
 }
 
 fn find(name: &str) -> Result<&'static SettingKey, ConfigFault> {

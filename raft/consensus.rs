@@ -141,9 +141,14 @@ impl Consensus {
         let OpenStore { handle: store, guard, abort, last_progress } = opened;
         let log =
             LogStorage::open(store.clone(), options.raft_id, dir.clone(), last_progress).await?;
-        if let (Some((last, written)), Some(at)) = (log.lost(), &options.progress) {
+        if let (Some((last, written)), Some(progress)) = (log.lost(), &options.progress) {
             if options.only_voter {
-                return Err(Error::Outdated { dir, last, written, progress: at.path.clone() });
+                return Err(Error::Outdated {
+                    dir,
+                    last,
+                    written,
+                    progress: progress.path.clone(),
+                });
             }
             tracing::warn!(
                 dir = %dir.display(), ?last, written,
@@ -184,12 +189,10 @@ impl Consensus {
         tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, timing, first));
         tokio::spawn(proposer::serve(raft.clone(), queue, timing));
         let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
-        let raft_id = options.raft_id;
-        let node_id = options.node_id;
         let shared = Shared {
             followers: followers::track(&raft),
-            raft_id,
-            node_id,
+            raft_id: options.raft_id,
+            node_id: options.node_id,
             raft,
             server,
             publisher,
@@ -244,7 +247,7 @@ impl Consensus {
     }
 
     /// Serves the request of an [`Observer`]. Only a leader does, so that a node never starts from
-    /// metadata of long ago.
+    /// stale metadata.
     ///
     /// # Errors
     /// See [`FetchError`].

@@ -143,10 +143,10 @@ pub fn encode<T: Serialize>(
         .serialize_into(&mut bytes, value)
         .map_err(|error| Error::Payload { kind, reason: error.to_string() })?;
     let length = bytes.len() - HEADER_BYTES;
-    let too_long = Error::TooLong { kind, actual: length, limit };
-    let (true, Ok(length_field)) = (length <= limit, u32::try_from(length)) else {
-        return Err(too_long);
-    };
+    let length_field = u32::try_from(length)
+        .ok()
+        .filter(|_| length <= limit)
+        .ok_or(Error::TooLong { kind, actual: length, limit })?;
     bytes[0] = MAGIC;
     bytes[KIND..VERSION].copy_from_slice(&kind.code().to_be_bytes());
     bytes[VERSION..LENGTH].copy_from_slice(&version.to_be_bytes());
@@ -203,8 +203,8 @@ fn open(kind: EnvelopeKind, version: u16, bytes: &[u8], limit: usize) -> Result<
     Ok(&bytes[HEADER_BYTES..])
 }
 
-fn be_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+fn be_u32(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_be_bytes([bytes[offset], bytes[offset + 1], bytes[offset + 2], bytes[offset + 3]])
 }
 
 /// Covers everything but the checksum's own four bytes. `bytes` holds at least a header.

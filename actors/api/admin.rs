@@ -147,12 +147,14 @@ pub async fn update_features(
         .await;
     }
     if context.version < NO_FEATURE_RESULTS_FROM {
-        let done = |(feature, _)| UpdatableFeatureResult {
-            feature,
-            error_message: None,
-            ..UpdatableFeatureResult::default()
-        };
-        response.results = updates.into_iter().map(done).collect();
+        response.results = updates
+            .into_iter()
+            .map(|(feature, _)| UpdatableFeatureResult {
+                feature,
+                error_message: None,
+                ..UpdatableFeatureResult::default()
+            })
+            .collect();
     }
     response
 }

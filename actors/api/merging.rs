@@ -28,13 +28,15 @@ pub(crate) fn resources(
     for resource in &mut resources {
         resource.configuration_keys.take_if(|keys| keys.is_empty());
     }
-    let key = |one: &DescribeConfigsResource| (one.resource_type, one.resource_name.clone());
+    let key = |resource: &DescribeConfigsResource| {
+        (resource.resource_type, resource.resource_name.clone())
+    };
     merge(resources, key, |first, duplicate| {
         extend(&mut first.configuration_keys, duplicate.configuration_keys);
     })
-    .map(|mut one| {
-        one.configuration_keys = one.configuration_keys.map(names);
-        one
+    .map(|mut resource| {
+        resource.configuration_keys = resource.configuration_keys.map(names);
+        resource
     })
 }
 

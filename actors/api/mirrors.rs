@@ -77,7 +77,7 @@ pub async fn create(
                      settings are wrong, correct them with kafka-configs --entity-type mirrors \
                      --entity-name {name} --alter."
                 ));
-                own_id_behind(context, config)
+                own_cluster_id_if_source(context, config)
             }
         },
         None => None,
@@ -128,18 +128,21 @@ async fn learn_cluster_id(
     Ok(view.cluster_id)
 }
 
-/// This cluster's id if a bootstrap server is one of its own brokers, which need not respond for
-/// that.
-fn own_id_behind(context: &RequestContext, config: &config::MirrorConfig) -> Option<String> {
+/// This cluster's id, if one of the mirror's bootstrap servers is a broker of this cluster. It is
+/// decided from the metadata image, so that broker need not respond.
+fn own_cluster_id_if_source(
+    context: &RequestContext,
+    config: &config::MirrorConfig,
+) -> Option<String> {
     let image = context.broker.host.image();
     let mut listeners = image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
-    let own = listeners.any(|listener| {
+    let is_own_broker = listeners.any(|listener| {
         config
             .bootstrap_servers
             .iter()
             .any(|server| server.host == listener.host && server.port == listener.port)
     });
-    own.then(|| image.cluster.id().map(str::to_owned)).flatten()
+    is_own_broker.then(|| image.cluster.id().map(str::to_owned)).flatten()
 }
 
 /// Waits until this broker's image shows that a command took effect, so that the client's next
@@ -147,8 +150,8 @@ fn own_id_behind(context: &RequestContext, config: &config::MirrorConfig) -> Opt
 async fn wait_for_desired(context: &RequestContext, topics: &[&str], desired: MirrorDesired) {
     admin::wait_until_seen(&context.broker.host, |image| {
         topics.iter().all(|name| {
-            let held = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
-            held.is_none_or(|held| held.desired == desired)
+            let membership = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+            membership.is_none_or(|membership| membership.desired == desired)
         })
     })
     .await;

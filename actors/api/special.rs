@@ -52,8 +52,12 @@ fn visible_topics(context: &RequestContext) -> Vec<String> {
 /// Expands a Metadata request for all topics. Its list is null, or in version 0 empty.
 pub(super) fn all_metadata(context: &RequestContext, request: &mut MetadataRequest) {
     request.topics.take_if(|topics| context.version == 0 && topics.is_empty());
-    let named = |name| MetadataRequestTopic { name: Some(name), ..Default::default() };
-    request.topics.get_or_insert_with(|| visible_topics(context).into_iter().map(named).collect());
+    request.topics.get_or_insert_with(|| {
+        visible_topics(context)
+            .into_iter()
+            .map(|name| MetadataRequestTopic { name: Some(name), ..Default::default() })
+            .collect()
+    });
 }
 
 /// Expands a DescribeTopicPartitions request with an empty list, which means all topics.

@@ -67,16 +67,22 @@ fn queues_for_threads(context: &RequestContext) -> bool {
     !awaits_login(context) && !is_between_nodes(context)
 }
 
+/// Whether a connection's first frame has shown yet if the caller claims to be a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Identity {
+    Unknown,
+    Known,
+}
+
 /// Charges the connection against the limit on connections. Nothing is charged before the login,
-/// or for a node that uses a listener reserved for nodes. `is_identified` is true once the first
-/// frame has shown whether the caller claims to be a node.
+/// or for a node that uses a listener reserved for nodes.
 ///
 /// # Errors
 /// The account already has its share of the connections.
 pub(super) fn admit_connection(
     context: &RequestContext,
     pacing: &Pacing,
-    is_identified: bool,
+    identity: Identity,
 ) -> Result<Option<Grant>, Error> {
     let host = &context.broker.host;
     let session = &context.session;
@@ -87,7 +93,7 @@ pub(super) fn admit_connection(
         return Ok(None);
     }
     let grant = context.broker.budgets.client_connections.account(session.owner()).try_take(1);
-    let grant = grant.or_else(|| take_node_reserve(context, is_identified));
+    let grant = grant.or_else(|| take_node_reserve(context, identity));
     grant.map(Some).ok_or_else(|| {
         host.log_limits.connections.admit(host.clock.now(), |suppressed| {
             tracing::warn!(
@@ -100,8 +106,9 @@ pub(super) fn admit_connection(
 }
 
 /// Charges a connection to the reserve for nodes, if its caller may be a node.
-fn take_node_reserve(context: &RequestContext, is_identified: bool) -> Option<Grant> {
-    let may_be_node = context.claimed_node.is_some() || !is_identified && context.is_broker();
+fn take_node_reserve(context: &RequestContext, identity: Identity) -> Option<Grant> {
+    let may_be_node =
+        context.claimed_node.is_some() || identity == Identity::Unknown && context.is_broker();
     if !may_be_node || !context.access().is_node() {
         return None;
     }
@@ -311,11 +318,10 @@ mod tests {
         let peer = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
         let account = client.broker.budgets.client_connections.account(client.session.owner());
         let _all = account.clone().try_take(account.room()).unwrap();
-        let admits = |caller, is_identified| {
-            admit_connection(caller, &Pacing::default(), is_identified).is_ok()
-        };
-        assert!(admits(&client, false), "it may still turn out to be a node");
-        assert!(!admits(&client, true));
-        assert!(admits(&peer, true));
+        let admits =
+            |caller, identity| admit_connection(caller, &Pacing::default(), identity).is_ok();
+        assert!(admits(&client, Identity::Unknown), "it may still turn out to be a node");
+        assert!(!admits(&client, Identity::Known));
+        assert!(admits(&peer, Identity::Known));
     }
 }

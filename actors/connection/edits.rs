@@ -54,7 +54,9 @@ pub(super) fn apply(
                 let partitions = Some(described_partitions(response, spec));
                 let partitions = partitions.filter(|found| !found.is_empty() && claim());
                 partitions.map(|found| {
-                    found.into_iter().for_each(|partition| fail_partition(partition, code))
+                    for partition in found {
+                        fail_partition(partition, code);
+                    }
                 })
             }
         };
@@ -75,9 +77,9 @@ pub(super) fn withhold_records(host: &Host, request: &RequestEntry, response: &m
         if rule.added_ms > request.time_ms
             && !matches!(rule.action, FaultAction::Edit(_) | FaultAction::Count)
         {
-            fetched_records(response, &rule.spec, &host.image())
-                .into_iter()
-                .for_each(Bytes::clear);
+            for records in fetched_records(response, &rule.spec, &host.image()) {
+                records.clear();
+            }
         }
     }
 }
@@ -99,16 +101,20 @@ fn fetched_records<'a>(
         found.extend(records.as_mut().filter(|_| admits(rule, name, Some(index))));
     };
     match response {
-        Response::Fetch(response) => response.responses.iter_mut().for_each(|topic| {
-            for data in &mut topic.partitions {
-                add(&topic.topic, topic.topic_id, data.partition_index, &mut data.records);
+        Response::Fetch(response) => {
+            for topic in &mut response.responses {
+                for data in &mut topic.partitions {
+                    add(&topic.topic, topic.topic_id, data.partition_index, &mut data.records);
+                }
             }
-        }),
-        Response::ShareFetch(response) => response.responses.iter_mut().for_each(|topic| {
-            for data in &mut topic.partitions {
-                add("", topic.topic_id, data.partition_index, &mut data.records);
+        }
+        Response::ShareFetch(response) => {
+            for topic in &mut response.responses {
+                for data in &mut topic.partitions {
+                    add("", topic.topic_id, data.partition_index, &mut data.records);
+                }
             }
-        }),
+        }
         _ => {}
     }
     found

@@ -36,6 +36,13 @@ use crate::request::started::{ClientReply, StartedRequest};
 
 const MESSAGE: &str = "A chaos rule injected this error.";
 
+/// Which items of a request to take: those that a rule's filters match, or the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Selection {
+    Matching,
+    Others,
+}
+
 /// The APIs that rules can hit.
 pub fn client_apis() -> impl Iterator<Item = ApiKey> {
     let all = ApiKey::ALL.iter().copied();
@@ -199,8 +206,8 @@ impl Faults {
         Faults { context, whole, split, executed, for_response, released, observation }
     }
 
-    /// The items that are left, and that the filters of a rule `match` or do not match.
-    fn select(&self, rule: &Rule, matching: bool) -> Option<Request> {
+    /// Selects from the remaining items by a rule's filters.
+    fn select(&self, rule: &Rule, selection: Selection) -> Option<Request> {
         let image = self.context.broker.host.image();
         let scope = self.whole.scope();
         let is_hit = |item: Item<'_>| {
@@ -211,6 +218,7 @@ impl Faults {
                 && rule.group.as_deref().is_none_or(|group| item.group == Some(group))
                 && rule.transactional_id.as_deref().is_none_or(|id| transaction == Some(id))
         };
+        let matching = selection == Selection::Matching;
         self.split.rest.as_ref()?.select(self.context.version, &|item| is_hit(item) == matching)
     }
 
@@ -220,7 +228,7 @@ impl Faults {
         }
         let spec = &rule.spec;
         let host = Arc::clone(&self.context.broker.host);
-        let part = self.select(spec, true);
+        let part = self.select(spec, Selection::Matching);
         // A response without items may have no place for an error.
         let needs_part = has_filter(spec) || matches!(rule.action, FaultAction::Error(..));
         if matches!(rule.action, FaultAction::Edit(_))
@@ -273,14 +281,16 @@ impl Faults {
         consequence: Option<Consequence>,
     ) {
         let mut by_item = rule.spec.topic.is_some() || rule.spec.partition.is_some();
-        let mut rest = self.select(&rule.spec, false);
+        let mut rest = self.select(&rule.spec, Selection::Others);
         match (consequence, part.api_key()) {
             // A fetch changes nothing.
             (None, _) | (Some(Consequence::Executed), ApiKey::Fetch) => self.count_hit(&rule),
             (Some(Consequence::Executed), api) => {
                 if matches!(api, ApiKey::ShareFetch | ApiKey::ShareAcknowledge) {
                     // Its session takes one request at a time, so it cannot be divided.
-                    (part, rest, by_item) = (self.whole.clone(), None, false);
+                    part = self.whole.clone();
+                    rest = None;
+                    by_item = false;
                 }
                 self.executed.push((part.clone(), rule));
             }
@@ -318,7 +328,9 @@ impl Faults {
                 count_hit(&context, &rule, &mut observation);
             }
             let mut reply = started.finish().await;
-            observation.iter_mut().for_each(|observation| observation.on_reply(&mut reply));
+            if let Some(observation) = &mut observation {
+                observation.on_reply(&mut reply);
+            }
             drop(released);
             // These rules promise that the request has taken effect, so they wait for one that
             // has.
@@ -365,7 +377,9 @@ fn count_hit(
     observation: &mut Option<Box<ObservedRequest>>,
 ) {
     rule.count_hit(&context.broker.host, context.client_id.as_deref().unwrap_or_default());
-    observation.iter_mut().for_each(|observation| observation.note_rule(rule));
+    if let Some(observation) = observation {
+        observation.note_rule(rule);
+    }
 }
 
 /// Waits for the end of a rule's hold. Returns `None` if the request is dropped, and otherwise a

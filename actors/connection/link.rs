@@ -77,7 +77,9 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
 
 /// Serves a connection that has become a replication stream. It still counts as a connection.
 pub(super) async fn serve_stream(context: RequestContext, stream: BoxedStream) {
-    if let Ok(_admitted) = cost::admit_connection(&context, &Pacing::default(), true) {
+    if let Ok(_admitted) =
+        cost::admit_connection(&context, &Pacing::default(), cost::Identity::Known)
+    {
         replication_stream::serve(context, stream).await;
     }
 }

@@ -129,7 +129,7 @@ impl ObservedRequest {
     pub(super) fn note_rule(&mut self, rule: &ActiveRule) {
         self.entry().rule.clone_from(&rule.spec.name);
         if rule.action != FaultAction::Count {
-            self.idle_if(false);
+            self.frequency = Frequency::Ordinary;
         }
     }
 
@@ -155,7 +155,9 @@ impl ObservedRequest {
                             .ok()
                             .map(|header| header.record_count.into());
                         let place = Place::new(&topic.name, topic.topic_id, data.index);
-                        self.add(place).into_iter().for_each(|entry| entry.count = count);
+                        if let Some(entry) = self.add(place) {
+                            entry.count = count;
+                        }
                     }
                 }
             }
@@ -166,7 +168,9 @@ impl ObservedRequest {
                     for from in &topic.partitions {
                         let place = Place::new(&topic.topic, topic.topic_id, from.partition);
                         let offset = Some(from.fetch_offset);
-                        self.add(place).into_iter().for_each(|entry| entry.offset = offset);
+                        if let Some(entry) = self.add(place) {
+                            entry.offset = offset;
+                        }
                     }
                 }
             }
@@ -185,7 +189,7 @@ impl ObservedRequest {
                 let name = &request.client_software_name;
                 self.entry().software = (!name.is_empty()).then(|| short_name(name));
             }
-            Request::Heartbeat(_) => self.idle_if(true),
+            Request::Heartbeat(_) => self.frequency = Frequency::Frequent,
             Request::JoinGroup(request) => self.note_timeout(request.rebalance_timeout_ms),
             Request::ConsumerGroupHeartbeat(request) => {
                 self.idle_if(request.member_epoch > 0);
@@ -237,10 +241,14 @@ impl ObservedRequest {
             Response::Produce(response) => self.note_writes(response),
             Response::Fetch(response) => self.note_deliveries(response),
             Response::ShareFetch(response) => self.note_acquisitions(response),
-            Response::ConsumerGroupHeartbeat(it) if it.assignment.is_some() => self.idle_if(false),
-            Response::ShareGroupHeartbeat(it) if it.assignment.is_some() => self.idle_if(false),
-            Response::StreamsGroupHeartbeat(it) if it.active_tasks.is_some() => {
-                self.idle_if(false)
+            Response::ConsumerGroupHeartbeat(response) if response.assignment.is_some() => {
+                self.frequency = Frequency::Ordinary;
+            }
+            Response::ShareGroupHeartbeat(response) if response.assignment.is_some() => {
+                self.frequency = Frequency::Ordinary;
+            }
+            Response::StreamsGroupHeartbeat(response) if response.active_tasks.is_some() => {
+                self.frequency = Frequency::Ordinary;
             }
             Response::ApiVersions(_) => {}
             _ => self.note_fields(response, Place::default()),
@@ -253,7 +261,8 @@ impl ObservedRequest {
                 let place = Place::new(&topic.name, topic.topic_id, result.index);
                 self.note_error(Some(place), result.error_code);
                 if let Some(entry) = self.find(place).filter(|_| result.base_offset >= 0) {
-                    (entry.offset, entry.stored) = (Some(result.base_offset), true);
+                    entry.offset = Some(result.base_offset);
+                    entry.stored = true;
                 }
             }
         }
@@ -271,7 +280,7 @@ impl ObservedRequest {
                 if self.find(place).is_none() {
                     self.add(place);
                 }
-                self.idle_if(false);
+                self.frequency = Frequency::Ordinary;
                 self.note_error(Some(place), data.error_code);
                 if let Some((entry, (first, end))) = self.find(place).zip(offsets) {
                     // A consumer skips the records of the first batch that precede its position.
@@ -287,7 +296,7 @@ impl ObservedRequest {
             for data in &topic.partitions {
                 let place = Place::new("", topic.topic_id, data.partition_index);
                 for range in &data.acquired_records {
-                    self.idle_if(false);
+                    self.frequency = Frequency::Ordinary;
                     // The first range goes into the request's own entry, if there is one.
                     let is_unused = self.find(place).is_some_and(|entry| entry.count.is_none());
                     let entry = if is_unused { self.find(place) } else { self.add(place) };
@@ -305,7 +314,10 @@ impl ObservedRequest {
     fn note_fields<'a>(&mut self, part: &'a dyn Inspect, mut place: Place<'a>) {
         let fields = match part.inspect() {
             Value::List(length, entry) => {
-                return (0..length).for_each(|index| self.note_fields(entry(index), place));
+                for index in 0..length {
+                    self.note_fields(entry(index), place);
+                }
+                return;
             }
             Value::Struct(fields) => fields,
             _ => return,
@@ -331,13 +343,20 @@ impl ObservedRequest {
             }
         }
         self.note_error(Some(place), code.unwrap_or_default());
-        if code == Some(0) && self.is_commit() {
-            self.find(place).into_iter().for_each(|entry| entry.stored = true);
+        if code == Some(0)
+            && self.is_commit()
+            && let Some(entry) = self.find(place)
+        {
+            entry.stored = true;
         }
-        if offset.is_some() {
-            self.find(place).into_iter().for_each(|entry| entry.offset = offset);
+        if offset.is_some()
+            && let Some(entry) = self.find(place)
+        {
+            entry.offset = offset;
         }
-        inner.into_iter().for_each(|field| self.note_fields(field, place));
+        for field in inner {
+            self.note_fields(field, place);
+        }
     }
 
     fn note_error(&mut self, place: Option<Place<'_>>, code: i16) {
@@ -349,7 +368,7 @@ impl ObservedRequest {
             entry.error = Some(name.clone());
         }
         self.entry().error.get_or_insert(name);
-        self.idle_if(false);
+        self.frequency = Frequency::Ordinary;
     }
 
     /// Calls `with` with the name of a place's topic, or else with its id.

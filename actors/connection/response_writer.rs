@@ -163,15 +163,17 @@ fn encode(
 ) -> Result<Vec<Bytes>, protocol::Error> {
     match response {
         Response::Fetch(fetch) => fetch_response_chunks(fetch, version, correlation_id),
-        Response::ShareFetch(it) => share_fetch_response_chunks(it, version, correlation_id),
+        Response::ShareFetch(fetch) => share_fetch_response_chunks(fetch, version, correlation_id),
         // Clients read this error in version 0, whichever they have sent (KIP-511).
-        Response::ApiVersions(it) if it.error_code == ErrorCode::UnsupportedVersion.code() => {
+        Response::ApiVersions(versions)
+            if versions.error_code == ErrorCode::UnsupportedVersion.code() =>
+        {
             response_frame(response, 0, correlation_id).map(|frame| vec![frame])
         }
-        Response::SaslAuthenticate(it) if version == BARE_VERSION => {
+        Response::SaslAuthenticate(sasl) if version == BARE_VERSION => {
             let mut frame = BytesMut::new();
             put_frame(&mut frame, |out| {
-                out.extend_from_slice(&it.auth_bytes);
+                out.extend_from_slice(&sasl.auth_bytes);
                 Ok(())
             })?;
             Ok(vec![frame.freeze()])

@@ -1,6 +1,6 @@
-//! Creates the first quorum of a cluster. Of the founders, the one with the lowest id initialises
-//! it once all are up, empty, and agree on their settings. So a controller that lost its disk
-//! never creates a second cluster while another founder has its own.
+//! Creates the first quorum of a cluster. Of the founders (the initial voters), the one with the
+//! lowest id initialises it once all are up, empty, and agree on their settings. So a controller
+//! that lost its disk never creates a second cluster while another founder still has its metadata.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use super::voters::{hello, raft_id, scan_bootstrap_servers};
 use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 
-/// How long an obstacle to the first start must last to be logged, and logged again. The voter
-/// that creates the cluster briefly looks like one.
+/// Delay before an obstacle to the first start is logged, and between repetitions. The voter that
+/// creates the cluster briefly looks like an obstacle.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until this node has found a cluster or created one. Does nothing unless it is a founder.
@@ -40,7 +40,7 @@ pub async fn run(host: &Host, consensus: &Consensus) {
             next_warning = Instant::now() + WARNING_INTERVAL;
         }
         if is_first && obstacle.is_none() && up.len() == states.len() {
-            if finds_cluster(host).await {
+            if cluster_exists(host).await {
                 return;
             }
             initialise(host, consensus, &up).await;
@@ -61,12 +61,13 @@ pub fn ids(voters: &[Voter]) -> Vec<i32> {
     ids
 }
 
-/// Whether a bootstrap server belongs to a cluster. Then a script has formatted this node's new
-/// disk as it did the first one.
+/// Whether a bootstrap server belongs to a cluster. If so, this node has lost its disk, and a
+/// script has formatted the new one like the first.
 ///
-/// A sole founder gives silent servers time: they may be starting together with it. It cannot
-/// insist, because the others of a new cluster are usually started after it.
-async fn finds_cluster(host: &Host) -> bool {
+/// A sole founder waits a while for servers that do not respond: they may be starting together
+/// with it. It cannot wait for ever, because the other nodes of a new cluster are usually started
+/// after it.
+async fn cluster_exists(host: &Host) -> bool {
     if host.config.discovery.sole_voter.is_some() {
         return false;
     }

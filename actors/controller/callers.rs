@@ -1,5 +1,6 @@
 //! Checks that the majority of the voters can call the active controller. Raft would never notice
-//! that they cannot, because all its calls start at the leader, while those of brokers go to it.
+//! that they cannot, because all its calls start at the leader, while the brokers' calls go to the
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,8 +18,8 @@ use crate::host::reachability;
 /// The longest pause between two checks.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// When the last heartbeat of each voter's broker arrived. It uses the same link as a call back,
-/// so it makes a probe unnecessary.
+/// When the last heartbeat of each voter's broker arrived. A heartbeat uses the link that a probe
+/// would test, so it makes the probe unnecessary.
 #[derive(Debug, Clone, Default)]
 pub struct Callers {
     heartbeats: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
@@ -40,9 +41,9 @@ impl Callers {
     }
 }
 
-/// Hands over the leadership once the majority of the voters cannot call this node. After each
-/// check that gives no reason for that, it passes the time that the check vouches for to
-/// `on_reachable`, and ends if that returns false.
+/// Hands over the leadership once the majority of the voters cannot call this node. After every
+/// other check, calls `on_reachable` with the time at which the node is known to have been
+/// reachable, and ends if that returns false.
 pub async fn lead_while_reachable(
     host: Arc<Host>,
     consensus: Consensus,
@@ -58,7 +59,7 @@ pub async fn lead_while_reachable(
         let mut others = host.voters();
         let needed = others.len() / 2;
         others.retain(|voter| *voter != node);
-        let called_at = callers.called_since(&others, needed).filter(|at| *at > checked_at);
+        let called_at = callers.called_since(&others, needed).filter(|time| *time > checked_at);
         // Without a successor it carries on: the brokers that reach it still need a controller.
         if called_at.is_none()
             && let Some(failures) =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft::consensus::Consensus;
 use tokio::time::Instant;
 
-/// How long the node waits without hearing from a leader.
+/// How long the node waits without contact with a leader.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often to check whether the store has caught up.
@@ -18,18 +18,18 @@ const POLL: Duration = Duration::from_millis(200);
 /// Returns once nothing is missing. `has_leader` says whether the node is in contact with one.
 ///
 /// # Errors
-/// No leader has called for 30 s. The message says what to do.
-pub async fn run(
+/// There was no contact with a leader for 30 s. The message says what to do.
+pub async fn wait_until_caught_up(
     consensus: &Consensus,
-    store: &str,
+    store_dir: &str,
     progress: &Path,
     has_leader: impl Fn() -> bool,
 ) -> Result<(), String> {
-    let mut last_call = Instant::now();
+    let mut last_leader_contact = Instant::now();
     while consensus.is_outdated() {
-        if last_call.elapsed() >= TIMEOUT {
+        if last_leader_contact.elapsed() >= TIMEOUT {
             return Err(format!(
-                "the metadata store in {store} is outdated: its directory was damaged or \
+                "the metadata store in {store_dir} is outdated: its directory was damaged or \
                  replaced by an older copy, and for {} s no other voter has supplied what is \
                  missing. Start the other voters. If they are outdated too, restore the newest \
                  copies of their metadata directories; or, to continue without the missing \
@@ -40,7 +40,7 @@ pub async fn run(
         }
         tokio::time::sleep(POLL).await;
         if has_leader() {
-            last_call = Instant::now();
+            last_leader_contact = Instant::now();
         }
     }
     Ok(())
@@ -52,14 +52,14 @@ pub async fn run(
 /// Always. The message tells the operator what to do.
 pub async fn watch_for_divergence(
     consensus: &Consensus,
-    store: &str,
+    store_dir: &str,
     progress: &Path,
 ) -> Result<Infallible, String> {
     consensus.diverged().await;
     Err(format!(
         "this node and the active controller have committed different metadata: a voter was \
          restored from an older copy, and helped to elect a controller that lacks changes. To \
-         give those changes up, move {store} and {} away and start the node again; its \
+         give those changes up, move {store_dir} and {} away and start the node again; its \
          partitions are kept. If most voters have exited with this message, do that on the other \
          voters instead",
         progress.display()
@@ -117,7 +117,9 @@ mod tests {
         consensus.propose(Vec::new()).await.unwrap();
         consensus.shutdown().await;
         let consensus = start(&older, &progress).await;
-        let why = run(&consensus, "/metadata", Path::new(PROGRESS), || false).await.unwrap_err();
+        let why = wait_until_caught_up(&consensus, "/metadata", Path::new(PROGRESS), || false)
+            .await
+            .unwrap_err();
         assert!(why.contains("remove /metadata-progress on this node"), "{why}");
     }
 }

@@ -28,7 +28,7 @@ use super::standby;
 use crate::error::{ActorRefusal, Error};
 use crate::host::controller_client::{codec_error, mirror_sizes};
 
-/// What a decision needs besides image and request.
+/// What a decision needs besides the image and the request.
 #[derive(Debug, Clone)]
 pub struct Inputs {
     /// The deciding node's settings.
@@ -86,7 +86,7 @@ impl IncomingRequest {
         self.forward.as_ref()
     }
 
-    /// Whose account pays for it.
+    /// The owner of the budget that the request is charged to.
     pub(super) fn owner(&self) -> BudgetOwner {
         let principal = self.envelope().and_then(|envelope| envelope.principal.as_deref());
         principal.map_or(BudgetOwner::Process, |name| BudgetOwner::Principal(name.into()))
@@ -118,7 +118,7 @@ pub fn decide(
     };
     let request_id = forward.request_id;
     if let Some(stored) = image.responses.get(request_id) {
-        // It was carried out before, and only the response was lost.
+        // The request was carried out before, and only the response was lost.
         let response = ForwardResponse { error_code: 0, body: Bytes::copy_from_slice(stored) };
         return Ok(Decision::unchanged(response.into()));
     }
@@ -304,8 +304,8 @@ fn register(
 /// Whether a record leaves a partition with an empty ISR and an empty ELR.
 fn leaves_no_eligible(image: &MetadataImage, record: &MetadataRecord) -> bool {
     let MetadataRecord::PartitionChange(change) = record else { return false };
-    let at = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
-    let isr = change.isr.as_ref().or(image.topics.partition(at).map(|known| &known.isr));
+    let id = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
+    let isr = change.isr.as_ref().or(image.topics.partition(id).map(|known| &known.isr));
     isr.is_some_and(Vec::is_empty)
         && change.eligibility.as_ref().is_some_and(|eligibility| eligibility.elr.is_empty())
 }
@@ -337,12 +337,12 @@ fn start_args<'a>(
 fn defaults(inputs: &Inputs) -> TopicDefaults {
     TopicDefaults {
         partitions: inputs.config.num_partitions,
-        replication_factor: factor(inputs.config.default_replication_factor),
+        replication_factor: to_factor(inputs.config.default_replication_factor),
     }
 }
 
 fn configured_factor(config: &BrokerConfig, forward: &ForwardRequest) -> Option<i16> {
-    explicit_size(config, forward, "default.replication.factor").map(factor)
+    explicit_size(config, forward, "default.replication.factor").map(to_factor)
 }
 
 /// One of the [`mirror_sizes`]: the forwarding broker's, else this node's.
@@ -351,7 +351,7 @@ fn explicit_size(config: &BrokerConfig, forward: &ForwardRequest, name: &str) ->
     forward.sizes.iter().chain(&own).find(|size| size.name == name).map(|size| size.value.max(1))
 }
 
-fn factor(configured: i32) -> i16 {
+fn to_factor(configured: i32) -> i16 {
     i16::try_from(configured).unwrap_or(i16::MAX)
 }
 
@@ -369,7 +369,7 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
         InternalTopic {
             name: raft::CONSUMER_OFFSETS,
             partitions: groups.offsets_topic_num_partitions,
-            replication_factor: factor(groups.offsets_topic_replication_factor),
+            replication_factor: to_factor(groups.offsets_topic_replication_factor),
             brokers_min,
             segment_bytes: Some(groups.offsets_topic_segment_bytes),
             min_isr: None,
@@ -377,7 +377,7 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
         InternalTopic {
             name: raft::TRANSACTION_STATE,
             partitions: transactions.topic_num_partitions,
-            replication_factor: factor(transactions.topic_replication_factor),
+            replication_factor: to_factor(transactions.topic_replication_factor),
             brokers_min,
             segment_bytes: Some(transactions.topic_segment_bytes),
             min_isr: Some(min_isr.unwrap_or(transactions.topic_min_isr)),
@@ -385,7 +385,7 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
         InternalTopic {
             name: raft::SHARE_GROUP_STATE,
             partitions: groups.share.topic_num_partitions,
-            replication_factor: factor(groups.share.topic_replication_factor),
+            replication_factor: to_factor(groups.share.topic_replication_factor),
             brokers_min,
             segment_bytes: Some(groups.share.topic_segment_bytes),
             min_isr: Some(share_min_isr.unwrap_or(groups.share.topic_min_isr)),
@@ -396,7 +396,8 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
 
 /// How many brokers the cluster will have at least, judging by the settings.
 fn brokers_expected(config: &BrokerConfig, forward: &ForwardRequest) -> i16 {
-    let offsets = explicit_size(config, forward, "offsets.topic.replication.factor").map(factor);
+    let offsets =
+        explicit_size(config, forward, "offsets.topic.replication.factor").map(to_factor);
     let controllers = config.voters.len().max(config.discovery.bootstrap_servers.len());
     let voters = i16::try_from(controllers).unwrap_or(i16::MAX);
     offsets.unwrap_or(voters).max(configured_factor(config, forward).unwrap_or(1))
@@ -408,7 +409,7 @@ fn mirror_state_topic(config: &BrokerConfig, forward: &ForwardRequest) -> Intern
     InternalTopic {
         name: raft::MIRROR_STATE,
         partitions: size("mirror.topic.num.partitions", config.mirror.topic_num_partitions),
-        replication_factor: factor(replicas),
+        replication_factor: to_factor(replicas),
         brokers_min: brokers_expected(config, forward),
         segment_bytes: None,
         min_isr: None,

@@ -41,8 +41,11 @@ pub async fn watch(host: &Host) -> Result<Infallible, String> {
 /// # Errors
 /// One does not, or it is unknown whether it does. The message says what to do.
 pub async fn check_voters_support(host: &Host, level: i16) -> Result<(), String> {
-    let query = |voter| async move { (voter, api_versions(host, voter).await) };
-    for (voter, response) in join_all(host.voters().into_iter().map(query)).await {
+    let queries = host
+        .voters()
+        .into_iter()
+        .map(|voter| async move { (voter, api_versions(host, voter).await) });
+    for (voter, response) in join_all(queries).await {
         let Some(response) = response else {
             return Err(format!(
                 "Controller {voter} does not respond: start it, or remove it from the voters."

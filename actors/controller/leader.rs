@@ -1,5 +1,6 @@
-//! The active controller. Decides on a working image (applied plus in flight), through one queue,
-//! and responds after the commit. The brokers' sessions are its soft state.
+//! The active controller. It decides on one request at a time, against a working image that has
+//! the applied records and those still in flight. It responds after the commit. The brokers'
+//! sessions are its soft state.
 //!
 //! It begins with an empty batch in its own term: once that is applied, the outcome of all earlier
 //! proposals is known and the applied image is complete.
@@ -34,14 +35,14 @@ use crate::supervision::children::NotReady;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
-/// Maximum requests waiting for a commit. Those that each broker sends one at a time are admitted
+/// Maximum requests waiting for a commit. Heartbeats, registrations and ISR changes are admitted
 /// beyond it.
 const IN_FLIGHT_MAX: usize = 10_000;
 
 /// Maximum number of threads that work on the patterns of requests at a time.
 const PATTERN_THREADS_MAX: usize = 2;
 
-/// From this size on, a client's request would keep Raft from its thread for too long.
+/// From this size on, a client's request would block the thread that Raft runs on for too long.
 const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
 /// How often the leader ticks during one session of a broker.
@@ -59,23 +60,23 @@ pub enum ControllerLeaderMsg {
         /// Receives the response after the commit.
         reply: Reply,
     },
-    /// The patterns of a request no longer delay its decision.
+    /// The regular expressions of a request have been evaluated on another thread.
     Prepared {
-        /// The request and their results.
+        /// The request, with the results of its pattern matches.
         work: Box<PatternWork>,
         /// Receives the response after the commit.
         reply: Reply,
     },
     /// The outcome of a proposal is known.
     Committed {
-        /// Its number.
+        /// The proposal's sequence number.
         sequence: u64,
         /// Its index in the log, or why it has none.
         result: Result<LogIndex, ProposeError>,
     },
     /// Time to check the brokers' sessions.
     Tick,
-    /// A check has found no reason to hand over as of this time.
+    /// At this time, a check found no reason to hand over the leadership.
     Reachable(Instant),
 }
 
@@ -110,8 +111,10 @@ impl ControllerLeaderHandle {
     /// [`ActorRefusal::NotController`] if the leadership is lost, or no response within `timeout`.
     pub async fn submit(&self, request: Request, timeout: Duration) -> Result<Response, Error> {
         let request = Box::new(request);
-        let message = |reply| ControllerLeaderMsg::Request { request, reply };
-        match mailbox::call(&self.actor, Some(timeout), message).await {
+        let call = mailbox::call(&self.actor, Some(timeout), |reply| {
+            ControllerLeaderMsg::Request { request, reply }
+        });
+        match call.await {
             Ok(result) => result,
             Err(NoReply::Gone) => Err(ActorRefusal::NotController.into()),
             Err(NoReply::Late) => Err(Error::ControllerSilent),
@@ -208,9 +211,14 @@ impl Worker for ControllerLeaderState {
         let ticks = send_ticks(Arc::clone(&host), myself.clone());
         let callers = Callers::default();
         let leader = myself.clone();
-        let report = move |at: Instant| leader.cast(ControllerLeaderMsg::Reachable(at)).is_ok();
-        let probes =
-            lead_while_reachable(Arc::clone(&host), consensus.clone(), callers.clone(), report);
+        let on_reachable =
+            move |time: Instant| leader.cast(ControllerLeaderMsg::Reachable(time)).is_ok();
+        let probes = lead_while_reachable(
+            Arc::clone(&host),
+            consensus.clone(),
+            callers.clone(),
+            on_reachable,
+        );
         let defaults = config::DynamicConfig::at_start(&host.config).topic_defaults;
         Ok(ControllerLeaderState {
             _probes: AbortOnDrop::new(tokio::spawn(probes)),
@@ -247,7 +255,7 @@ impl Worker for ControllerLeaderState {
             ControllerLeaderMsg::Committed { sequence, result } => {
                 self.on_committed(sequence, result)
             }
-            // Its sender has given up, and may have made later changes since.
+            // The request's sender has given up, and may have made later changes since.
             ControllerLeaderMsg::Prepared { reply, .. } if reply.is_closed() => Ok(()),
             ControllerLeaderMsg::Prepared { work, reply } => self.process(work, reply),
             ControllerLeaderMsg::Tick => self.on_tick(),
@@ -261,7 +269,7 @@ impl Worker for ControllerLeaderState {
 
 impl ControllerLeaderState {
     fn on_request(&mut self, request: Request, reply: Reply) -> ActorResult {
-        if !may_wait(&request, self.waiting.len()) {
+        if !may_enqueue(&request, self.waiting.len()) {
             respond(reply, Err(ActorRefusal::TooManyRequests.into()));
             return Ok(());
         }
@@ -277,8 +285,8 @@ impl ControllerLeaderState {
         if let Request::BrokerRegistration(registration) = incoming.request()
             && self.is_back_from_power_cut(registration)
         {
-            // It will leave every ISR. A broker that the same outage killed must be fenced first,
-            // or that one alone would be eligible.
+            // This broker will leave every ISR. Brokers that the same outage killed must be fenced
+            // first, or else only they would stay eligible to lead.
             self.sessions.on_return(NodeId(registration.broker_id), Instant::now());
             let mut unfenced = self.working.image().cluster.unfenced();
             if unfenced.any(|broker| self.sessions.is_silent(broker.id)) {
@@ -291,8 +299,8 @@ impl ControllerLeaderState {
         self.process(PatternWork::new(incoming), reply)
     }
 
-    /// Whether a broker returns with its directory but vouches for none of its logs. A broker
-    /// without logs looks the same, and waits for one session at most.
+    /// Whether a broker returns with its directory but reports none of its logs as complete. A
+    /// broker without logs looks the same, and waits for one session at most.
     fn is_back_from_power_cut(&self, registration: &BrokerRegistrationRequest) -> bool {
         self.has_same_directory(registration) && registration.complete_replicas.is_empty()
     }
@@ -329,7 +337,7 @@ impl ControllerLeaderState {
         }
     }
 
-    /// Has other threads work on a request's patterns, for as long as its sender waits.
+    /// Evaluates a request's patterns on other threads, for as long as its sender waits.
     fn prepare(&self, mut work: Box<PatternWork>, inputs: Inputs, reply: Reply) {
         let threads = Arc::clone(&self.pattern_threads);
         let myself = self.myself.clone();
@@ -370,7 +378,8 @@ impl ControllerLeaderState {
             let id = NodeId(registration.broker_id);
             // After a restart of the whole cluster, brokers may all return on other hosts.
             inputs.session_alive = self.sessions.is_alive(id, Instant::now())
-                && (!self.has_same_directory(registration) || self.sessions.is_live(id));
+                && (!self.has_same_directory(registration)
+                    || self.sessions.has_sent_heartbeat(id));
             inputs.broker_epoch = self.next_broker_epoch();
         }
         inputs
@@ -482,7 +491,7 @@ impl ControllerLeaderState {
         {
             mailbox::send_after(&self.myself, left, ControllerLeaderMsg::Tick);
         }
-        for (id, epoch) in self.sessions.expired(now) {
+        for (id, epoch) in self.sessions.take_expired(now) {
             let image = self.working.image();
             if image.cluster.broker(id).is_some_and(|broker| !broker.fenced) {
                 tracing::info!(broker = %id, after = ?session, "unfenced → fenced: no heartbeat");
@@ -520,12 +529,13 @@ impl ControllerLeaderState {
     /// elections that did not fit into the log entry that allowed them.
     fn balance(&mut self) -> ActorResult {
         let image = self.working.image();
-        let leaderless = |limit| image.decide_leaderless_partitions(limit).records;
-        let mut records = self.unclean_elections.due(leaderless);
+        let mut records =
+            self.unclean_elections.due(|limit| image.decide_leaderless_partitions(limit).records);
         let unclean = records.len();
         if unclean == 0 && self.host.config.auto_leader_rebalance_enable {
-            let misplaced = |limit| image.decide_preferred_leaders(limit).records;
-            records = self.preferred_elections.due(misplaced);
+            records = self
+                .preferred_elections
+                .due(|limit| image.decide_preferred_leaders(limit).records);
         }
         if records.is_empty() {
             return Ok(());
@@ -539,7 +549,7 @@ impl ControllerLeaderState {
 /// Whether a request may join `waiting` others in the queue. Heartbeats, registrations and ISR
 /// changes always may: each broker sends them one at a time, and refusing them would fence brokers
 /// because clients send too much.
-fn may_wait(request: &Request, waiting: usize) -> bool {
+fn may_enqueue(request: &Request, waiting: usize) -> bool {
     waiting < IN_FLIGHT_MAX
         || matches!(
             request,
@@ -565,8 +575,8 @@ mod tests {
     fn heartbeats_are_handled_however_many_requests_wait() {
         let heartbeat = Request::from(BrokerHeartbeatRequest::default());
         let clients = Request::from(ForwardRequest::default());
-        assert!(may_wait(&clients, IN_FLIGHT_MAX - 1));
-        assert!(!may_wait(&clients, IN_FLIGHT_MAX));
-        assert!(may_wait(&heartbeat, IN_FLIGHT_MAX));
+        assert!(may_enqueue(&clients, IN_FLIGHT_MAX - 1));
+        assert!(!may_enqueue(&clients, IN_FLIGHT_MAX));
+        assert!(may_enqueue(&heartbeat, IN_FLIGHT_MAX));
     }
 }

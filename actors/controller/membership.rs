@@ -2,9 +2,9 @@
 //! Raft. A controller that no leader calls looks for the leader; if it turns out not to be a
 //! voter, it follows the metadata as an observer until it is one.
 //!
-//! It applies to be one if `controller.quorum.voters` lists it and a lost directory holds its
-//! place or the quorum was rebuilt, or with `controller.quorum.auto.join.enable`. The leader
-//! decides.
+//! It applies to become a voter in three cases: `controller.quorum.voters` lists it and its seat
+//! belongs to a lost directory; that setting lists it and the quorum was rebuilt; or
+//! `controller.quorum.auto.join.enable` is set. The leader decides.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -31,17 +31,17 @@ use crate::host::{Host, QuorumRole};
 /// Timeout for the response to a request to join, which includes catching up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long requests to join must fail to be logged, and logged again.
+/// Delay before failed requests to join are logged as a warning, and between repetitions.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// One controller's view of its membership.
 #[derive(Debug)]
 pub struct Membership {
     pub host: Arc<Host>,
-    /// Its member, whether or not that belongs to the group.
+    /// This node's Raft instance, whether or not it is a member of the quorum.
     pub consensus: Consensus,
     pub directory: NodeDirectory,
-    /// The changes that it makes while it leads.
+    /// Changes the voters while this node leads.
     pub changes: VoterChanges,
     /// Notified when the leadership or the members change.
     pub changed: Arc<Notify>,
@@ -57,18 +57,20 @@ impl Membership {
         let interval = self.host.config.timing.raft_election_max;
         // A controller that an operator has removed does not return until it is restarted.
         let mut has_voted = false;
-        let mut checked = Vec::new();
-        // Most starts end in an election by then, and need no search.
+        let mut checked_voters = Vec::new();
+        // Usually a leader is elected by then, so that the node need not search for one.
         sleep(host.config.timing.raft_election_min / 3).await;
         loop {
             if self.is_voting() {
                 has_voted = true;
                 let is_done = self.on_voting().await;
-                if std::mem::replace(&mut checked, host.voters()) != checked {
+                let voters = host.voters();
+                if voters != checked_voters {
+                    checked_voters = voters;
                     warn_of_outdated_settings(host);
                 }
                 // Nothing reports that a follower's leader has fallen silent, so the follower
-                // checks that shortly after the leader's last call has ceased to count.
+                // checks that shortly after its contact with the leader times out.
                 let left = self.consensus.leader_contact_left().filter(|_| is_done);
                 let pause = left.map_or(interval / 2, |left| left + interval / 4);
                 if is_done && self.consensus.leadership().borrow().ready {
@@ -89,7 +91,7 @@ impl Membership {
                     self.update_address(NodeId(leader.node_id), &member_of(listed)).await;
                     self.wait_for_change(interval).await;
                 }
-                None => self.observe(&leader, !has_voted && adds_itself(host, &leader)).await?,
+                None => self.observe(&leader, !has_voted && may_add_itself(host, &leader)).await?,
             }
         }
     }
@@ -126,7 +128,8 @@ impl Membership {
         timeout(at_most, self.changed.notified()).await.unwrap_or_default();
     }
 
-    /// Does what a voter has to after a change. False if it has to try again.
+    /// Updates a voter after a change of the leader or the members. Returns false if it must be
+    /// retried.
     async fn on_voting(&self) -> bool {
         let host = &*self.host;
         let own = &self.consensus;
@@ -145,11 +148,12 @@ impl Membership {
         self.changes.settle(own).await && self.update_address(host.node_id(), &listed).await
     }
 
-    /// Has the leader correct this voter's entry if that is outdated. False if it still is.
+    /// Has the leader correct this voter's entry if that is outdated. Returns false if the entry
+    /// is still outdated.
     async fn update_address(&self, leader: NodeId, listed: &QuorumMember) -> bool {
         let own = own_member(&self.host, Some(&listed.address)).await;
-        own == *listed
-            || self.request_to_join(leader, own, false).await.is_ok_and(|is_voter| is_voter)
+        let may_add = false;
+        own == *listed || self.request_to_join(leader, own, may_add).await == Ok(true)
     }
 
     /// Follows the metadata as an observer until this node votes.
@@ -200,7 +204,7 @@ impl Membership {
         }
     }
 
-    /// False if no voter has this node's id, and none may be added.
+    /// Returns false if no voter has this node's id, and none may be added.
     async fn request_to_join(
         &self,
         leader: NodeId,
@@ -225,7 +229,7 @@ impl Membership {
 
 /// Whether this controller applies to be a voter even if none has its node id. A rebuild leaves no
 /// places for the static voters to take over.
-fn adds_itself(host: &Host, leader: &QuorumHelloResponse) -> bool {
+fn may_add_itself(host: &Host, leader: &QuorumHelloResponse) -> bool {
     host.config.discovery.auto_join
         || host.is_static_voter(host.node_id()) && generation::of(leader.instance_id) > 0
 }
@@ -257,7 +261,7 @@ fn warn_of_outdated_settings(host: &Host) {
 /// Passes the members in this node's Raft log on to the rest of the node.
 pub fn publish_voters(host: &Host, consensus: &Consensus) {
     let metrics = consensus.metrics();
-    // One that is joining or leaving has to be reached, too.
+    // Members that are joining or leaving need an address, too.
     for member in metrics.members.values() {
         if host.peers.controller_address(member.node_id).is_none() {
             host.set_controller_address(member.node_id, member.address.clone());
@@ -269,14 +273,15 @@ pub fn publish_voters(host: &Host, consensus: &Consensus) {
     host.set_voters(voters.collect());
 }
 
-/// What the quorum should record about this node. If its listener does not say under which name it
-/// is reached, that of the `listed` address is kept.
+/// What the quorum should record about this node. If its listener has a wildcard host, the host of
+/// the `listed` address is kept.
 pub async fn own_member(host: &Host, listed: Option<&HostPort>) -> QuorumMember {
     let config = &host.config;
     let node_id = host.node_id();
     let fixed = config.voters.iter().find(|voter| voter.node_id == node_id.0);
-    let listener = config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
-    let own = fixed.map(|voter| &voter.address).or(listener.map(|at| &at.advertised));
+    let listener =
+        config.listeners.iter().find(|listener| listener.kind == ListenerKind::Controller);
+    let own = fixed.map(|voter| &voter.address).or(listener.map(|listener| &listener.advertised));
     let mut address = own.expect("a controller has a controller listener").clone();
     if address.is_wildcard() && fixed.is_none() {
         address.host = match listed.filter(|listed| !listed.is_wildcard()) {

@@ -18,7 +18,7 @@ pub enum MetadataFetcherMsg {
     Failed(String),
 }
 
-/// What it is started with.
+/// The fetcher's start arguments.
 #[derive(Debug, Clone)]
 pub struct MetadataFetcherArgs {
     pub host: Arc<Host>,

@@ -38,8 +38,9 @@ pub async fn follow(host: &Host, directory: &NodeDirectory) -> Result<Infallible
     }
 }
 
-/// With `controller.quorum.voters`, the settings have been checked for this. A broker that has
-/// joined the cluster already cannot change its id.
+/// Fails if a controller has this broker's id. With `controller.quorum.voters`, the validation of
+/// the settings has already checked that. A broker that has joined the cluster already cannot
+/// change its id.
 fn check_node_id(host: &Host, leader: &QuorumHelloResponse) -> Result<(), String> {
     let config = &host.config;
     let node = host.node_id();

@@ -1,5 +1,5 @@
 //! Ends a node that has created a second cluster. That happens if its new disk is formatted with
-//! `--standalone` like its first, and the other controllers are away when it starts. Clients would
+//! `--standalone` like its first, and the other controllers are down when it starts. Clients would
 //! then write to either cluster, depending on which node they contact.
 
 use std::time::Duration;
@@ -32,7 +32,8 @@ pub fn is_possible(host: &Host) -> bool {
 /// Runs until all bootstrap servers have been seen in this node's cluster.
 ///
 /// # Errors
-/// One belongs to an older cluster: the node has to end for the reason given, and starts no more.
+/// One belongs to an older cluster: the node has to end for the reason given, and will not start
+/// again.
 pub async fn watch(host: &Host, directory: &NodeDirectory) -> Result<(), String> {
     let mut unconfirmed: Vec<_> = host.config.discovery.bootstrap_servers.iter().collect();
     while is_possible(host) && !unconfirmed.is_empty() {

@@ -43,8 +43,8 @@ impl PatternWork {
         inputs: &Inputs,
     ) -> Option<Result<Decision<Response>, Error>> {
         self.is_prepared = false;
-        // A simulation has no cost limit, because its course must not depend on which patterns the
-        // process has compiled before.
+        // A simulation has no cost limit, because its behaviour must not depend on which patterns
+        // the process has compiled before.
         let is_simulated = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         let mut total_cost = 0_usize;
         let admit = move |cost| {
@@ -62,13 +62,13 @@ impl PatternWork {
         inputs: Inputs,
     ) -> Option<Box<PatternWork>> {
         let owner = self.incoming.owner();
-        let slice = move || {
+        let work_for_one_slice = move || {
             let mut started = None;
             let admit = move |_| started.get_or_insert_with(Instant::now).elapsed() < TIME_SLICE;
             let decided = self.memo.run(admit, || decide::decide(&image, &self.incoming, &inputs));
             self.is_prepared = decided.is_some();
             self
         };
-        threads.run(owner, slice).await
+        threads.run(owner, work_for_one_slice).await
     }
 }

@@ -23,8 +23,8 @@ impl PeriodicElections {
         self.is_settled = false;
     }
 
-    /// The elections that `decide` finds within its limit, if a check is due. The check stays due
-    /// if they reach the limit.
+    /// If a check is due, calls `decide` with the maximum number of elections, and returns them.
+    /// The check stays due if they reach the limit.
     pub(super) fn due(
         &mut self,
         decide: impl FnOnce(usize) -> Vec<MetadataRecord>,

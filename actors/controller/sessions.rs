@@ -13,7 +13,7 @@ struct Session {
     epoch: BrokerEpoch,
     last_heartbeat: Instant,
     /// Whether the broker has sent this controller a heartbeat, and so may lead partitions.
-    live: bool,
+    has_sent_heartbeat: bool,
     /// Whether a new process of the broker tries to register, so that the earlier one is gone.
     returning: bool,
     /// Whether its expiry has been reported.
@@ -22,7 +22,13 @@ struct Session {
 
 impl Session {
     fn new(epoch: BrokerEpoch, now: Instant) -> Session {
-        Session { epoch, last_heartbeat: now, live: false, returning: false, expired: false }
+        Session {
+            epoch,
+            last_heartbeat: now,
+            has_sent_heartbeat: false,
+            returning: false,
+            expired: false,
+        }
     }
 }
 
@@ -56,31 +62,38 @@ impl Sessions {
     pub fn on_heartbeat(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Instant) {
         let session = self.brokers.get_mut(&broker).filter(|session| session.epoch == epoch);
         if let Some(session) = session {
-            (session.last_heartbeat, session.live, session.expired) = (now, true, false);
+            session.last_heartbeat = now;
+            session.has_sent_heartbeat = true;
+            session.expired = false;
         }
     }
 
     /// Keeps the session of a broker that waits to register again: it must not be fenced before
-    /// those that stay away.
+    /// the brokers that have not restarted.
     pub fn on_return(&mut self, broker: NodeId, now: Instant) {
-        if let Some(session) = self.brokers.get_mut(&broker).filter(|session| !session.live) {
-            (session.last_heartbeat, session.returning) = (now, true);
+        if let Some(session) =
+            self.brokers.get_mut(&broker).filter(|session| !session.has_sent_heartbeat)
+        {
+            session.last_heartbeat = now;
+            session.returning = true;
         }
     }
 
-    /// Records that brokers could call this controller at that time.
-    pub fn on_reachable(&mut self, at: Instant) {
-        self.reachable_at = at;
+    /// Records that brokers could call this controller at `reachable_at`.
+    pub fn on_reachable(&mut self, reachable_at: Instant) {
+        self.reachable_at = reachable_at;
     }
 
-    /// Whether this controller has had no sign of life from a broker.
+    /// Whether a broker has neither sent this controller a heartbeat nor tried to register again.
     pub fn is_silent(&self, broker: NodeId) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| !session.live && !session.returning)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|session| !session.has_sent_heartbeat && !session.returning)
     }
 
     /// Whether a broker has sent this controller a heartbeat since it registered.
-    pub fn is_live(&self, broker: NodeId) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| session.live)
+    pub fn has_sent_heartbeat(&self, broker: NodeId) -> bool {
+        self.brokers.get(&broker).is_some_and(|session| session.has_sent_heartbeat)
     }
 
     /// Whether a broker's session has not expired.
@@ -95,22 +108,28 @@ impl Sessions {
     }
 
     /// The brokers whose sessions have expired since the last call; to be called several times per
-    /// session. After a longer gap no session counts as expired: heartbeats may still be queued.
-    /// Nor does one unless this controller was reachable well after its last heartbeat.
-    pub fn expired(&mut self, now: Instant) -> Vec<(NodeId, BrokerEpoch)> {
+    /// session. After a longer gap between calls no session expires, because heartbeats may still
+    /// be queued. A session also expires only if this controller was reachable well after the
+    /// broker's last heartbeat.
+    pub fn take_expired(&mut self, now: Instant) -> Vec<(NodeId, BrokerEpoch)> {
         let paused = now - self.checked_at > self.length / 2;
         self.checked_at = now;
         if paused {
-            self.brokers.values_mut().for_each(|session| session.last_heartbeat = now);
+            for session in self.brokers.values_mut() {
+                session.last_heartbeat = now;
+            }
         }
-        let over = self.brokers.iter_mut().filter_map(|(id, session)| {
-            let is_new = !session.expired
+        let mut expired = Vec::new();
+        for (id, session) in &mut self.brokers {
+            if !session.expired
                 && now - session.last_heartbeat >= self.length
-                && self.reachable_at >= session.last_heartbeat + self.length / 2;
-            session.expired |= is_new;
-            is_new.then_some((*id, session.epoch))
-        });
-        over.collect()
+                && self.reachable_at >= session.last_heartbeat + self.length / 2
+            {
+                session.expired = true;
+                expired.push((*id, session.epoch));
+            }
+        }
+        expired
     }
 }
 
@@ -126,14 +145,14 @@ mod tests {
         let start = Instant::now();
         let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A, B], start);
-        for at in (100..1_000).step_by(100) {
-            sessions.on_heartbeat(A.0, A.1, start + ms(at));
-            sessions.on_heartbeat(B.0, BrokerEpoch(5), start + ms(at));
-            assert_eq!(sessions.expired(start + ms(at)), []);
+        for elapsed in (100..1_000).step_by(100) {
+            sessions.on_heartbeat(A.0, A.1, start + ms(elapsed));
+            sessions.on_heartbeat(B.0, BrokerEpoch(5), start + ms(elapsed));
+            assert_eq!(sessions.take_expired(start + ms(elapsed)), []);
         }
         sessions.on_reachable(start + ms(750));
-        assert_eq!(sessions.expired(start + ms(1_000)), [B]);
-        assert_eq!(sessions.expired(start + ms(1_000)), [], "it is reported once");
+        assert_eq!(sessions.take_expired(start + ms(1_000)), [B]);
+        assert_eq!(sessions.take_expired(start + ms(1_000)), [], "it is reported once");
         assert!(sessions.is_alive(A.0, start + ms(1_000)));
         assert!(!sessions.is_alive(B.0, start + ms(1_000)));
     }
@@ -144,7 +163,8 @@ mod tests {
         let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A, B], start);
         sessions.on_heartbeat(A.0, A.1, start + ms(30));
-        let left = [990, 1_000, 1_030].map(|at| sessions.until_next_expiry(start + ms(at)));
+        let left =
+            [990, 1_000, 1_030].map(|elapsed| sessions.until_next_expiry(start + ms(elapsed)));
         assert_eq!(left, [Some(ms(10)), Some(ms(30)), None]);
     }
 
@@ -153,13 +173,13 @@ mod tests {
         let start = Instant::now();
         let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A], start);
-        assert_eq!(sessions.expired(start + ms(3_000)), []);
-        assert_eq!(sessions.expired(start + ms(3_001)), []);
-        for at in (3_100..4_000).step_by(100) {
-            assert_eq!(sessions.expired(start + ms(at)), []);
+        assert_eq!(sessions.take_expired(start + ms(3_000)), []);
+        assert_eq!(sessions.take_expired(start + ms(3_001)), []);
+        for elapsed in (3_100..4_000).step_by(100) {
+            assert_eq!(sessions.take_expired(start + ms(elapsed)), []);
         }
         sessions.on_reachable(start + ms(3_750));
-        assert_eq!(sessions.expired(start + ms(4_000)), [A]);
+        assert_eq!(sessions.take_expired(start + ms(4_000)), [A]);
     }
 
     #[test]
@@ -168,10 +188,10 @@ mod tests {
         let ms = Duration::from_millis;
         let mut sessions = Sessions::new(ms(1_000), [A], start);
         sessions.on_reachable(start + ms(100));
-        for at in (100..3_000).step_by(100) {
-            assert_eq!(sessions.expired(start + ms(at)), []);
+        for elapsed in (100..3_000).step_by(100) {
+            assert_eq!(sessions.take_expired(start + ms(elapsed)), []);
         }
         sessions.on_reachable(start + ms(2_900));
-        assert_eq!(sessions.expired(start + ms(3_000)), [A]);
+        assert_eq!(sessions.take_expired(start + ms(3_000)), [A]);
     }
 }

@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Runs until it is dropped.
 ///
 /// # Errors
-/// Another controller has a later generation: the node has to end, and starts no more.
+/// Another controller has a later generation: the node has to end, and will not start again.
 pub async fn watch(
     host: &Host,
     consensus: &Consensus,

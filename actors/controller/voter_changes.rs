@@ -33,7 +33,7 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest host name, as in the DNS.
 const HOST_BYTES_MAX: usize = 255;
 
-/// Changes the voters while this node leads. Clones share the right to make the next change.
+/// Changes the voters while this node leads. Clones share one lock, so changes run one at a time.
 #[derive(Debug, Clone)]
 pub struct VoterChanges {
     host: Arc<Host>,
@@ -55,12 +55,12 @@ impl VoterChanges {
         let host = &*self.host;
         let requested = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
         let timeout = requested.map_or(CHANGE_TIMEOUT, Duration::from_millis).min(CHANGE_TIMEOUT);
-        self.in_turn(timeout, |own| async move {
-            check_cluster_id(&own, request.cluster_id.as_deref())?;
+        self.run_exclusively(timeout, |consensus| async move {
+            check_cluster_id(&consensus, request.cluster_id.as_deref())?;
             let address = controller_address(host, request)?;
             let member = valid_member(request.voter_id, request.voter_directory_id, address)?;
             if let Some((_, QuorumMember { node_id, directory_id, .. })) =
-                voter_on(&own, member.node_id)
+                voter_of_node(&consensus, member.node_id)
             {
                 let why = format!(
                     "Node {node_id} is a voter already, with directory id {directory_id}. If that \
@@ -68,7 +68,7 @@ impl VoterChanges {
                 );
                 return Err(ActorRefusal::DuplicateVoter(why).into());
             }
-            admit(host, &own, member).await
+            admit(host, &consensus, member).await
         })
         .await
     }
@@ -80,15 +80,15 @@ impl VoterChanges {
     /// (126); otherwise as [`VoterChanges::add`].
     pub async fn join(&self, request: &JoinQuorumRequest) -> Result<(), Error> {
         let host = &*self.host;
-        self.in_turn(CHANGE_TIMEOUT, |own| async move {
+        self.run_exclusively(CHANGE_TIMEOUT, |consensus| async move {
             let address = HostPort::new(&request.host, request.port);
             let member = valid_member(request.node_id, request.directory_id, address)?;
-            match voter_on(&own, member.node_id) {
+            match voter_of_node(&consensus, member.node_id) {
                 None if !request.may_add => return Err(ActorRefusal::NoPredecessor.into()),
                 None => {}
                 Some((id, _)) => check_gone(host, id, &member).await?,
             }
-            admit(host, &own, member).await
+            admit(host, &consensus, member).await
         })
         .await
     }
@@ -102,47 +102,49 @@ impl VoterChanges {
     pub async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), Error> {
         let host = &*self.host;
         let node = NodeId(request.voter_id);
-        self.in_turn(CHANGE_TIMEOUT, |own| async move {
-            check_cluster_id(&own, request.cluster_id.as_deref())?;
-            let id = removable(host, &own, node, DirectoryId(request.voter_directory_id))?;
-            let mut remaining = own.metrics().voters;
+        self.run_exclusively(CHANGE_TIMEOUT, |consensus| async move {
+            check_cluster_id(&consensus, request.cluster_id.as_deref())?;
+            let id = removable(host, &consensus, node, DirectoryId(request.voter_directory_id))?;
+            let mut remaining = consensus.metrics().voters;
             remaining.remove(&id);
-            let live = live_majority(host, &own, &remaining).await?;
-            if id == own.raft_id() {
-                let matched = own.metrics().matched;
+            let live = live_majority(host, &consensus, &remaining).await?;
+            if id == consensus.raft_id() {
+                let matched = consensus.metrics().matched;
                 let successor = live.into_iter().max_by_key(|id| matched.get(id).copied());
-                own.hand_over(successor.expect("a majority is not empty")).await?;
+                consensus.hand_over(successor.expect("a majority is not empty")).await?;
                 let moved = host.wait_for_quorum_leader(|leader| leader != Some(node));
                 tokio::time::timeout(host.config.timing.raft_election_max, moved)
                     .await
                     .unwrap_or_default();
                 return Err(ActorRefusal::NotController.into());
             }
-            own.set_voters(remaining).await?;
+            consensus.set_voters(remaining).await?;
             tracing::info!(voter = %node, "removed a voter");
             Ok(())
         })
         .await
     }
 
-    /// Ends a change that was interrupted, if there is one. False if that has to be tried again.
-    pub(crate) async fn settle(&self, own: &Consensus) -> bool {
-        !own.metrics().is_changing
-            || self.in_turn(CHANGE_TIMEOUT, |_own| async { Ok(()) }).await.is_ok()
+    /// Completes or undoes an interrupted change, if there is one. Returns false if that must be
+    /// retried.
+    pub(crate) async fn settle(&self, consensus: &Consensus) -> bool {
+        !consensus.metrics().is_changing
+            || self.run_exclusively(CHANGE_TIMEOUT, |_consensus| async { Ok(()) }).await.is_ok()
     }
 
     /// Runs a change once all earlier ones have ended.
-    async fn in_turn<F: Future<Output = Result<(), Error>>>(
+    async fn run_exclusively<F: Future<Output = Result<(), Error>>>(
         &self,
         timeout: Duration,
         change: impl FnOnce(Arc<Consensus>) -> F,
     ) -> Result<(), Error> {
         let changed = async {
             let _turn = self.turn.acquire().await.expect("the semaphore is never closed");
-            let own = self.host.consensus().filter(|own| own.leadership().borrow().ready);
-            let own = own.ok_or(ActorRefusal::NotController)?;
-            own.settle_members().await?;
-            change(own).await
+            let consensus =
+                self.host.consensus().filter(|consensus| consensus.leadership().borrow().ready);
+            let consensus = consensus.ok_or(ActorRefusal::NotController)?;
+            consensus.settle_members().await?;
+            change(consensus).await
         };
         tokio::time::timeout(timeout, Box::pin(changed)).await.unwrap_or_else(|_elapsed| {
             let why = "The change of the voters did not end in time, and may still take effect: \
@@ -163,19 +165,19 @@ impl From<consensus::Error> for Error {
 }
 
 /// Makes the controller at the address of `member` the voter of its node id.
-async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(), Error> {
+async fn admit(host: &Host, consensus: &Consensus, member: QuorumMember) -> Result<(), Error> {
     let node = member.node_id;
-    let predecessor = voter_on(own, node).map(|(id, _)| id);
+    let predecessor = voter_of_node(consensus, node).map(|(id, _)| id);
     if predecessor.is_none() {
         check_settings_expect_others(host)?;
     }
     let _trial = AddressTrial::begin(host, &member);
-    let state = contact(host, own, &member).await?;
+    let state = contact(host, consensus, &member).await?;
     let id = raft_id(state.raft_id);
-    let image = own.image();
-    let is_other =
+    let image = consensus.image();
+    let has_other_directory =
         |broker: &Arc<BrokerRegistration>| broker.directory_id.0 != state.log_directory_id;
-    if predecessor.is_none() && image.cluster.broker(node).is_some_and(is_other) {
+    if predecessor.is_none() && image.cluster.broker(node).is_some_and(has_other_directory) {
         return Err(invalid(format!(
             "A broker with another directory is registered as node {node}: give the controller \
              another 'node.id', or unregister that broker if it is gone."
@@ -183,20 +185,21 @@ async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(),
     }
     if predecessor == Some(id) {
         tracing::info!(voter = %node, address = %member.address, "updating a voter");
-        return Ok(own.update_member(id, member).await?);
+        return Ok(consensus.update_member(id, member).await?);
     }
     let directory = member.directory_id;
-    own.add_learner(id, member).await?;
-    let target = own.metrics().last;
+    consensus.add_learner(id, member).await?;
+    let target = consensus.metrics().last;
     let mut pauses = retry_pauses();
-    while own.metrics().matched.get(&id).is_none_or(|matched| *matched < target) {
-        if !own.leadership().borrow().am_leader {
+    while consensus.metrics().matched.get(&id).is_none_or(|matched| *matched < target) {
+        if !consensus.leadership().borrow().am_leader {
             return Err(ActorRefusal::NotController.into());
         }
         sleep(pauses()).await;
     }
-    let others = own.metrics().voters.into_iter().filter(|voter| Some(*voter) != predecessor);
-    own.set_voters(others.chain([id]).collect()).await?;
+    let others =
+        consensus.metrics().voters.into_iter().filter(|voter| Some(*voter) != predecessor);
+    consensus.set_voters(others.chain([id]).collect()).await?;
     tracing::info!(voter = %node, %directory, replaces = predecessor.is_some(), "added a voter");
     Ok(())
 }
@@ -217,8 +220,8 @@ fn check_settings_expect_others(host: &Host) -> Result<(), Error> {
     )))
 }
 
-/// Directs the link to a node at a new address. When dropped, it goes back to that of the node's
-/// voter, which is the new one if the change was made.
+/// Temporarily points the link to a node at a new address. On drop, the link returns to the
+/// address that the quorum lists for the node, which is the new one if the change was made.
 struct AddressTrial<'a> {
     host: &'a Host,
     node: NodeId,
@@ -233,7 +236,9 @@ impl<'a> AddressTrial<'a> {
 
 impl Drop for AddressTrial<'_> {
     fn drop(&mut self) {
-        if let Some((_, voter)) = self.host.consensus().and_then(|own| voter_on(&own, self.node)) {
+        if let Some((_, voter)) =
+            self.host.consensus().and_then(|consensus| voter_of_node(&consensus, self.node))
+        {
             self.host.set_controller_address(self.node, voter.address);
         }
     }
@@ -243,7 +248,7 @@ impl Drop for AddressTrial<'_> {
 /// its state.
 async fn contact(
     host: &Host,
-    own: &Consensus,
+    consensus: &Consensus,
     member: &QuorumMember,
 ) -> Result<QuorumHelloResponse, Error> {
     let node = member.node_id;
@@ -259,7 +264,7 @@ async fn contact(
                     "Controller {node} at {address} has directory id {found}, not {expected}."
                 )));
             }
-            Ok(state) if state.instance_id == own.image().cluster.instance_id => {
+            Ok(state) if state.instance_id == consensus.image().cluster.instance_id => {
                 return Ok(state);
             }
             Ok(state) if state.instance_id.is_nil() => {
@@ -301,7 +306,7 @@ async fn check_gone(host: &Host, id: RaftId, successor: &QuorumMember) -> Result
 /// directory id, as DescribeQuorum may have shown it.
 fn removable(
     host: &Host,
-    own: &Consensus,
+    consensus: &Consensus,
     node: NodeId,
     directory: DirectoryId,
 ) -> Result<RaftId, Error> {
@@ -309,12 +314,12 @@ fn removable(
         return Err(invalid("A voter needs a node id.".to_owned()));
     }
     let is_any = directory.0.is_nil() && host.is_static_voter(node);
-    let why = match voter_on(own, node) {
+    let why = match voter_of_node(consensus, node) {
         None => format!("Node {node} is not a voter."),
         Some((_, voter)) if voter.directory_id != directory && !is_any => {
             format!("Voter {node} has directory id {}, not {directory}.", voter.directory_id)
         }
-        Some(_) if own.metrics().voters.len() == 1 => {
+        Some(_) if consensus.metrics().voters.len() == 1 => {
             format!("Node {node} is the only voter: add another one first.")
         }
         Some((id, _)) => return Ok(id),
@@ -322,23 +327,23 @@ fn removable(
     Err(ActorRefusal::NoSuchVoter(why).into())
 }
 
-/// Those of `voters` that are up. Without a majority of them, the quorum could neither make the
+/// The `voters` that are up. Without a majority of them, the quorum could neither make the
 /// change nor undo it.
 async fn live_majority(
     host: &Host,
-    own: &Consensus,
+    consensus: &Consensus,
     voters: &BTreeSet<RaftId>,
 ) -> Result<BTreeSet<RaftId>, Error> {
     // A new leader has not reached every voter yet.
     let end = Instant::now() + host.config.timing.raft_election_max;
     let mut pauses = retry_pauses();
     loop {
-        let live = &own.live_voters() & voters;
+        let live = &consensus.live_voters() & voters;
         if live.len() * 2 > voters.len() {
             return Ok(live);
         }
         if Instant::now() >= end {
-            let metrics = own.metrics();
+            let metrics = consensus.metrics();
             let down = (voters - &live).into_iter().filter_map(|id| metrics.members.get(&id));
             let down: Vec<i32> = down.map(|member| member.node_id.0).collect();
             return Err(invalid(format!(
@@ -350,14 +355,14 @@ async fn live_majority(
     }
 }
 
-fn voter_on(own: &Consensus, node: NodeId) -> Option<(RaftId, QuorumMember)> {
-    let metrics = own.metrics();
+fn voter_of_node(consensus: &Consensus, node: NodeId) -> Option<(RaftId, QuorumMember)> {
+    let metrics = consensus.metrics();
     let found = metrics.voting_members().find(|(_, member)| member.node_id == node);
     found.map(|(id, member)| (id, member.clone()))
 }
 
-fn check_cluster_id(own: &Consensus, given: Option<&str>) -> Result<(), Error> {
-    let image = own.image();
+fn check_cluster_id(consensus: &Consensus, given: Option<&str>) -> Result<(), Error> {
+    let image = consensus.image();
     let actual = image.cluster.id().ok_or(ActorRefusal::NotController)?;
     if given.is_some_and(|given| given != actual) {
         return Err(ActorRefusal::OtherCluster.into());
@@ -367,25 +372,33 @@ fn check_cluster_id(own: &Consensus, given: Option<&str>) -> Result<(), Error> {
 
 /// The request's address for the listener that the controllers use.
 fn controller_address(host: &Host, request: &AddRaftVoterRequest) -> Result<HostPort, Error> {
-    let own = host.config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
-    let name = own.map_or("", |at| at.name.as_str());
-    match request.listeners.iter().find(|at| at.name.eq_ignore_ascii_case(name)) {
-        Some(at) => Ok(HostPort::new(&at.host, at.port)),
+    let own =
+        host.config.listeners.iter().find(|listener| listener.kind == ListenerKind::Controller);
+    let name = own.map_or("", |listener| listener.name.as_str());
+    match request.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name)) {
+        Some(listener) => Ok(HostPort::new(&listener.host, listener.port)),
         None => Err(invalid(format!("The new voter needs a listener named {name}."))),
     }
 }
 
-fn valid_member(node: i32, directory: uuid::Uuid, at: HostPort) -> Result<QuorumMember, Error> {
+fn valid_member(
+    node: i32,
+    directory: uuid::Uuid,
+    address: HostPort,
+) -> Result<QuorumMember, Error> {
     if node < 0 || directory.is_nil() {
         return Err(invalid("A voter needs a node id and a directory id.".to_owned()));
     }
-    let is_name = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
-    if at.is_wildcard() || at.host.len() > HOST_BYTES_MAX || !at.host.chars().all(is_name) {
+    let is_host_char = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
+    if address.is_wildcard()
+        || address.host.len() > HOST_BYTES_MAX
+        || !address.host.chars().all(is_host_char)
+    {
         let why = "The voter's listener has no host that others can connect to: name one in its \
                    'advertised.listeners'.";
         return Err(invalid(why.to_owned()));
     }
-    Ok(QuorumMember { node_id: NodeId(node), directory_id: DirectoryId(directory), address: at })
+    Ok(QuorumMember { node_id: NodeId(node), directory_id: DirectoryId(directory), address })
 }
 
 fn invalid(why: String) -> Error {

@@ -34,7 +34,7 @@ pub const REBUILD_ADVICE: &str = "If most controllers have lost their disks for 
 /// Each voter's state, or why it is unknown.
 pub type VoterStates = BTreeMap<NodeId, Result<QuorumHelloResponse, String>>;
 
-/// Whom a search queries.
+/// A controller that the search for the leader queries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Target {
     /// A controller, over the link to it.
@@ -54,8 +54,10 @@ pub async fn scan_bootstrap_servers(
     host: &Host,
 ) -> Vec<(&HostPort, Result<QuorumHelloResponse, String>)> {
     let servers = host.config.discovery.bootstrap_servers.iter();
-    let query = |at| async move { (at, hello_at(&host.peers.connection_to(at)).await) };
-    join_all(servers.map(query)).await
+    let queries = servers.map(|address| async move {
+        (address, hello_at(&host.peers.connection_to(address)).await)
+    });
+    join_all(queries).await
 }
 
 /// Waits until a controller reports that it leads, and returns its state. Queries the known
@@ -73,7 +75,9 @@ pub async fn find_leader(host: &Host) -> QuorumHelloResponse {
             if requested.len() < TARGETS_MAX && requested.insert(target.clone()) {
                 let route = match target {
                     Target::Node(node) => Route::Link(node),
-                    Target::Address(at) => Route::Direct(host.peers.connection_to(&at), at),
+                    Target::Address(address) => {
+                        Route::Direct(host.peers.connection_to(&address), address)
+                    }
                 };
                 queries.push(query(host, Arc::new(route), Duration::ZERO));
             }
@@ -110,14 +114,16 @@ async fn query(
     };
     let Ok(state) = state else { return (route, None) };
     // A controller has no link to another one with its id.
-    let is_namesake = host.config.roles.controller
+    let has_our_node_id = host.config.roles.controller
         && state.node_id == host.node_id().0
         && raft_id(state.raft_id) != host.identity.raft_id();
     if raft::generation::supersedes(host.instance_id(), state.instance_id) {
         return (route, None);
     }
-    // The leader of another cluster ends this node, but only if nothing is left of its own.
-    if is_namesake || is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await)
+    // The leader of another cluster ends this node, but only if nothing is left of this node's
+    // cluster.
+    if has_our_node_id
+        || is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await)
     {
         return (route, None);
     }
@@ -135,7 +141,7 @@ fn is_foreign(host: &Host, state: &QuorumHelloResponse) -> bool {
     !own.is_nil() && !state.instance_id.is_nil() && own != state.instance_id
 }
 
-/// Whether this node is a voter of its own cluster, or another voter of that responds.
+/// Whether this node is a voter of its own cluster, or another voter of that cluster responds.
 async fn own_cluster_remains(host: &Host) -> bool {
     if host.consensus().is_some_and(|own| own.metrics().voters.contains(&own.raft_id())) {
         return true;
@@ -148,8 +154,8 @@ async fn own_cluster_remains(host: &Host) -> bool {
         .any(|state| state.node_id != me && state.instance_id == host.instance_id())
 }
 
-/// Uses the address at which a voter has responded, if it does not at the one that is known for
-/// it: it may have moved, or know itself as localhost.
+/// Switches to the address at which a voter has responded, if it does not respond at its known
+/// address: it may have moved, or advertise localhost.
 async fn correct_address(host: &Host, state: &QuorumHelloResponse, address: &HostPort) {
     let node = NodeId(state.node_id);
     let id = raft_id(state.raft_id);
@@ -162,31 +168,35 @@ async fn correct_address(host: &Host, state: &QuorumHelloResponse, address: &Hos
     }
 }
 
-/// Whom else to query, by the voters that a controller lists. Its list may be outdated, so it
-/// replaces no known address.
+/// Returns the voters that a controller lists, as further targets of the search. The list may be
+/// outdated, so it replaces no known address.
 fn learn_addresses(host: &Host, state: &QuorumHelloResponse) -> Vec<Target> {
-    let target = |Voter { node_id, address }| {
-        let node = NodeId(node_id);
-        match host.peers.controller_address(node) {
-            None => host.set_controller_address(node, address),
-            Some(known) if known == address || host.is_static_voter(node) => {}
-            Some(_) => return Target::Address(address),
-        }
-        Target::Node(node)
-    };
-    listed(state).into_iter().map(target).collect()
+    listed(state).into_iter().map(|voter| learn_address(host, voter)).collect()
+}
+
+fn learn_address(host: &Host, Voter { node_id, address }: Voter) -> Target {
+    let node = NodeId(node_id);
+    match host.peers.controller_address(node) {
+        None => host.set_controller_address(node, address),
+        Some(known) if known == address || host.is_static_voter(node) => {}
+        Some(_) => return Target::Address(address),
+    }
+    Target::Node(node)
 }
 
 /// The voters that a controller lists.
 pub fn listed(state: &QuorumHelloResponse) -> Vec<Voter> {
-    let voter = |one: &ListedVoter| Voter {
-        node_id: one.node_id,
-        address: HostPort::new(&one.host, one.port),
-    };
-    state.voters.iter().map(voter).collect()
+    state
+        .voters
+        .iter()
+        .map(|voter| Voter {
+            node_id: voter.node_id,
+            address: HostPort::new(&voter.host, voter.port),
+        })
+        .collect()
 }
 
-/// A Raft id as the wire format has it.
+/// Converts a Raft id from its wire format.
 pub fn raft_id(on_the_wire: i64) -> RaftId {
     RaftId(on_the_wire.cast_unsigned())
 }
@@ -223,10 +233,15 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
         let state = states.get(&NodeId(voter.node_id));
         matches!(state, Some(Ok(state)) if state.raft_id != voter.raft_id)
     };
-    let named = |voter: &ListedVoter| {
-        format!("controller {} (directory.id={})", voter.node_id, DirectoryId(voter.directory_id))
-    };
-    let lost: Vec<String> = newest.voters.iter().filter(is_lost).map(named).collect();
+    let lost: Vec<String> = newest
+        .voters
+        .iter()
+        .filter(is_lost)
+        .map(|voter| {
+            let directory_id = DirectoryId(voter.directory_id);
+            format!("controller {} (directory.id={directory_id})", voter.node_id)
+        })
+        .collect();
     let needed = (lost.len() + newest.voters.len() / 2 + 1).saturating_sub(newest.voters.len());
     (needed > 0 && !lost.is_empty()).then(|| {
         format!(
@@ -246,7 +261,7 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
 /// Why its state is unknown.
 pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String> {
     let link = host.peers.link(voter, Plane::Control);
-    match state_in(link.call(Request::from(QuorumHelloRequest {}), TIMEOUT).await)? {
+    match parse_hello(link.call(Request::from(QuorumHelloRequest {}), TIMEOUT).await)? {
         state if state.node_id == voter.0 => Ok(state),
         state => {
             let advice = if host.is_static_voter(voter) {
@@ -265,10 +280,10 @@ pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, St
 /// Why its state is unknown.
 pub async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, String> {
     let response = connection.call(&Request::from(QuorumHelloRequest {}), TIMEOUT).await;
-    state_in(response.map_err(LinkError::from))
+    parse_hello(response.map_err(LinkError::from))
 }
 
-fn state_in(response: Result<Response, LinkError>) -> Result<QuorumHelloResponse, String> {
+fn parse_hello(response: Result<Response, LinkError>) -> Result<QuorumHelloResponse, String> {
     match response {
         Ok(Response::QuorumHello(state)) => Ok(state),
         Ok(other) => Err(unexpected(&other).to_string()),

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::events::Events;
 use coordinator::standby::Call;
 use coordinator::{CoordinatorEffect, EffectToken, Machine, Markers, RequestId};
 use net::Grant;
-use protocol::ids::{LeaderEpoch, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::Origin;
 
-use super::appends::{self, AppendEnd, Reports};
+use super::appends::{AppendEnd, Reports};
+use super::batches;
 use super::load;
 use super::load_source::LoadSource;
 use super::markers::MarkerSender;
@@ -31,7 +31,7 @@ use super::timers::Timers;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest};
+use crate::partition::{Acks, AppendRequest, PartitionHandle};
 use crate::runtime::mailbox::respond;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -279,8 +279,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         if generation != self.generation {
             return;
         }
-        if self.host.peers.neighbours().journal().is_some() {
-            machine.events().into_iter().for_each(Events::enable);
+        if self.host.peers.neighbours().journal().is_some()
+            && let Some(events) = machine.events()
+        {
+            events.enable();
         }
         let mut serving = Box::new(Serving {
             machine,
@@ -444,12 +446,12 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         for effect in effects {
             match effect {
                 CoordinatorEffect::Append { records, token } => {
-                    let batches = appends::batches(&records, self.host.clock.wall_time());
+                    let batches = batches::encode(&records, self.host.clock.wall_time());
                     self.append(batches, TransactionGuard::None, token);
                 }
                 CoordinatorEffect::AppendTransactional { append, token } => {
                     let (batches, guard) =
-                        appends::transactional(&append, self.host.clock.wall_time());
+                        batches::encode_transactional(&append, self.host.clock.wall_time());
                     self.append(batches, guard, token);
                 }
                 CoordinatorEffect::Reply { to, response } => self.reply(to, response),
@@ -461,8 +463,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 }
                 CoordinatorEffect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
-                        let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
-                        serving.timers.set(timer, at);
+                        let due_at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
+                        serving.timers.set(timer, due_at);
                     }
                 }
                 CoordinatorEffect::CancelTimer { timer } => {
@@ -504,7 +506,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 None => Err(Error::NoReply { what: "the coordinator's partition" }),
             };
             let outcome = match to_sync.filter(|_| result.is_ok()) {
-                Some(partition) => appends::sync(&host, &partition).await,
+                Some(partition) => sync_log(&host, &partition).await,
                 None => AppendEnd::of(&result),
             };
             drop(in_flight);
@@ -566,13 +568,13 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
-        let Some(at) = serving.timers.next_at() else {
+        let Some(due_at) = serving.timers.next_at() else {
             return;
         };
-        if serving.wake.as_ref().is_some_and(|(planned, _)| *planned <= at) {
+        if serving.wake.as_ref().is_some_and(|(planned, _)| *planned <= due_at) {
             return;
         }
-        let left = at.0.saturating_sub(self.host.clock.now().0);
+        let left = due_at.0.saturating_sub(self.host.clock.now().0);
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
         let myself = self.myself.clone();
         let generation = self.generation;
@@ -582,6 +584,14 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 tracing::trace!("the coordinator ended before its timer");
             }
         });
-        serving.wake = Some((at, AbortOnDrop::new(task)));
+        serving.wake = Some((due_at, AbortOnDrop::new(task)));
+    }
+}
+
+/// Makes a committed append durable on the leader, whose log then wins after a power cut.
+async fn sync_log(host: &Host, partition: &PartitionHandle) -> AppendEnd {
+    match partition.shared().sync_log(host, Offset(i64::MAX)).await {
+        Ok(_) => AppendEnd::Committed,
+        Err(error) => AppendEnd::Unknown(error.code()),
     }
 }

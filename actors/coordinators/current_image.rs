@@ -67,16 +67,19 @@ impl TransactionMetadata for CurrentImage {
         self.0.image().transaction_version()
     }
 
-    fn is_read_only(&self, at: &TopicPartition) -> bool {
+    fn is_read_only(&self, id: &TopicPartition) -> bool {
         let image = self.0.image();
-        let role = image.topics.id_of(&at.topic).and_then(|id| image.mirror_of(id, at.partition));
+        let role = image
+            .topics
+            .id_of(&id.topic)
+            .and_then(|topic_id| image.mirror_of(topic_id, id.partition));
         role.is_some_and(|role| role.is_read_only())
     }
 
-    fn truncations(&self, at: &TopicPartition) -> i32 {
+    fn truncations(&self, id: &TopicPartition) -> i32 {
         let image = self.0.image();
-        let topic = image.topics.by_name(&at.topic);
-        let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
+        let topic = image.topics.by_name(&id.topic);
+        let partition = topic.and_then(|topic| topic.partitions.get(&id.partition));
         partition.map_or(0, |found| found.history.last_truncation())
     }
 }

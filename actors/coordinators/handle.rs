@@ -11,8 +11,8 @@ use net::{BoxFuture, Budget, BudgetOwner};
 use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
 
-use super::appends::InFlight;
 use super::coordinator_shard::CoordinatorShardMsg;
+use super::in_flight::InFlight;
 use super::sender::CommandSender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
@@ -76,13 +76,14 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     ) -> Result<M::Response, Error> {
         let sender = sender.map(|sender| sender.with_effort(M::effort(&command)));
         let calling = async {
-            let gone = || Error::from(ActorRefusal::NotCoordinator);
             let owner =
                 sender.as_ref().map_or(BudgetOwner::Process, |sender| sender.owner().clone());
             let mut permit = self.requests.account(owner).grant();
             permit.grow(1).await;
             let message = |reply| CoordinatorShardMsg::Request { command, sender, permit, reply };
-            mailbox::call(&self.actor, None, message).await.unwrap_or_else(|_gone| Err(gone()))
+            mailbox::call(&self.actor, None, message)
+                .await
+                .unwrap_or_else(|_gone| Err(Error::from(ActorRefusal::NotCoordinator)))
         };
         match tokio::time::timeout(timeout, calling).await {
             Ok(result) => result,

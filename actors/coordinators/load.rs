@@ -80,7 +80,8 @@ pub async fn load<M: ShardMachine>(source: &LoadSource) -> Box<M> {
 /// failed read has made the partition report the damage.
 fn may_be_taken_over(source: &LoadSource) -> bool {
     source.host.image().topics.partition(source.partition).is_some_and(|partition| {
-        let mut others = partition.replicas.iter().filter(|one| **one != source.host.node_id());
+        let mut others =
+            partition.replicas.iter().filter(|replica| **replica != source.host.node_id());
         others.any(|other| partition.can_take_over_later(*other))
     })
 }
@@ -118,8 +119,7 @@ async fn try_load<M: ShardMachine>(
     let mut offset = view.log_start();
     let mut records = 0;
     while offset < end {
-        let read =
-            move |view: &ReadView, mode| view.read(offset, bytes, ReadUpTo::LogEnd, true, mode);
+        let read = move |view: &ReadView, mode| view.read_chunk(offset, bytes, mode);
         let read = match read_cached_first(&view, read).await {
             Err(error @ storage::Error::CorruptBatch { .. }) if skips_damage => {
                 offset = after_damaged(&view, offset, error).await?;

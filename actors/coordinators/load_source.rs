@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use protocol::ids::{LeaderEpoch, TopicIdPartition};
 
-use super::appends::InFlight;
+use super::in_flight::InFlight;
 use crate::host::Host;
 use crate::partition::RunningPartitions;
 

@@ -31,7 +31,7 @@ pub struct Shards {
     pub running: RunningActors<ShardId, ShardHandle>,
     /// Reads of mirror states on their way to coordinators.
     pub(super) state_reads: StateBatcher<(), StoredState>,
-    /// The same for writes.
+    /// Writes of mirror states on their way to coordinators.
     pub(super) state_writes: StateBatcher<StoredState, ()>,
 }
 
@@ -66,10 +66,10 @@ pub(crate) fn transaction_partition(
 pub fn mirror_partition(
     image: &MetadataImage,
     mirror: &str,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
 ) -> Option<PartitionIndex> {
     let count = partition_count(image, ShardKind::MirrorState)?;
-    Some(coordinator_of_partition(mirror, at.topic_id, at.partition, count))
+    Some(coordinator_of_partition(mirror, id.topic_id, id.partition, count))
 }
 
 /// The broker that coordinates a mirror as a whole. Only it sends the source requests that concern
@@ -150,7 +150,7 @@ pub async fn ensure_topic(
     kind: ShardKind,
     timeout: Duration,
 ) -> Result<(), ActorRefusal> {
-    let ready = |image: &MetadataImage| {
+    let has_all_leaders = |image: &MetadataImage| {
         image.topics.by_name(kind.topic()).is_some_and(|topic| {
             topic.partitions.values().all(|partition| partition.leader.is_some())
         })
@@ -160,7 +160,7 @@ pub async fn ensure_topic(
     }
     let make = async {
         create_topic(host, kind).await;
-        host.wait_for_image(timeout, ready).await
+        host.wait_for_image(timeout, has_all_leaders).await
     };
     match tokio::time::timeout(timeout, make).await {
         Ok(true) => Ok(()),

@@ -47,9 +47,9 @@ enum Destination {
 }
 
 impl Destination {
-    fn of(image: &MetadataImage, at: &TopicPartition) -> Destination {
-        let topic = image.topics.by_name(&at.topic);
-        match topic.and_then(|topic| Some((topic, topic.partitions.get(&at.partition)?))) {
+    fn of(image: &MetadataImage, id: &TopicPartition) -> Destination {
+        let topic = image.topics.by_name(&id.topic);
+        match topic.and_then(|topic| Some((topic, topic.partitions.get(&id.partition)?))) {
             Some((topic, partition)) if !topic.mirror_role(partition).is_read_only() => {
                 partition.leader.map_or(Destination::NoLeader, Destination::Leader)
             }
@@ -74,23 +74,23 @@ impl MarkerSender {
             coordinator_epoch: coordinator_epoch.0,
             transaction_version: markers.transaction_version,
         };
-        join_all(markers.partitions.iter().map(|at| self.write_one(&marker, at))).await;
+        join_all(markers.partitions.iter().map(|id| self.write_one(&marker, id))).await;
     }
 
-    async fn write_one(&self, marker: &WritableTxnMarker, at: &TopicPartition) {
+    async fn write_one(&self, marker: &WritableTxnMarker, id: &TopicPartition) {
         let producer_id = ProducerId(marker.producer_id);
         let mut retries = Retries::BETWEEN_NODES;
         let mut warn_at = Instant::now() + WARN_EVERY;
         loop {
-            let destination = Destination::of(&self.host.image(), at);
+            let destination = Destination::of(&self.host.image(), id);
             let code = match destination {
                 Destination::Nowhere => return,
                 Destination::NoLeader => ErrorCode::LeaderNotAvailable,
                 Destination::Leader(leader) => {
                     let host = Arc::clone(&self.host);
                     let send = move |leader, batch| send(Arc::clone(&host), leader, batch);
-                    let id = (producer_id, at.clone());
-                    let sent = self.batcher.submit(leader, id, marker.clone(), send);
+                    let key = (producer_id, id.clone());
+                    let sent = self.batcher.submit(leader, key, marker.clone(), send);
                     sent.await.unwrap_or(ErrorCode::NetworkException)
                 }
             };
@@ -100,7 +100,7 @@ impl MarkerSender {
             }
             if code == ErrorCode::TransactionCoordinatorFenced {
                 tracing::warn!(
-                    %producer_id, partition = %at, coordinator_epoch = marker.coordinator_epoch,
+                    %producer_id, partition = %id, coordinator_epoch = marker.coordinator_epoch,
                     "a transaction marker was refused, because the partition knows a later \
                      coordinator: leaving the transaction to the next leader of its state"
                 );
@@ -112,7 +112,7 @@ impl MarkerSender {
                 let log_limit = &self.host.log_limits.markers;
                 log_limit.admit(self.host.clock.now(), |suppressed| {
                     tracing::warn!(
-                        %producer_id, partition = %at, ?code, suppressed,
+                        %producer_id, partition = %id, ?code, suppressed,
                         "a transaction marker is still not written: retrying"
                     );
                 });
@@ -143,9 +143,9 @@ async fn send(
     for marker in response.markers {
         for topic in marker.topics {
             for partition in topic.partitions {
-                let at = TopicPartition::new(&topic.name, partition.partition_index);
+                let id = TopicPartition::new(&topic.name, partition.partition_index);
                 let code = ErrorCode::from_code(partition.error_code);
-                batch.reply((ProducerId(marker.producer_id), at), code);
+                batch.reply((ProducerId(marker.producer_id), id), code);
             }
         }
     }
@@ -157,7 +157,7 @@ fn request(items: &[(MarkerId, WritableTxnMarker)]) -> WriteTxnMarkersRequest {
         let by_topic = same.chunk_by(|((_, left), _), ((_, right), _)| left.topic == right.topic);
         let topics = by_topic.map(|items| {
             let ((_, first), _) = &items[0];
-            let partition_indexes = items.iter().map(|((_, at), _)| at.partition.0).collect();
+            let partition_indexes = items.iter().map(|((_, id), _)| id.partition.0).collect();
             WritableTxnMarkerTopic { name: first.topic.to_string(), partition_indexes }
         });
         WritableTxnMarker { topics: topics.collect(), ..same[0].1.clone() }

@@ -1,6 +1,7 @@
 //! Reads and writes the states of mirror partitions at their coordinators, for partition leaders
-//! and the mirror commands. Rows from all callers are batched into shared requests but retried
-//! individually, so that a missing coordinator does not delay the rows of another.
+//! and the mirror commands. A *row* is the part of a request that concerns one partition. Rows
+//! from all callers are batched into shared requests but retried individually, so that a missing
+//! coordinator does not delay the rows of another.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -22,32 +23,32 @@ use raft::MetadataImage;
 use tokio::time::{Instant, timeout_at};
 
 use super::locate::StateBatcher;
-use super::{ShardId, ShardKind, Shards, locate, served_states as served};
+use super::{ShardId, ShardKind, Shards, locate, served_states};
 use crate::host::leader_client;
 use crate::runtime::batcher::RequestBatch;
 use crate::runtime::join::join_many;
 use crate::runtime::retries::Retries;
 
-/// Timeout for one request to one node. It is above that node's own timeout for a shard, so that
-/// the results of its other shards arrive.
+/// Timeout for one request to one node. It exceeds that node's own timeout for a shard, so that
+/// one slow shard does not lose the results of the others.
 const CALL_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The states by partition; an error is the last one before the timeout.
+/// The state of each partition, or the last error that it got before the timeout.
 pub type ReadStates = BTreeMap<TopicIdPartition, Result<StoredState, ErrorCode>>;
 
-/// The results by partition; an error is final, or the last one before the timeout.
+/// The result for each partition. An error is not retriable, or was the last before the timeout.
 pub(crate) type WrittenStates = BTreeMap<TopicIdPartition, Result<(), ErrorCode>>;
 
-/// Reads the states of mirror partitions from their coordinators. Retries while one is moving or
-/// loading, until all have responded or `timeout` has passed. A partition reads as UNKNOWN if it
-/// has no row, or only one from an earlier incarnation of the topic.
+/// Reads the states of mirror partitions from their coordinators. Retries while a coordinator is
+/// moving or loading, until all have responded or `timeout` has passed. A partition reads as
+/// UNKNOWN if it has no row, or only one from an earlier incarnation of the topic.
 pub async fn read(
     shards: &Shards,
     mirror: &str,
     partitions: impl IntoIterator<Item = TopicIdPartition>,
     timeout: Duration,
 ) -> ReadStates {
-    let rows = partitions.into_iter().map(|at| (at, ())).collect();
+    let rows = partitions.into_iter().map(|id| (id, ())).collect();
     run::<ReadOperation>(shards, mirror, rows, timeout).await
 }
 
@@ -64,13 +65,13 @@ pub(crate) async fn write(
 }
 
 /// A partition without a final result, and its row in the request.
-type Pending<R> = (TopicIdPartition, R);
+type PendingRow<R> = (TopicIdPartition, R);
 
 /// The rows of one topic.
 struct TopicRows<'a, R> {
     name: String,
     topic_id: TopicId,
-    rows: &'a [Pending<R>],
+    rows: &'a [PendingRow<R>],
 }
 
 /// A read or a write: how to build the request and what the response means.
@@ -81,13 +82,17 @@ trait Operation: 'static {
     type Output: Send;
     type Request: Into<Request> + Send;
 
-    /// Where its rows are batched.
+    /// The batcher that combines the rows of concurrent callers.
     fn batcher(shards: &Shards) -> &StateBatcher<Self::Row, Self::Output>;
 
     /// Builds the request for some partitions.
-    fn request(mirror: &str, image: &MetadataImage, rows: &[Pending<Self::Row>]) -> Self::Request;
+    fn request(
+        mirror: &str,
+        image: &MetadataImage,
+        rows: &[PendingRow<Self::Row>],
+    ) -> Self::Request;
 
-    /// Has this node's own coordinators handle a request.
+    /// Sends a request to the coordinators on this node.
     fn serve(shards: &Shards, request: Self::Request) -> impl Future<Output = Response> + Send;
 
     /// The results in a response: topic name, partition, result.
@@ -113,20 +118,20 @@ impl Operation for ReadOperation {
     fn request(
         mirror: &str,
         image: &MetadataImage,
-        rows: &[Pending<()>],
+        rows: &[PendingRow<()>],
     ) -> ReadMirrorStatesRequest {
         let topics =
             by_topic(image, rows).into_iter().map(|TopicRows { name, topic_id: _, rows }| {
                 let partitions = rows
                     .iter()
-                    .map(|(at, ())| ReadMirrorStatePartition { partition_index: at.partition.0 });
+                    .map(|(id, ())| ReadMirrorStatePartition { partition_index: id.partition.0 });
                 ReadMirrorStateTopic { name, partitions: partitions.collect() }
             });
         ReadMirrorStatesRequest { mirror_name: mirror.to_owned(), topics: topics.collect() }
     }
 
     async fn serve(shards: &Shards, request: ReadMirrorStatesRequest) -> Response {
-        served::read(shards, request).await.into()
+        served_states::read(shards, request).await.into()
     }
 
     fn results(
@@ -144,7 +149,7 @@ impl Operation for ReadOperation {
             for row in topic.partitions {
                 let code = first_error(response.error_code, row.error_code);
                 let stored = StoredState::from_read(&row);
-                let result = code.map_or_else(|| of_incarnation(stored, incarnation), Err);
+                let result = code.map_or_else(|| check_incarnation(stored, incarnation), Err);
                 results.push((topic.name.clone(), row.partition_index, result));
             }
         }
@@ -164,12 +169,12 @@ impl Operation for WriteOperation {
     fn request(
         mirror: &str,
         image: &MetadataImage,
-        rows: &[Pending<StoredState>],
+        rows: &[PendingRow<StoredState>],
     ) -> WriteMirrorStatesRequest {
         let topics =
             by_topic(image, rows).into_iter().map(|TopicRows { name, topic_id, rows }| {
                 let partitions =
-                    rows.iter().map(|(at, row)| row.to_write(at.partition.0)).collect();
+                    rows.iter().map(|(id, row)| row.to_write(id.partition.0)).collect();
                 WriteMirrorStateTopic { name, topic_id: topic_id.0, partitions }
             });
         WriteMirrorStatesRequest {
@@ -180,7 +185,7 @@ impl Operation for WriteOperation {
     }
 
     async fn serve(shards: &Shards, request: WriteMirrorStatesRequest) -> Response {
-        served::write(shards, request).await.into()
+        served_states::write(shards, request).await.into()
     }
 
     fn results(
@@ -203,7 +208,7 @@ impl Operation for WriteOperation {
 
 /// Ignores a row of an earlier incarnation of the topic. A row of a later one means that our image
 /// is outdated: UNKNOWN_TOPIC_ID, which is retried.
-fn of_incarnation(
+fn check_incarnation(
     stored: StoredState,
     incarnation: MirrorIncarnation,
 ) -> Result<StoredState, ErrorCode> {
@@ -214,13 +219,14 @@ fn of_incarnation(
     }
 }
 
-fn first_error(whole: i16, part: i16) -> Option<ErrorCode> {
-    let code = if whole == 0 { part } else { whole };
+/// The error of the whole response if it has one, or else that of the partition.
+fn first_error(response_code: i16, partition_code: i16) -> Option<ErrorCode> {
+    let code = if response_code == 0 { partition_code } else { response_code };
     (code != 0).then(|| ErrorCode::from_code(code))
 }
 
 /// Groups the rows of existing topics by topic. The rows are sorted by partition id.
-fn by_topic<'a, R>(image: &MetadataImage, rows: &'a [Pending<R>]) -> Vec<TopicRows<'a, R>> {
+fn by_topic<'a, R>(image: &MetadataImage, rows: &'a [PendingRow<R>]) -> Vec<TopicRows<'a, R>> {
     rows.chunk_by(|(left, _), (right, _)| left.topic_id == right.topic_id)
         .filter_map(|rows| {
             let topic_id = rows.first()?.0.topic_id;
@@ -234,49 +240,49 @@ fn by_topic<'a, R>(image: &MetadataImage, rows: &'a [Pending<R>]) -> Vec<TopicRo
 async fn run<O: Operation>(
     shards: &Shards,
     mirror: &str,
-    rows: Vec<Pending<O::Row>>,
+    rows: Vec<PendingRow<O::Row>>,
     timeout: Duration,
 ) -> BTreeMap<TopicIdPartition, Result<O::Output, ErrorCode>> {
-    let end = Instant::now() + timeout;
-    let results = rows
-        .into_iter()
-        .map(|(at, row)| async move { (at, run_row::<O>(shards, mirror, at, row, end).await) });
+    let deadline = Instant::now() + timeout;
+    let results = rows.into_iter().map(|(id, row)| async move {
+        (id, run_row::<O>(shards, mirror, id, row, deadline).await)
+    });
     join_many(results.collect::<Vec<_>>()).await.into_iter().collect()
 }
 
 async fn run_row<O: Operation>(
     shards: &Shards,
     mirror: &str,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     row: O::Row,
-    end: Instant,
+    deadline: Instant,
 ) -> Result<O::Output, ErrorCode> {
     let mut retries = Retries::BETWEEN_NODES;
     let mut last_error = ErrorCode::CoordinatorNotAvailable;
     loop {
-        if shards.host.image().topics.by_id(at.topic_id).is_none() {
+        if shards.host.image().topics.by_id(id.topic_id).is_none() {
             return Err(ErrorCode::UnknownTopicId);
         }
-        let coordinator = coordinator_of(&shards.host.image(), mirror, at);
+        let coordinator = coordinator_of(&shards.host.image(), mirror, id);
         if let Some(node) = coordinator {
             let sender = shards.clone();
             let send = move |(mirror, node), batch| send::<O>(sender.clone(), mirror, node, batch);
             let result =
-                O::batcher(shards).submit((mirror.to_owned(), node), at, row.clone(), send);
-            match timeout_at(end, result).await {
+                O::batcher(shards).submit((mirror.to_owned(), node), id, row.clone(), send);
+            match timeout_at(deadline, result).await {
                 Ok(Some(Err(code))) if is_retriable(code) => last_error = code,
                 Ok(Some(result)) => return result,
                 Ok(None) | Err(_) => {}
             }
         }
-        if shards.host.stopped.is_cancelled() || !retries.wait_before(end).await {
+        if shards.host.stopped.is_cancelled() || !retries.wait_before(deadline).await {
             return Err(last_error);
         }
     }
 }
 
-fn coordinator_of(image: &MetadataImage, mirror: &str, at: TopicIdPartition) -> Option<NodeId> {
-    let partition = locate::mirror_partition(image, mirror, at)?;
+fn coordinator_of(image: &MetadataImage, mirror: &str, id: TopicIdPartition) -> Option<NodeId> {
+    let partition = locate::mirror_partition(image, mirror, id)?;
     locate::leader(image, ShardId { kind: ShardKind::MirrorState, partition })
 }
 
@@ -294,7 +300,7 @@ async fn send<O: Operation>(
         O::serve(&shards, request).await
     } else {
         let leads = |image: &MetadataImage| {
-            rows.iter().any(|(at, _)| coordinator_of(image, &mirror, *at) == Some(node))
+            rows.iter().any(|(id, _)| coordinator_of(image, &mirror, *id) == Some(node))
         };
         match leader_client::call(&shards.host, node, request.into(), CALL_TIMEOUT, leads).await {
             Ok(response) => response,

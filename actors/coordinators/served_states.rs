@@ -32,13 +32,19 @@ use super::{Shards, locate};
 /// Timeout for one shard, including the replication of a write.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The position of a partition in the request: topic index and partition index.
-type Place = (usize, usize);
+/// The position of a partition in the request. Positions sort in the order of the request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    /// An index into the request's topics.
+    topic: usize,
+    /// An index into that topic's partitions in the request; not the partition's number.
+    partition: usize,
+}
 
 /// A request's partitions by shard, and those that are refused at once.
 struct Routed {
-    shards: BTreeMap<PartitionIndex, Vec<Place>>,
-    refused: BTreeMap<Place, ErrorCode>,
+    shards: BTreeMap<PartitionIndex, Vec<Position>>,
+    refused: BTreeMap<Position, ErrorCode>,
 }
 
 /// Finds the shard of every partition. `topics` has the ids of the request's topics in its order,
@@ -47,22 +53,22 @@ fn route(
     shards: &Shards,
     mirror: &str,
     topics: impl Iterator<Item = (Option<TopicId>, Vec<i32>)>,
-    check: impl Fn(&MetadataImage, Place, TopicIdPartition) -> Result<(), ErrorCode>,
+    check: impl Fn(&MetadataImage, Position, TopicIdPartition) -> Result<(), ErrorCode>,
 ) -> Routed {
     let image = shards.host.image();
     let mut routed = Routed { shards: BTreeMap::new(), refused: BTreeMap::new() };
-    for (at_topic, (topic_id, partitions)) in topics.enumerate() {
-        for (at_partition, partition) in partitions.into_iter().enumerate() {
-            let place = (at_topic, at_partition);
+    for (topic_index, (topic_id, partitions)) in topics.enumerate() {
+        for (index, partition) in partitions.into_iter().enumerate() {
+            let position = Position { topic: topic_index, partition: index };
             let shard = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition).and_then(|topic_id| {
-                let at = TopicIdPartition { topic_id, partition: PartitionIndex(partition) };
-                check(&image, place, at)?;
-                locate::mirror_partition(&image, mirror, at).ok_or(ErrorCode::NotCoordinator)
+                let id = TopicIdPartition { topic_id, partition: PartitionIndex(partition) };
+                check(&image, position, id)?;
+                locate::mirror_partition(&image, mirror, id).ok_or(ErrorCode::NotCoordinator)
             });
             match shard {
-                Ok(shard) => routed.shards.entry(shard).or_default().push(place),
+                Ok(shard) => routed.shards.entry(shard).or_default().push(position),
                 Err(code) => {
-                    routed.refused.insert(place, code);
+                    routed.refused.insert(position, code);
                 }
             }
         }
@@ -82,82 +88,86 @@ async fn call(
 }
 
 /// The id of a topic by its name, for requests that carry no ids.
-fn id_of(shards: &Shards, name: &str) -> Option<TopicId> {
+fn topic_id_of(shards: &Shards, name: &str) -> Option<TopicId> {
     shards.host.image().topics.id_with_staging(name)
 }
 
 /// Handles a ReadMirrorStates request.
 pub async fn read(shards: &Shards, request: ReadMirrorStatesRequest) -> ReadMirrorStatesResponse {
-    let ids = request.topics.iter().map(|topic| id_of(shards, &topic.name));
+    let ids = request.topics.iter().map(|topic| topic_id_of(shards, &topic.name));
     let ids: Vec<Option<TopicId>> = ids.collect();
     let topics = request.topics.iter().zip(&ids).map(|(topic, id)| {
         (*id, topic.partitions.iter().map(|partition| partition.partition_index).collect())
     });
-    let mut routed = route(shards, &request.mirror_name, topics, |image, _, at| {
-        image.topics.partition(at).map(|_| ()).ok_or(ErrorCode::UnknownTopicOrPartition)
+    let mut routed = route(shards, &request.mirror_name, topics, |image, _, id| {
+        image.topics.partition(id).map(|_| ()).ok_or(ErrorCode::UnknownTopicOrPartition)
     });
-    let mut results: BTreeMap<Place, ReadMirrorStatePartitionResult> = BTreeMap::new();
-    let calls = routed.shards.into_iter().map(|(shard, places)| {
-        let command = read_command(&request, &ids, &places);
-        async move { (places, call(shards, shard, command).await) }
+    let mut results: BTreeMap<Position, ReadMirrorStatePartitionResult> = BTreeMap::new();
+    let calls = routed.shards.into_iter().map(|(shard, positions)| {
+        let command = read_command(&request, &ids, &positions);
+        async move { (positions, call(shards, shard, command).await) }
     });
-    for (places, result) in join_all(calls).await {
+    for (positions, result) in join_all(calls).await {
         let code = match result {
             Ok(MirrorStateResponse::Read(response)) => {
                 let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
-                results.extend(places.into_iter().zip(rows));
+                results.extend(positions.into_iter().zip(rows));
                 continue;
             }
             Ok(_) => ErrorCode::UnknownServerError,
             Err(code) => code,
         };
-        routed.refused.extend(places.into_iter().map(|place| (place, code)));
+        routed.refused.extend(positions.into_iter().map(|position| (position, code)));
     }
-    for (place, code) in routed.refused {
-        results.insert(place, unread(&request, place, code));
+    for (position, code) in routed.refused {
+        results.insert(position, read_error(&request, position, code));
     }
     let mut topics: Vec<ReadMirrorStateTopicResult> = request
         .topics
         .iter()
         .map(|topic| ReadMirrorStateTopicResult { name: topic.name.clone(), partitions: vec![] })
         .collect();
-    // The places are sorted, which restores the request's order.
-    for ((at_topic, _), row) in results {
-        topics[at_topic].partitions.push(row);
+    // The positions are sorted, which restores the request's order.
+    for (position, row) in results {
+        topics[position.topic].partitions.push(row);
     }
     ReadMirrorStatesResponse { topics, ..ReadMirrorStatesResponse::default() }
 }
 
-/// The part of a request for one shard, with its partitions in the order of `places`.
+/// The part of a request for one shard, with its partitions in the order of `positions`.
 fn read_command(
     request: &ReadMirrorStatesRequest,
     ids: &[Option<TopicId>],
-    places: &[Place],
+    positions: &[Position],
 ) -> MirrorStateCommand {
     let mut topic_ids: BTreeMap<String, Uuid> = BTreeMap::new();
     let mut topics = Vec::new();
-    for of_topic in places.chunk_by(|left, right| left.0 == right.0) {
-        let at_topic = of_topic[0].0;
-        let topic = &request.topics[at_topic];
-        if let Some(id) = ids[at_topic] {
+    for of_topic in positions.chunk_by(|left, right| left.topic == right.topic) {
+        let topic_index = of_topic[0].topic;
+        let topic = &request.topics[topic_index];
+        if let Some(id) = ids[topic_index] {
             topic_ids.insert(topic.name.clone(), id.0);
         }
         topics.push(ReadMirrorStateTopic {
             name: topic.name.clone(),
-            partitions: of_topic.iter().map(|place| topic.partitions[place.1].clone()).collect(),
+            partitions: of_topic
+                .iter()
+                .map(|position| topic.partitions[position.partition].clone())
+                .collect(),
         });
     }
     let request = ReadMirrorStatesRequest { mirror_name: request.mirror_name.clone(), topics };
     MirrorStateCommand::Read { request, topic_ids }
 }
 
-fn unread(
+fn read_error(
     request: &ReadMirrorStatesRequest,
-    place: Place,
+    position: Position,
     code: ErrorCode,
 ) -> ReadMirrorStatePartitionResult {
     ReadMirrorStatePartitionResult {
-        partition_index: request.topics[place.0].partitions[place.1].partition_index,
+        partition_index: request.topics[position.topic].partitions[position.partition]
+            .partition_index,
         state: MirroringState::Unknown.as_i8(),
         error_code: code.code(),
         ..ReadMirrorStatePartitionResult::default()
@@ -172,70 +182,70 @@ pub async fn write(
     // Other implementations send no ids.
     for topic in &mut request.topics {
         if topic.topic_id.is_nil() {
-            topic.topic_id = id_of(shards, &topic.name).map_or(Uuid::nil(), |id| id.0);
+            topic.topic_id = topic_id_of(shards, &topic.name).map_or(Uuid::nil(), |id| id.0);
         }
     }
     let topics = request.topics.iter().map(|topic| {
         let id = (!topic.topic_id.is_nil()).then_some(TopicId(topic.topic_id));
         (id, topic.partitions.iter().map(|partition| partition.partition_index).collect())
     });
-    let mut routed = route(shards, &request.mirror_name, topics, |image, place, at| {
-        let row = &request.topics[place.0].partitions[place.1];
-        check_row(image, &request.mirror_name, at, row)
+    let mut routed = route(shards, &request.mirror_name, topics, |image, position, id| {
+        let row = &request.topics[position.topic].partitions[position.partition];
+        check_row(image, &request.mirror_name, id, row)
     });
-    let mut codes: BTreeMap<Place, i16> = BTreeMap::new();
-    let calls = routed.shards.into_iter().map(|(shard, places)| {
-        let command = write_command(&request, &places);
-        async move { (places, call(shards, shard, command).await) }
+    let mut codes: BTreeMap<Position, i16> = BTreeMap::new();
+    let calls = routed.shards.into_iter().map(|(shard, positions)| {
+        let command = write_command(&request, &positions);
+        async move { (positions, call(shards, shard, command).await) }
     });
-    for (places, result) in join_all(calls).await {
+    for (positions, result) in join_all(calls).await {
         let code = match result {
             Ok(MirrorStateResponse::Write(response)) => {
                 let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
-                codes.extend(places.into_iter().zip(rows.map(|row| row.error_code)));
+                codes.extend(positions.into_iter().zip(rows.map(|row| row.error_code)));
                 continue;
             }
             Ok(_) => ErrorCode::UnknownServerError,
             Err(code) => code,
         };
-        routed.refused.extend(places.into_iter().map(|place| (place, code)));
+        routed.refused.extend(positions.into_iter().map(|position| (position, code)));
     }
-    codes.extend(routed.refused.into_iter().map(|(place, code)| (place, code.code())));
+    codes.extend(routed.refused.into_iter().map(|(position, code)| (position, code.code())));
     let mut topics: Vec<WriteMirrorStateTopicResult> = request
         .topics
         .iter()
         .map(|topic| WriteMirrorStateTopicResult { name: topic.name.clone(), partitions: vec![] })
         .collect();
-    for ((at_topic, at_partition), error_code) in codes {
-        let requested = &request.topics[at_topic].partitions[at_partition];
+    for (position, error_code) in codes {
+        let requested = &request.topics[position.topic].partitions[position.partition];
         let row = WriteMirrorStatePartitionResult {
             partition_index: requested.partition_index,
             error_code,
         };
-        topics[at_topic].partitions.push(row);
+        topics[position.topic].partitions.push(row);
     }
     WriteMirrorStatesResponse { topics, ..WriteMirrorStatesResponse::default() }
 }
 
-/// Checks that a row is for an existing mirror partition, and from a leader epoch that has
-/// existed. Any other row would block all later ones.
+/// Checks that a row is for an existing mirror partition, and that its leader epoch is not in the
+/// future. An invalid row would fence all later writes of the partition.
 ///
 /// # Errors
-/// Retriable codes, because this node's image may be behind the writer's; INVALID_REQUEST for a
-/// number that can no longer grow.
+/// Retriable codes, because this node's image may be behind the writer's; INVALID_REQUEST if a
+/// counter or offset is `i64::MAX`, and so could not be incremented.
 fn check_row(
     image: &MetadataImage,
     mirror: &str,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     row: &WriteMirrorStatePartition,
 ) -> Result<(), ErrorCode> {
     if [row.transition, row.last_mirrored_offset, row.records_truncated].contains(&i64::MAX) {
         return Err(ErrorCode::InvalidRequest);
     }
-    if image.topics.by_id(at.topic_id).is_none() {
+    if image.topics.by_id(id.topic_id).is_none() {
         return Err(ErrorCode::UnknownTopicId);
     }
-    match image.topics.partition(at) {
+    match image.topics.partition(id) {
         Some(known) if LeaderEpoch(row.leader_epoch) > known.leader_epoch => {
             Err(ErrorCode::UnknownLeaderEpoch)
         }
@@ -244,14 +254,20 @@ fn check_row(
     }
 }
 
-/// The part of a request for one shard, with its partitions in the order of `places`.
-fn write_command(request: &WriteMirrorStatesRequest, places: &[Place]) -> MirrorStateCommand {
-    let topics = places.chunk_by(|left, right| left.0 == right.0).map(|of_topic| {
-        let topic = &request.topics[of_topic[0].0];
+/// The part of a request for one shard, with its partitions in the order of `positions`.
+fn write_command(
+    request: &WriteMirrorStatesRequest,
+    positions: &[Position],
+) -> MirrorStateCommand {
+    let topics = positions.chunk_by(|left, right| left.topic == right.topic).map(|of_topic| {
+        let topic = &request.topics[of_topic[0].topic];
         WriteMirrorStateTopic {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            partitions: of_topic.iter().map(|place| topic.partitions[place.1].clone()).collect(),
+            partitions: of_topic
+                .iter()
+                .map(|position| topic.partitions[position.partition].clone())
+                .collect(),
         }
     });
     MirrorStateCommand::Write(WriteMirrorStatesRequest {

@@ -19,22 +19,22 @@ impl<T: Ord + Clone> Timers<T> {
     }
 
     /// Sets a timer, and replaces one of the same name.
-    pub fn set(&mut self, timer: T, at: TimestampMs) {
+    pub fn set(&mut self, timer: T, due_at: TimestampMs) {
         self.cancel(&timer);
-        self.by_name.insert(timer.clone(), at);
-        self.by_time.insert((at, timer));
+        self.by_name.insert(timer.clone(), due_at);
+        self.by_time.insert((due_at, timer));
     }
 
     /// Cancels a timer.
     pub fn cancel(&mut self, timer: &T) {
-        if let Some(at) = self.by_name.remove(timer) {
-            self.by_time.remove(&(at, timer.clone()));
+        if let Some(due_at) = self.by_name.remove(timer) {
+            self.by_time.remove(&(due_at, timer.clone()));
         }
     }
 
     /// The earliest deadline.
     pub fn next_at(&self) -> Option<TimestampMs> {
-        self.by_time.first().map(|(at, _)| *at)
+        self.by_time.first().map(|(due_at, _)| *due_at)
     }
 
     /// Removes and returns the earliest timer that is due.

@@ -212,13 +212,12 @@ impl MetaProperties {
 
     /// The file's keys and values.
     pub fn entries(&self) -> Vec<(&'static str, String)> {
-        let list = |all: &[Voter]| all.iter().map(Voter::to_string).collect::<Vec<_>>().join(",");
         let of_logs = Some(self.directory_id).filter(|id| *id != self.metadata_directory_id);
         let entries = [
             ("cluster.id", self.cluster_id.clone()),
             ("directory.format", Some(FORMAT.to_owned())),
             ("directory.id", Some(self.metadata_directory_id.to_string())),
-            ("initial.voters", self.initial_voters.as_deref().map(list)),
+            ("initial.voters", self.initial_voters.as_deref().map(voter_list)),
             ("instance.id", self.instance_id.map(|id| id.to_string())),
             ("log.directory.id", of_logs.map(|id| id.to_string())),
             ("node.id", Some(self.node_id.to_string())),
@@ -227,7 +226,7 @@ impl MetaProperties {
             ("superseded.by", self.superseded_by.map(|generation| generation.to_string())),
             ("version", Some("1".to_owned())),
             ("voter.id", Some(self.voter_id.to_string())),
-            ("voters", Some(list(&self.voters)).filter(|listed| !listed.is_empty())),
+            ("voters", Some(voter_list(&self.voters)).filter(|listed| !listed.is_empty())),
             ("written.by", Some(WRITER.to_owned())),
         ];
         entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -242,8 +241,11 @@ impl MetaProperties {
     }
 
     fn write(&self, disk: &Disk, file: &Path) -> Result<(), Error> {
-        let line = |(key, value): &(&str, String)| format!("{key}={}\n", escaped(value));
-        let text: String = self.entries().iter().map(line).collect();
+        let text: String = self
+            .entries()
+            .iter()
+            .map(|(key, value)| format!("{key}={}\n", escaped(value)))
+            .collect();
         disk.write_atomically(file, text.as_bytes()).map_err(|source| io_error(file, source))
     }
 }
@@ -421,16 +423,21 @@ fn io_error(path: &Path, source: std::io::Error) -> Error {
     Error::Io { path: path.display().to_string(), cause: source }
 }
 
+fn voter_list(voters: &[Voter]) -> String {
+    voters.iter().map(Voter::to_string).collect::<Vec<_>>().join(",")
+}
+
 /// A value as a properties file has it: a cluster id may be any text.
 fn escaped(value: &str) -> String {
-    let escape = |c: char| {
-        if c == '\\' || c.is_whitespace() || c.is_control() {
-            format!("\\u{:04x}", u32::from(c))
-        } else {
-            c.to_string()
-        }
-    };
-    value.chars().map(escape).collect()
+    value.chars().map(escape_char).collect()
+}
+
+fn escape_char(c: char) -> String {
+    if c == '\\' || c.is_whitespace() || c.is_control() {
+        format!("\\u{:04x}", u32::from(c))
+    } else {
+        c.to_string()
+    }
 }
 
 fn read(disk: &Disk, path: &Path, node_id: i32) -> Result<Option<MetaProperties>, Error> {

@@ -67,9 +67,12 @@ impl Drains {
     /// Whether the mirror's new transactions wait for its stop.
     pub(crate) fn holds_transactions(&self, image: &MetadataImage, mirror: &str) -> bool {
         self.leases.lock().iter().any(|(topic, runs)| {
-            let member = || image.topics.by_id(*topic)?.mirror.as_ref();
             runs.iter().any(|lease| lease.terms.holds_writes && lease.until > Instant::now())
-                && member().is_some_and(|member| *member.mirror == *mirror)
+                && image
+                    .topics
+                    .by_id(*topic)
+                    .and_then(|topic| topic.mirror.as_ref())
+                    .is_some_and(|member| *member.mirror == *mirror)
         })
     }
 

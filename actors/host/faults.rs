@@ -163,7 +163,9 @@ impl InjectedFaults {
         for direction in self.directions.lock().values() {
             direction.change(|condition| *condition = LinkCondition::default());
         }
-        self.disks.lock().values().for_each(|switch| switch.set(None));
+        for switch in self.disks.lock().values() {
+            switch.set(None);
+        }
         lines.extend(self.rules.remove(|_| true).iter().map(|name| format!("rule {name}")));
         lines
     }

@@ -13,13 +13,16 @@ type Table = BTreeMap<(&'static str, &'static str), Vec<&'static str>>;
 
 static TABLE: LazyLock<Table> = LazyLock::new(|| {
     let lines = include_str!("kafka_releases.txt").lines().filter(|line| !line.starts_with('#'));
-    let parse_row = |line: &'static str| {
+    let mut table = Table::new();
+    for line in lines {
         let mut cells = line.split_whitespace();
-        let kind = cells.next()?;
-        let name = cells.next()?;
-        Some(((kind, name), cells.collect()))
-    };
-    lines.filter_map(parse_row).collect()
+        if let Some(kind) = cells.next()
+            && let Some(name) = cells.next()
+        {
+            table.insert((kind, name), cells.collect());
+        }
+    }
+    table
 });
 
 /// The features of Kafka whose level changes what the cluster does. Others are only reported.

@@ -32,7 +32,7 @@ pub fn call(
 /// Like [`call`], on a link to `leader` that the caller has chosen.
 ///
 /// # Errors
-/// The same.
+/// As [`call`].
 pub async fn call_on(
     host: &Host,
     link: Arc<dyn PeerLink>,

@@ -372,8 +372,9 @@ struct LocalLink {
 impl LocalLink {
     fn running_node(&self) -> Result<Arc<dyn PeerService>, LinkError> {
         let node = self.neighbours.node(self.to).filter(|node| !node.stopped().is_cancelled());
-        let reason = || format!("node {} is not running", self.to);
-        node.ok_or_else(|| LinkError::Unreachable { reason: reason() })
+        node.ok_or_else(|| LinkError::Unreachable {
+            reason: format!("node {} is not running", self.to),
+        })
     }
 
     fn supersede_last(&self, key: ApiKey) -> CancellationToken {

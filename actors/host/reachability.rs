@@ -152,7 +152,9 @@ pub(super) fn warn_of_shared_address(
     broker: &raft::BrokerRegistration,
 ) {
     for other in image.cluster.unfenced().filter(|other| other.id != broker.id && !broker.fenced) {
-        if let Some(shared) = other.listeners.iter().find(|at| broker.listeners.contains(at)) {
+        if let Some(shared) =
+            other.listeners.iter().find(|listener| broker.listeners.contains(listener))
+        {
             tracing::warn!(
                 "brokers {} and {} both advertise {}:{}, so one of them is unreachable: give each \
                  its own 'advertised.listeners'",

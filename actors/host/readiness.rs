@@ -48,8 +48,8 @@ impl StartingReplicas {
     /// that were on a lost disk.
     fn backlog(&self, image: &MetadataImage, node: NodeId) -> Backlog {
         let mut starting = self.0.lock();
-        let all = || image.topics.partitions().map(|(id, _)| id).collect();
-        let starting = starting.get_or_insert_with(all);
+        let starting =
+            starting.get_or_insert_with(|| image.topics.partitions().map(|(id, _)| id).collect());
         let mut backlog = Backlog::default();
         starting.retain(|id| match image.topics.partition(*id) {
             Some(partition) if is_behind(partition, node) => {
@@ -85,8 +85,11 @@ impl Host {
 
     /// What the replicas of a broker that has been unfenced still wait for, if anything.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
-        let backlog = || self.starting_replicas.backlog(&self.image(), self.node_id());
-        self.has_been_unfenced().then(backlog).filter(|backlog| backlog.replicas > 0)
+        if !self.has_been_unfenced() {
+            return None;
+        }
+        let backlog = self.starting_replicas.backlog(&self.image(), self.node_id());
+        (backlog.replicas > 0).then_some(backlog)
     }
 
     /// Why clients cannot use this node now; `None` if they can.

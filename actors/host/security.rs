@@ -110,7 +110,11 @@ impl NodeSecurity {
     /// Applies the settings that were set for this node at run time.
     pub fn apply(&self, own: &Properties) {
         match self.config.tls_with(own.clone()) {
-            Ok(all) => all.into_iter().for_each(|(name, tls)| self.tls[&name].set_config(tls)),
+            Ok(all) => {
+                for (name, tls) in all {
+                    self.tls[&name].set_config(tls);
+                }
+            }
             Err(error) => tracing::warn!("keeping the old stores: {error}"),
         }
     }
@@ -165,6 +169,7 @@ impl LinkSecurity {
 pub async fn http_tls(config: &BrokerConfig) -> Result<Option<TlsContext>, Error> {
     let Some(tls) = config.security.http_tls.clone() else { return Ok(None) };
     let tls = TlsContext::new("HTTP", tls);
-    tls.check(false).await.map_err(|error| Error::Stores("HTTP".to_owned(), error))?;
+    let trusts_itself = false;
+    tls.check(trusts_itself).await.map_err(|error| Error::Stores("HTTP".to_owned(), error))?;
     Ok(Some(tls))
 }

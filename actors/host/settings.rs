@@ -78,7 +78,9 @@ impl NodeSettings {
         node: NodeId,
         changed: &BTreeSet<ConfigResource>,
     ) -> NodeSettings {
-        changed.iter().for_each(|resource| self.report_ignored(image, node, resource));
+        for resource in changed {
+            self.report_ignored(image, node, resource);
+        }
         if changed.iter().any(|resource| resource.kind == ResourceKind::Broker) {
             return self.of_image(image, node);
         }
@@ -171,9 +173,9 @@ const IGNORED: &str = "ignoring a setting; if it concerns retention, nothing is 
 /// Values set at runtime over those the node was started with. They were checked when they were
 /// set; a newer version may have written some that this one cannot read.
 fn dynamic_broker(fixed: &BrokerConfig, image: &MetadataImage, node: NodeId) -> DynamicConfig {
-    let of = |name: &str| image.configs.settings(ResourceKind::Broker, name).clone();
-    let own = of(&node.to_string());
-    let (config, faults) = DynamicConfig::with_readable_changes(fixed, of(""), own);
+    let own = image.configs.settings(ResourceKind::Broker, &node.to_string()).clone();
+    let defaults = image.configs.settings(ResourceKind::Broker, "").clone();
+    let (config, faults) = DynamicConfig::with_readable_changes(fixed, defaults, own);
     for error in faults {
         tracing::warn!(%node, %error, "{IGNORED}");
     }

@@ -36,9 +36,11 @@ pub(super) fn describe(node: NodeId, event: events::CoordinatorEvent) -> (Event,
                 (TransactionEnd::Abort, true) => (EventKind::Abort, "aborted by its producer"),
                 (TransactionEnd::Abort, false) => (EventKind::Abort, "aborted by the coordinator"),
             };
-            let written = partitions.iter().filter(|at| !raft::is_internal(&at.topic));
-            let written: Vec<_> =
-                written.map(|at| (at.topic.to_string(), at.partition.0)).collect();
+            let written =
+                partitions.iter().filter(|partition| !raft::is_internal(&partition.topic));
+            let written: Vec<_> = written
+                .map(|partition| (partition.topic.to_string(), partition.partition.0))
+                .collect();
             let text = format!("transaction {transactional_id} {outcome}: {}", by_topic(&written));
             let transactional_id = Some(transactional_id);
             (Event { transactional_id, ..new(kind, text) }, Frequency::Frequent)
@@ -52,7 +54,7 @@ fn assignment(member: &MemberAssignment) -> String {
 
 /// Such as `orders-0,1 refunds-2`.
 fn by_topic(sorted: &[(String, i32)]) -> String {
-    let topics = sorted.chunk_by(|one, other| one.0 == other.0).map(|run| {
+    let topics = sorted.chunk_by(|left, right| left.0 == right.0).map(|run| {
         let indexes: Vec<_> = run.iter().map(|(_, index)| index.to_string()).collect();
         format!("{}-{}", run[0].0, indexes.join(","))
     });

@@ -24,14 +24,14 @@ pub(super) fn changes(
     of_topics.chain(of_partitions.flatten().map(|event| (event, Frequency::Frequent))).collect()
 }
 
-/// The event for a topic that `one` image has, and the `other` lacks.
+/// The event for a topic that `image` has and `other` lacks.
 fn only_in(
-    one: &MetadataImage,
+    image: &MetadataImage,
     other: &MetadataImage,
     id: TopicId,
     kind: EventKind,
 ) -> Option<Event> {
-    let name = one.topics.name_of(id).filter(|_| other.topics.by_id(id).is_none())?;
+    let name = image.topics.name_of(id).filter(|_| other.topics.by_id(id).is_none())?;
     let event = Event::new(now_ms(), kind, format!("{name} with the id {id}"));
     Some(Event { topic: Some(name.to_string()), ..event })
 }

@@ -33,14 +33,17 @@ impl<T: RingEntry> Ring<T> {
         Ring { entries: VecDeque::new(), bytes: 0, bytes_max, last_dropped: 0 }
     }
 
+    fn bytes_of(entry: &T) -> usize {
+        ENTRY_BYTES + size_of::<T>() + entry.heap_bytes()
+    }
+
     pub fn push(&mut self, number: u64, entry: Arc<T>) {
-        let bytes_of = |entry: &T| ENTRY_BYTES + size_of::<T>() + entry.heap_bytes();
-        self.bytes += bytes_of(&entry);
+        self.bytes += Self::bytes_of(&entry);
         self.entries.push_back((number, entry));
         while self.bytes > self.bytes_max
             && let Some((number, oldest)) = self.entries.pop_front()
         {
-            self.bytes -= bytes_of(&oldest);
+            self.bytes -= Self::bytes_of(&oldest);
             self.last_dropped = number;
         }
     }

@@ -85,7 +85,7 @@ impl PendingLogins {
         self.register(listener, address, None, clock).await;
     }
 
-    /// The same for a connection that is served without a login.
+    /// Waits for the eviction of a connection that is served without a login.
     pub(crate) async fn until_anonymous_evicted(
         &self,
         listener: &Arc<str>,

@@ -119,7 +119,9 @@ impl QuotaUsage {
         let new = Bucket { balance: rate * initial_seconds, rate, updated_at: now, _grant: grant };
         let bucket = buckets.by_group.entry(id).or_insert(new);
         let balance = bucket.balance_at(now).min(rate * self.windows.total.as_secs_f64());
-        (bucket.balance, bucket.rate, bucket.updated_at) = (balance, rate, now);
+        bucket.balance = balance;
+        bucket.rate = rate;
+        bucket.updated_at = now;
         action(&mut bucket.balance)
     }
 }
@@ -127,7 +129,7 @@ impl QuotaUsage {
 impl Buckets {
     /// Drops the buckets whose clients gain nothing from a new one.
     fn sweep(&mut self, now: Instant, initial_seconds: f64) {
-        if self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
+        if self.swept_at.is_none_or(|swept_at| now >= swept_at + SWEEP_INTERVAL) {
             self.swept_at = Some(now);
             self.by_group
                 .retain(|_, bucket| bucket.balance_at(now) < bucket.rate * initial_seconds);

@@ -20,47 +20,47 @@ pub struct Inspection {
     pub halt: Option<MirrorEvent>,
 }
 
-/// Inspects the records that a fetch at `from` returned. `own` is our leader epoch.
+/// Inspects the records that a fetch at `from` returned. `leader_epoch` is the one here.
 ///
 /// The source sends raw slices of its segments: the first batches may lie below `from`, and the
 /// last one may be truncated. Both are left out. A batch that spans `from` is kept whole, and the
 /// log decides whether it may begin there.
-pub fn inspect(records: &Bytes, from: Offset, own: LeaderEpoch) -> Inspection {
+pub fn inspect(records: &Bytes, from: Offset, leader_epoch: LeaderEpoch) -> Inspection {
     let mut begin = 0;
-    let mut at = 0;
+    let mut position = 0;
     let mut next = None;
     let mut epoch = LeaderEpoch::NONE;
     let mut halt = None;
-    while at < records.len() {
-        let header = match BatchHeader::parse(&records[at..]) {
+    while position < records.len() {
+        let header = match BatchHeader::parse(&records[position..]) {
             Ok(header) => header,
             Err(error) => {
-                halt = halt_of(&error);
+                halt = halt_event(&error);
                 break;
             }
         };
-        let end = at + header.size_in_bytes();
+        let end = position + header.size_in_bytes();
         if end > records.len() {
             break;
         }
         // Later in a response, such an offset is damaged, and the log refuses it.
         if header.next_offset() <= from && next.is_none() {
             begin = end;
-            at = end;
+            position = end;
             continue;
         }
-        if !epochs::may_append(own, header.leader_epoch) {
+        if !epochs::may_append(leader_epoch, header.leader_epoch) {
             halt = Some(FetchEvent::EpochTooHigh { epoch: header.leader_epoch }.into());
             break;
         }
         epoch = epoch.max(header.leader_epoch);
         next = Some((header.next_offset(), header.leader_epoch));
-        at = end;
+        position = end;
     }
-    Inspection { append: records.slice(begin..at), next, epoch, halt }
+    Inspection { append: records.slice(begin..position), next, epoch, halt }
 }
 
-fn halt_of(error: &batch::Error) -> Option<MirrorEvent> {
+fn halt_event(error: &batch::Error) -> Option<MirrorEvent> {
     let failure = match error {
         batch::Error::Torn { .. } => return None,
         batch::Error::OldMagic { .. } => SourceError::OldFormat,

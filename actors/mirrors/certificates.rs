@@ -1,4 +1,4 @@
-//! Finds out until when certificates are valid: those of this node's listeners, and those with
+//! Finds out when certificates expire: those of this node's listeners, and those with
 //! which its mirrors connect to their sources.
 
 use std::time::Duration;

@@ -34,7 +34,7 @@ impl MirrorContext {
     }
 }
 
-/// Has the controller change topics of the mirror.
+/// Sends the controller a request that changes topics of the mirror.
 pub(super) async fn send_to_controller<R: TryFrom<Response, Error = protocol::Error>>(
     context: &MirrorContext,
     request: impl ForController,

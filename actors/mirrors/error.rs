@@ -13,7 +13,7 @@ use super::source::allowance::AllowanceExceeded;
 /// The failure of a whole step, or of one topic or group in it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// It keeps its type, which shows whether the source is failing.
+    /// A network error keeps its type, so that callers can tell whether the source is failing.
     #[error(transparent)]
     Network(Arc<net::Error>),
     #[error(transparent)]
@@ -78,7 +78,7 @@ from_lower_layers!(
     AllowanceExceeded
 );
 
-/// The response that a request of type `R` must have.
+/// Converts the result of a call to the expected response type `R`.
 pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
     response: Result<Response, impl Into<Error>>,
 ) -> Result<R, Error> {
@@ -87,7 +87,10 @@ pub(super) fn expect<R: TryFrom<Response, Error = protocol::Error>>(
 
 /// Combines the errors of single items into the result of their step.
 pub(super) fn join_errors(errors: Vec<Error>) -> Result<(), Error> {
-    Problem::several(errors.iter().map(Error::problem)).map_or(Ok(()), |all| Err(all.into()))
+    match Problem::several(errors.iter().map(Error::problem)) {
+        Some(problem) => Err(problem.into()),
+        None => Ok(()),
+    }
 }
 
 /// The error of one item of a response; `None` if it succeeded.

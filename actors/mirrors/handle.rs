@@ -79,12 +79,15 @@ impl MirrorHandle {
         log: Arc<ReadView>,
         timeout: Duration,
     ) -> Result<CommonPrefix, SourceError> {
-        let query = |reply| EpochQuery { partition, epoch, log, reply };
-        self.call(timeout, |reply| MirrorMsg::Query(ScanQuery::EpochEnd(query(reply)))).await
+        self.call(timeout, |reply| {
+            let query = EpochQuery { partition, epoch, log, reply };
+            MirrorMsg::Query(ScanQuery::EpochEnd(query))
+        })
+        .await
     }
 
-    /// Fetches the source's batches at offsets that are damaged here, and the batch behind each
-    /// range. Leaves out those that the source no longer has.
+    /// Fetches the source's batches at offsets that are damaged here, and the batch that follows
+    /// each range. Leaves out those that the source no longer has.
     ///
     /// # Errors
     /// As [`MirrorHandle::source_facts`].
@@ -94,8 +97,8 @@ impl MirrorHandle {
         damaged: &[Range<Offset>],
         timeout: Duration,
     ) -> Result<Copies, SourceError> {
-        let query = |reply| MirrorMsg::Query(ScanQuery::Log { partition, reply });
-        let source = self.call(timeout, query).await?;
+        let message = |reply| MirrorMsg::Query(ScanQuery::Log { partition, reply });
+        let source = self.call(timeout, message).await?;
         let mut collector = CopyCollector::new(damaged);
         while let Some(offset) = collector.next_offset() {
             let records = source.read(offset).await.map_err(|failure| match failure {
@@ -120,7 +123,8 @@ impl MirrorHandle {
     /// being fetched. The partition is notified of what happens.
     pub(crate) fn start_fetching(&self, partition: SourcePartition, leader_epoch: LeaderEpoch) {
         if self.actor.cast(MirrorMsg::StartFetching { partition, leader_epoch }).is_err() {
-            // After its restart, the mirror has every partition that is led here announce itself.
+            // After its restart, the mirror notifies every partition led here, which then calls
+            // this again.
             tracing::debug!(mirror = %self.shared.name, "the mirror is restarting");
         }
     }
@@ -236,7 +240,7 @@ impl MirrorHandle {
             Ok(view) => check_cluster(host, &shared.name, view.cluster_id.as_deref()).is_ok(),
             Err(CallError::Source(_)) => true,
             Err(CallError::Link(_)) => {
-                shared.offsets.note_silence(shared.clock.now());
+                shared.offsets.record_timeout(shared.clock.now());
                 self.send(MirrorMsg::ProbeSoon);
                 false
             }

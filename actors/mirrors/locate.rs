@@ -1,6 +1,6 @@
-//! Has the leaders of mirrored partitions locate the source's offsets in their logs. Decides which
-//! topics consist only of copies, so that the source's partitions and settings may be applied to
-//! them.
+//! Queries the leaders of mirrored partitions for where the source's offsets are in their logs.
+//! Decides which topics consist only of copies, so that the source's partitions and settings may
+//! be applied to them.
 
 pub(super) mod standby;
 
@@ -19,7 +19,7 @@ use super::context::{CALL_TIMEOUT, MirrorContext};
 use super::error::{Error, expect};
 use crate::host::leader_client;
 
-/// An offset that is located at a log's start.
+/// Locating this offset yields the log start offset.
 pub(super) const START: i64 = 0;
 
 /// A partition that is a copy of the source's.
@@ -44,11 +44,11 @@ pub(super) struct Located {
     pub(super) may_have_lost_records: bool,
 }
 
-/// Active topics, by what is true of all their partitions.
+/// The active topics that hold only records of the source.
 pub(super) struct CopiedTopics {
-    /// They are copies.
+    /// The topics whose partitions are all copies.
     pub(super) all: BTreeSet<TopicId>,
-    /// They are also MIRRORING.
+    /// Those topics of `all` whose partitions are all MIRRORING.
     pub(super) mirroring: BTreeSet<TopicId>,
 }
 
@@ -56,25 +56,29 @@ pub(super) struct CopiedTopics {
 /// which settings from the source could delete.
 pub(super) async fn copied_topics(context: &MirrorContext) -> CopiedTopics {
     let image = context.host.image();
-    let topics: BTreeMap<TopicId, Vec<TopicIdPartition>> =
-        image.active_topics(context.mirror()).map(|topic| (topic.id, ids(topic))).collect();
+    let topics: BTreeMap<TopicId, Vec<TopicIdPartition>> = image
+        .active_topics(context.mirror())
+        .map(|topic| (topic.id, partition_ids(topic)))
+        .collect();
     let wanted = topics.values().flatten().map(|id| (*id, Vec::new())).collect();
     let copies = locate_offsets(context, wanted).await.copies;
-    let having = |holds: fn(Option<&CopyState>) -> bool| {
-        let found = topics.iter().filter(|(_, ids)| ids.iter().all(|id| holds(copies.get(id))));
-        found.map(|(topic, _)| *topic).collect()
-    };
-    CopiedTopics {
-        all: having(|copy| copy.is_some()),
-        mirroring: having(|copy| copy.is_some_and(|copy| copy.is_mirroring)),
+    let mut copied = CopiedTopics { all: BTreeSet::new(), mirroring: BTreeSet::new() };
+    for (topic_id, ids) in topics {
+        if ids.iter().all(|id| copies.contains_key(id)) {
+            copied.all.insert(topic_id);
+        }
+        if ids.iter().all(|id| copies.get(id).is_some_and(|copy| copy.is_mirroring)) {
+            copied.mirroring.insert(topic_id);
+        }
     }
+    copied
 }
 
-fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
+fn partition_ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
     topic.partitions_by_id().map(|(id, _)| id).collect()
 }
 
-/// Has the partitions' leaders locate the offsets in their logs.
+/// Queries the partitions' leaders for where these offsets are in their logs.
 pub(super) async fn locate_offsets(
     context: &MirrorContext,
     wanted: BTreeMap<TopicIdPartition, Vec<i64>>,
@@ -132,8 +136,8 @@ async fn call_leaders(
         for (topic, found) in requested.topics.into_iter().zip(response.topics) {
             let topic_id = TopicId(topic.topic_id);
             for (partition, found) in topic.partitions.into_iter().zip(found.partitions) {
-                let at = PartitionIndex(partition.partition);
-                let id = TopicIdPartition { topic_id, partition: at };
+                let index = PartitionIndex(partition.partition);
+                let id = TopicIdPartition { topic_id, partition: index };
                 located.with_lost_records.extend(found.has_lost_records.then_some(topic_id));
                 located.may_have_lost_records |= found.may_have_lost_records;
                 if found.error_code == 0 {

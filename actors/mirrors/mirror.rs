@@ -100,7 +100,7 @@ pub enum MirrorMsg {
     },
     /// See [`super::handle::MirrorHandle::probe_soon`].
     ProbeSoon,
-    /// A scan is over. One that began under other settings is ignored.
+    /// A scan has finished. The result is ignored if the scan began under other settings.
     Scanned {
         /// The number of the scan.
         number: u64,
@@ -116,7 +116,7 @@ pub enum MirrorMsg {
     CopyOffsets { purpose: CopyPurpose, reply: RpcReplyPort<Result<UncopiedOffsets, Error>> },
     /// Topics of this mirror were started: it syncs more often for a while.
     TopicsStarted,
-    /// Time for one of these syncs, unless topics were started since.
+    /// Time for an early sync after `TopicsStarted`. Ignored if more topics were started since.
     EarlySyncTimeout {
         /// The number of the start.
         start: u64,
@@ -195,7 +195,7 @@ pub struct MirrorState {
     sync: Option<AbortHandle>,
     /// The periodic copy of the groups' offsets, and then the wait for the next one.
     offset_copy: Option<AbortHandle>,
-    /// How often topics were started.
+    /// Counts the starts of topics; early syncs for an earlier start are ignored.
     starts: u64,
     standby: MirrorStandby,
 }
@@ -223,7 +223,7 @@ impl Supervisor for MirrorState {
             rate,
             shared,
             myself,
-            settings: settings.map(|settings| hidden(settings)).unwrap_or_default(),
+            settings: settings.map(|settings| hide_secrets(settings)).unwrap_or_default(),
             topics,
             stopped_patterns,
             cluster_id,
@@ -302,7 +302,7 @@ impl Supervisor for MirrorState {
 /// Settings of a mirror whose debug output shows no secret.
 type HiddenSettings = BTreeMap<String, Secret>;
 
-fn hidden(settings: &ExplicitSettings) -> HiddenSettings {
+fn hide_secrets(settings: &ExplicitSettings) -> HiddenSettings {
     settings.iter().map(|(name, value)| (name.clone(), Secret::new(value))).collect()
 }
 

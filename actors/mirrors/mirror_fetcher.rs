@@ -104,8 +104,8 @@ pub enum FetcherReport {
         /// The leader, if the broker named it.
         leader: Option<SourceLeader>,
     },
-    /// The broker did not respond to the request sent at that time. Reported once until it does,
-    /// and again with each partition that is assigned meanwhile.
+    /// The broker did not respond to the request sent at that time. Reported once per outage, and
+    /// again for each partition that is assigned during the outage.
     LinkFailed(FetcherId, TimestampMs),
     /// The broker responds again.
     Responded(FetcherId),
@@ -143,7 +143,7 @@ pub enum MirrorFetcherMsg {
         /// Why the log cannot be continued, if it cannot.
         obstacle: Result<Option<mirror::FetchEvent>, CallError>,
     },
-    /// The same query has found that this broker's leadership is outdated.
+    /// A comparison of logs has found that another broker leads the partition now.
     LeaderReplaced { partition: TopicIdPartition, query: u64, leader: SourceLeader },
     /// The pause after a request is over.
     BackoffTimeout(u64),
@@ -224,14 +224,16 @@ pub struct MirrorFetcherState {
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
-    renew: bool,
+    needs_new_session: bool,
     link: Link,
     pacing: Pacing,
     partitions: BTreeMap<TopicIdPartition, AssignedPartition>,
     /// Partitions whose position did not come from the source, and the first request that has it.
     unchecked: BTreeMap<TopicIdPartition, u64>,
+    /// The appends in progress.
     outstanding: BTreeMap<TopicIdPartition, Outstanding>,
     stage: Stage,
+    /// The number of the last request.
     number: u64,
     contacts: ContactReports,
     /// Requests other than fetches.
@@ -336,7 +338,7 @@ impl Worker for MirrorFetcherState {
             id,
             client_id,
             session: FetchSession::default(),
-            renew: false,
+            needs_new_session: false,
             partitions: BTreeMap::new(),
             unchecked: BTreeMap::new(),
             outstanding: BTreeMap::new(),
@@ -410,11 +412,12 @@ impl MirrorFetcherState {
         };
         self.partitions.insert(id, assigned);
         if self.link.failing {
-            // The mirror has forgotten it if nothing was fetched from this broker meanwhile.
+            // The mirror has forgotten the failure if nothing was fetched from this broker
+            // meanwhile.
             self.report(FetcherReport::LinkFailed(self.id, self.host.clock.now()));
         }
-        self.renew |= self.session.has_sent(id);
-        self.position(id);
+        self.needs_new_session |= self.session.has_sent(id);
+        self.reset_position(id);
         self.pacing.short_until = Instant::now() + SHORT_WAITS_FOR;
         self.wake();
     }
@@ -423,10 +426,10 @@ impl MirrorFetcherState {
         if let Some(assigned) = self.partitions.remove(&id) {
             // The session would ask the source to forget an id that it does not know, or one that
             // the partition's successor uses too.
-            self.renew |= id.topic_id != assigned.partition.source_id;
+            self.needs_new_session |= id.topic_id != assigned.partition.source_id;
             standby::staging::on_release(self, &assigned);
             self.unchecked.remove(&id);
-            self.sizing.set_behind(id, false);
+            self.sizing.clear_behind(id);
             self.backlogs.remove(id);
             self.session.remove(id);
             self.shared.offsets.release(id, &self.link.last_response);
@@ -487,20 +490,21 @@ impl MirrorFetcherState {
         if std::mem::take(&mut self.link.was_interrupted) {
             self.compare_again(self.link.lost_request.filter(|_| response.has_session_survived));
         }
-        self.take_and_measure(response);
+        self.dispatch_and_measure(response);
         self.report_contacts();
         self.link.retries.reset();
         self.send_request();
     }
 
-    /// Responses in the next session confirm only the ends that it has reported itself.
+    /// Starts a new fetch session. Its responses do not confirm the end offsets that an earlier
+    /// session has reported.
     fn restart_session(&mut self) {
         self.session.restart();
         self.link.last_response = SharedMoment::default();
     }
 
-    fn on_broker_responded(&mut self, has_news: bool) {
-        if has_news {
+    fn on_broker_responded(&mut self, confirms_ends: bool) {
+        if confirms_ends {
             self.link.last_response.set(self.host.clock.now());
         }
         if std::mem::take(&mut self.link.failing) {
@@ -529,7 +533,7 @@ impl MirrorFetcherState {
         self.restart_session();
         let ids: Vec<TopicIdPartition> = self.partitions.keys().copied().collect();
         // The broker is reachable: an earlier connection error would hide this refusal.
-        self.shared.offsets.clear(ids.iter().copied());
+        self.shared.offsets.clear_obstacles(ids.iter().copied());
         for id in ids {
             self.end(id, SourceEvent::Failed(error.clone()));
         }

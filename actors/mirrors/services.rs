@@ -315,8 +315,12 @@ async fn send_to_controller<T: Clone>(
 /// Groups items that are sorted by partition, and keeps their order.
 fn group_by_topic<T: Clone>(items: &[(TopicIdPartition, T)]) -> Vec<(Uuid, Vec<T>)> {
     let runs = items.chunk_by(|left, right| left.0.topic_id == right.0.topic_id);
-    let values = |run: &[(_, T)]| run.iter().map(|(_, item)| item.clone()).collect();
-    runs.map(|run| (run[0].0.topic_id.0, values(run))).collect()
+    runs.map(|run| {
+        let (first, _) = &run[0];
+        let values: Vec<T> = run.iter().map(|(_, item)| item.clone()).collect();
+        (first.topic_id.0, values)
+    })
+    .collect()
 }
 
 /// The code of each partition. The controller keeps the order of the request.

@@ -52,7 +52,8 @@ pub(super) async fn sync(
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
     let mut resources = Vec::new();
     let mut errors = Vec::new();
-    let found = found.map_err(Error::from).inspect_err(|error| note_unread(context, error))?;
+    let found =
+        found.map_err(Error::from).inspect_err(|error| record_read_failure(context, error))?;
     let has_changed = context.shared.syncs.standby.settings_cache.lock().replace(&image, &found);
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
     let delay_ms =
@@ -107,9 +108,9 @@ pub(super) async fn sync(
     join_errors(errors)
 }
 
-/// The changes that make a topic's settings equal the source's. Leaves out what this cluster
-/// refuses: it was reported when the topic was started, and must not keep the others from being
-/// copied.
+/// The changes that make a topic's settings equal the source's. Leaves out values that are invalid
+/// on this cluster: they were reported when the topic was started, and must not keep the other
+/// settings from being copied.
 fn changes(
     ours: &ExplicitSettings,
     theirs: &ExplicitSettings,
@@ -132,8 +133,8 @@ fn changes(
         .collect()
 }
 
-/// Notes why the settings are unknown, for the topics whose settings this broker has never read.
-pub(super) fn note_unread(context: &MirrorContext, error: &Error) {
+/// Records why the settings are unknown, for the topics whose settings this broker has never read.
+pub(super) fn record_read_failure(context: &MirrorContext, error: &Error) {
     // The source may return with other settings.
     context.shared.syncs.standby.settings_cache.lock().clear();
     for topic in context.host.image().active_topics(context.mirror()) {
@@ -146,7 +147,7 @@ pub(super) fn note_unread(context: &MirrorContext, error: &Error) {
 /// The values in force here for a topic with these explicit settings.
 pub fn effective(explicit: &ExplicitSettings, broker: &DynamicConfig) -> ExplicitSettings {
     let described = config::describe_topic(explicit, broker).into_iter();
-    described.filter_map(|one| Some((one.name.into_owned(), one.value?))).collect()
+    described.filter_map(|setting| Some((setting.name.into_owned(), setting.value?))).collect()
 }
 
 /// The explicit settings that a copy of a topic needs, given our defaults. Includes excluded ones.
@@ -170,12 +171,20 @@ pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSet
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// An item for each of the source's values that differs from ours. While the topic
-/// `is_copy`, its own retention is not in force.
+/// Whether a topic's own `retention.*` settings apply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Retention {
+    /// They apply, as in any ordinary topic.
+    InForce,
+    /// They do not apply while the topic is a copy of the source's.
+    Suspended,
+}
+
+/// An item for each of the source's values that differs from ours.
 pub fn differences(
     ours: &ExplicitSettings,
     theirs: &ExplicitSettings,
-    is_copy: bool,
+    retention: Retention,
 ) -> Vec<Item> {
     let pairs =
         theirs.iter().filter_map(|(name, at_source)| Some((name, at_source, ours.get(name)?)));
@@ -185,7 +194,7 @@ pub fn differences(
         let key = key.clone();
         let original = original.clone();
         let local = local.clone();
-        if is_copy && key.starts_with("retention.") {
+        if retention == Retention::Suspended && key.starts_with("retention.") {
             Item::SuspendedRetention { key, local, original }
         } else {
             Item::DifferentSetting { key, local, original }
@@ -195,10 +204,12 @@ pub fn differences(
 }
 
 /// Compares values, ignoring the order of a list.
-fn differs(one: &str, other: &str) -> bool {
-    let [one, other] =
-        [one, other].map(|value| value.split(',').map(str::trim).collect::<BTreeSet<_>>());
-    one != other
+fn differs(left: &str, right: &str) -> bool {
+    list_items(left) != list_items(right)
+}
+
+fn list_items(value: &str) -> BTreeSet<&str> {
+    value.split(',').map(str::trim).collect()
 }
 
 /// Returns an error for each resource that was refused.
@@ -219,7 +230,9 @@ pub(super) async fn alter(
     let response: IncrementalAlterConfigsResponse = send_to_controller(context, request).await?;
     let results = response.responses.iter();
     Ok(results
-        .filter_map(|one| refusal(&one.resource_name, one.error_code, one.error_message.as_ref()))
+        .filter_map(|result| {
+            refusal(&result.resource_name, result.error_code, result.error_message.as_ref())
+        })
         .collect())
 }
 
@@ -240,7 +253,8 @@ mod tests {
             ("retention.bytes", "3"),
         ]);
         let texts = |is_copy| {
-            differences(&ours, &theirs, is_copy).iter().map(Item::to_string).collect::<Vec<_>>()
+            let retention = if is_copy { Retention::Suspended } else { Retention::InForce };
+            differences(&ours, &theirs, retention).iter().map(Item::to_string).collect::<Vec<_>>()
         };
         assert_eq!(texts(false), ["retention.ms is 1 on the destination, 2 at the source"]);
         let of_copy = "retention.ms is 2 at the source, and this copy deletes what the source \

@@ -23,7 +23,6 @@ use crate::runtime::clock::{Clock, SharedMoment};
 /// The state of a mirror that survives a restart of its actor.
 #[derive(Debug)]
 pub struct MirrorShared {
-    /// The mirror.
     pub name: MirrorName,
     /// Source offsets as seen by fetches.
     pub offsets: SourceOffsets,
@@ -80,7 +79,7 @@ impl MirrorShared {
         self.inventory.store(inventory.map(Arc::new));
     }
 
-    /// Returns whether there was one before.
+    /// Records why the source refuses the login. Returns whether it had refused before.
     pub(super) fn set_refusal(&self, reason: Option<String>) -> bool {
         self.refusal.swap(reason.map(Arc::new)).is_some()
     }

@@ -18,7 +18,7 @@ pub struct SharedBudget {
     totals: Arc<Mutex<Totals>>,
 }
 
-/// The sums over all seats. Bytes are for one response of each.
+/// The budget, and the sums over all seats. All sizes count one response per fetcher.
 #[derive(Debug, Default)]
 struct Totals {
     bytes: usize,
@@ -46,7 +46,7 @@ impl SharedBudget {
 pub struct Seat {
     totals: Arc<Mutex<Totals>>,
     held: usize,
-    /// What it holds, or is entitled to and waits for.
+    /// The bytes that the fetcher holds, or more if it is entitled to more and waits for them.
     claimed: usize,
 }
 

@@ -31,7 +31,9 @@ use protocol::messages::{
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
-use self::scan::{MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_of_ours};
+use self::scan::{
+    MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_copying_from,
+};
 pub use self::topic_settings::{SourceSettings, TopicSettings, mirrored_configs, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;
@@ -49,8 +51,8 @@ const SAMPLE_BYTES: i32 = 16 * 1024;
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
 
 /// How many brokers are queried about a missing topic or an old leader, and the timeout for each.
-const OPINIONS_MAX: usize = 4;
-const OPINION_TIMEOUT: Duration = Duration::from_secs(2);
+const CONFIRMING_BROKERS_MAX: usize = 4;
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request to the source failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,14 +198,14 @@ pub async fn scan(
 pub(super) async fn scan_with_mirrors(
     client: Client,
     topics: Vec<TopicName>,
-    ours: Option<String>,
+    our_cluster_id: Option<String>,
     timeout: Duration,
 ) -> Result<MetadataScan, CallError> {
     let scan = scan(&client, Some(&topics), timeout).await?;
-    let Some(ours) = ours else {
+    let Some(our_cluster_id) = our_cluster_id else {
         return Ok(scan);
     };
-    let mirrors = match query_mirrors(&client, &ours, timeout).await {
+    let mirrors = match query_mirrors(&client, &our_cluster_id, timeout).await {
         Ok(mirrors) => Ok(mirrors),
         Err(CallError::Source(error)) => Err(error),
         Err(failure @ CallError::Link(_)) => return Err(failure),
@@ -245,21 +247,22 @@ pub async fn scan_for_start(
 /// Queries brokers one by one about topics that seem to be missing, until two agree or one has
 /// them. Brokers that do not respond do not count.
 async fn confirm_missing(client: &Client, scan: &mut MetadataScan, timeout: Duration) {
-    let brokers: Vec<i32> = client.view().brokers.into_keys().take(OPINIONS_MAX).collect();
+    let brokers: Vec<i32> =
+        client.view().brokers.into_keys().take(CONFIRMING_BROKERS_MAX).collect();
     for broker in brokers {
         let topics = scan.unconfirmed();
         if topics.is_empty() {
             return;
         }
-        let timeout = timeout.min(OPINION_TIMEOUT);
-        if let Some(metadata) = query_opinion(client, broker, &topics, timeout).await {
-            scan.add_opinion(metadata);
+        let timeout = timeout.min(CONFIRMATION_TIMEOUT);
+        if let Some(metadata) = query_broker_metadata(client, broker, &topics, timeout).await {
+            scan.add_broker_response(metadata);
         }
     }
 }
 
 /// What one broker knows about these topics; `None` if the query fails.
-async fn query_opinion(
+async fn query_broker_metadata(
     client: &Client,
     broker: i32,
     topics: &[TopicName],
@@ -283,10 +286,11 @@ pub(super) async fn find_newer_leader(
 ) -> Option<SourceLeader> {
     let mut brokers: Vec<i32> = client.view().brokers.into_keys().collect();
     brokers.retain(|broker| *broker != leader);
-    brokers.truncate(OPINIONS_MAX);
+    brokers.truncate(CONFIRMING_BROKERS_MAX);
     let topics = std::slice::from_ref(&partition.topic);
     for broker in brokers {
-        if let Some(metadata) = query_opinion(client, broker, topics, OPINION_TIMEOUT).await
+        if let Some(metadata) =
+            query_broker_metadata(client, broker, topics, CONFIRMATION_TIMEOUT).await
             && let Ok(found) = MetadataScan::new(metadata).leader(partition)
             && found.epoch > epoch
         {
@@ -296,18 +300,18 @@ pub(super) async fn find_newer_leader(
     None
 }
 
-/// The source's mirrors that copy from the cluster `ours`; none if the source does not support
-/// mirroring.
+/// The source's mirrors that copy from the cluster `our_cluster_id`; none if the source does not
+/// support mirroring.
 async fn query_mirrors(
     client: &Client,
-    ours: &str,
+    our_cluster_id: &str,
     timeout: Duration,
 ) -> Result<SourceMirrors, CallError> {
     let list = match client.call_any(ListMirrorsRequest::default(), timeout).await {
         Err(net::Error::Unsupported { .. }) => return Ok(SourceMirrors::default()),
         response => ListMirrorsResponse::try_from(response?)?,
     };
-    let mirror_names = mirrors_of_ours(&list, ours).map_err(CallError::Source)?;
+    let mirror_names = mirrors_copying_from(&list, our_cluster_id).map_err(CallError::Source)?;
     if mirror_names.is_empty() {
         return Ok(SourceMirrors::default());
     }
@@ -403,11 +407,11 @@ pub async fn log_ends(
     let rows = response.results().filter(|(_, row)| row.error_code == 0);
     let offsets: BTreeMap<(&str, i32), Offset> =
         rows.map(|(topic, row)| ((topic, row.partition_index), Offset(row.offset))).collect();
-    let end = |partition: &&SourcePartition| {
+    let ends = partitions.iter().filter_map(|partition| {
         let end = offsets.get(&(&*partition.topic, partition.partition.0))?;
         Some((partition.id(), *end))
-    };
-    Ok(partitions.iter().filter_map(end).collect())
+    });
+    Ok(ends.collect())
 }
 
 /// Like [`log_ends`], at the leaders that `scan` names. Those that do not respond are left out.

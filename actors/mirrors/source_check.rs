@@ -162,8 +162,8 @@ impl SourceChecker<'_> {
         let image = self.host.image();
         let found = metadata.topics.iter().filter_map(|topic| {
             let name = TopicName::from(topic.name.as_deref()?);
-            let is_same = |id: &TopicId| image.may_be_same_topic(*id, TopicId(topic.topic_id));
-            topics.get(&name).is_some_and(is_same).then_some((name, topic))
+            let id = *topics.get(&name)?;
+            image.may_be_same_topic(id, TopicId(topic.topic_id)).then_some((name, topic))
         });
         let found: Vec<_> = found.collect();
         let below = self.below_min_isr(&found, &mut status.errors).await;
@@ -194,8 +194,9 @@ impl SourceChecker<'_> {
         status.partitions = by_leader.into_values().flatten().collect();
     }
 
-    /// The high watermark comes first: a last stable offset below it is then an open transaction,
-    /// and not a write between the two requests.
+    /// Fills in the offsets of the partitions of one leader. The high watermark is queried first:
+    /// a last stable offset below it is then an open transaction, and not a write between the two
+    /// requests.
     async fn query_ends(
         &self,
         leader: i32,
@@ -214,7 +215,8 @@ impl SourceChecker<'_> {
             if let (Some(end), Some(stable)) =
                 (high_watermarks.get(&key), stable_offsets.get(&key))
             {
-                (partition.high_watermark, partition.last_stable_offset) = (*end, *stable);
+                partition.high_watermark = *end;
+                partition.last_stable_offset = *stable;
             }
         }
         Ok(())
@@ -243,16 +245,16 @@ impl SourceChecker<'_> {
         broker: i32,
         request: Request,
     ) -> Result<R, Error> {
-        let left = self.until.saturating_duration_since(Instant::now());
-        expect(self.client.call(broker, request, left).await)
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        expect(self.client.call(broker, request, time_left).await)
     }
 
     pub(crate) async fn call_any<R: TryFrom<Response, Error = protocol::Error>>(
         &self,
         request: Request,
     ) -> Result<R, Error> {
-        let left = self.until.saturating_duration_since(Instant::now());
-        expect(self.client.call_any(request, left).await)
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        expect(self.client.call_any(request, time_left).await)
     }
 }
 

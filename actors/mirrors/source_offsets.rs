@@ -71,8 +71,9 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.observe(high_watermark, log_end, now);
-        (seen.contact_at, seen.obstacle) = (Some(now), None);
-        if !seen.session.as_ref().is_some_and(|known| known.is(session)) {
+        seen.contact_at = Some(now);
+        seen.obstacle = None;
+        if !seen.session.as_ref().is_some_and(|known| known.ptr_eq(session)) {
             seen.session = Some(session.clone());
         }
     }
@@ -88,14 +89,17 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.observe(high_watermark, log_end, now);
-        (seen.contact_at, seen.stopped_at) = (Some(now), None);
+        seen.contact_at = Some(now);
+        seen.stopped_at = None;
     }
 
     /// Records since when the source is down, if it is. The obstacles of an outage end with it,
     /// also those of partitions that were stopped meanwhile and send no requests.
     pub(crate) fn set_down_since(&self, since: Option<TimestampMs>) {
         if since.is_none() && self.down_since().is_some() {
-            self.seen.lock().values_mut().for_each(|seen| seen.obstacle = None);
+            for seen in self.seen.lock().values_mut() {
+                seen.obstacle = None;
+            }
         }
         self.down_since.set(since.unwrap_or(TimestampMs::NONE));
     }
@@ -105,7 +109,7 @@ impl SourceOffsets {
     }
 
     /// Records that a query got no response: no more are sent for a while.
-    pub(crate) fn note_silence(&self, now: TimestampMs) {
+    pub(crate) fn record_timeout(&self, now: TimestampMs) {
         self.silent_at.set(now);
     }
 
@@ -125,7 +129,7 @@ impl SourceOffsets {
     ) -> bool {
         self.seen.lock().get(&partition).is_none_or(|seen| {
             let responded_at = seen.session.as_ref().map(SharedMoment::get);
-            responded_at.is_none_or(|at| now.0 - at.0 > age_max_ms)
+            responded_at.is_none_or(|time| now.0 - time.0 > age_max_ms)
                 && seen.tracker.is_outdated(now, age_max_ms)
         })
     }
@@ -133,7 +137,7 @@ impl SourceOffsets {
     /// Whether the source end offset of a partition that was just stopped needs a query.
     pub(crate) fn is_missing(&self, partition: TopicIdPartition, now: TimestampMs) -> bool {
         let stopped_at = self.seen.lock().get(&partition).and_then(|seen| seen.stopped_at);
-        stopped_at.is_some_and(|at| now.0 - at.0 < STOPPED_RECENTLY_MS)
+        stopped_at.is_some_and(|time| now.0 - time.0 < STOPPED_RECENTLY_MS)
     }
 
     /// Fetching of the partition begins: the lag is unknown until the first response.
@@ -172,7 +176,7 @@ impl SourceOffsets {
     /// may have it by now.
     pub(crate) fn release(&self, partition: TopicIdPartition, session: &SharedMoment) {
         if let Some(seen) = self.seen.lock().get_mut(&partition)
-            && seen.session.as_ref().is_some_and(|known| known.is(session))
+            && seen.session.as_ref().is_some_and(|known| known.ptr_eq(session))
         {
             seen.leave_session();
         }
@@ -183,8 +187,8 @@ impl SourceOffsets {
         self.seen.lock().retain(|partition, _| wanted(*partition));
     }
 
-    /// The leader of these partitions at the source cannot be found or reached, for this reason.
-    pub(crate) fn obstruct(
+    /// Records why the leader of these partitions at the source cannot be found or reached.
+    pub(crate) fn set_obstacle(
         &self,
         partitions: impl Iterator<Item = TopicIdPartition>,
         reason: Problem,
@@ -197,7 +201,7 @@ impl SourceOffsets {
     }
 
     /// The leader of these partitions responds again.
-    pub fn clear(&self, partitions: impl Iterator<Item = TopicIdPartition>) {
+    pub fn clear_obstacles(&self, partitions: impl Iterator<Item = TopicIdPartition>) {
         let mut all = self.seen.lock();
         for partition in partitions {
             if let Some(seen) = all.get_mut(&partition) {
@@ -240,8 +244,8 @@ impl SourceOffsets {
         let Some(seen) = all.get_mut(&partition) else {
             return LagTracker::default().lag(log_end, now);
         };
-        // A response without the partition means that nothing is new, or that others had their
-        // turn.
+        // A response without the partition means that it has no new records, or that other
+        // partitions have filled the response.
         if let Some(responded_at) = seen.session.as_ref().map(SharedMoment::get)
             && responded_at <= now
         {
@@ -383,7 +387,7 @@ mod tests {
     fn queries_to_an_unresponsive_source_back_off() {
         let offsets = SourceOffsets::default();
         assert!(offsets.may_query(TimestampMs(5)));
-        offsets.note_silence(TimestampMs(5));
+        offsets.record_timeout(TimestampMs(5));
         assert!(!offsets.may_query(TimestampMs(3_004)) && offsets.may_query(TimestampMs(3_005)));
     }
 
@@ -405,14 +409,14 @@ mod tests {
         let session = SharedMoment::default();
         let is_obstructed = || offsets.obstacle(AT).is_some();
         for responds in [true, false] {
-            offsets.obstruct([AT].into_iter(), Problem::other("no such host"));
+            offsets.set_obstacle([AT].into_iter(), Problem::other("no such host"));
             offsets.begin(AT, TimestampMs(1));
             offsets.end(AT);
             assert_eq!(offsets.obstacle(AT), Some(Problem::other("no such host")));
             if responds {
                 offsets.observe(AT, Offset(1), Offset(1), TimestampMs(2), &session);
             } else {
-                offsets.clear([AT].into_iter());
+                offsets.clear_obstacles([AT].into_iter());
             }
             assert!(!is_obstructed());
         }
@@ -421,7 +425,7 @@ mod tests {
     #[test]
     fn obstacle_ends_with_an_outage_of_the_whole_source() {
         let offsets = SourceOffsets::default();
-        offsets.obstruct([AT].into_iter(), Problem::other("connection refused"));
+        offsets.set_obstacle([AT].into_iter(), Problem::other("connection refused"));
         let remains = [None, Some(TimestampMs(1)), None].map(|since| {
             offsets.set_down_since(since);
             offsets.obstacle(AT).is_some()

@@ -1,4 +1,5 @@
-//! Limits the size of the starts that operators and discovery send to the controller.
+//! Limits the size of the StartMirroring requests that operators and topic discovery send to the
+//! controller.
 
 use protocol::messages::StartMirroringRequest;
 use raft::{MetadataImage, NEW_PARTITIONS_MAX};
@@ -18,7 +19,10 @@ pub fn parts(
     let mut part = request.clone();
     let mut partitions = 0;
     for mut topic in topics {
-        let current = image.topics.by_name(&topic.topic_name).map_or(0, |t| t.partition_count());
+        let current = image
+            .topics
+            .by_name(&topic.topic_name)
+            .map_or(0, |existing| existing.partition_count());
         topic.num_partitions =
             topic.num_partitions.min(current.saturating_add(NEW_PARTITIONS_MAX));
         let changed = i64::from(topic.num_partitions.max(current));

@@ -2,8 +2,9 @@
 //! offsets and leader epochs. It runs only on the broker that coordinates the mirror, so that the
 //! source is queried once and not by every broker.
 //!
-//! The steps run one after another, and one that fails stops no other. Only topics that are active
-//! take part: paused ones stay as they are, and stopped ones belong to this cluster.
+//! The steps run one after another, and a failed step does not keep the others from running. Only
+//! topics that are active take part: paused ones stay as they are, and stopped ones belong to this
+//! cluster.
 
 pub(super) mod acls;
 mod epochs;
@@ -41,8 +42,8 @@ pub async fn run(context: MirrorContext) {
         Ok(found) => found,
         // The scan that finds the leaders has logged why.
         Err(error) => {
-            context.shared.syncs.expiry.lock().note_unreachable();
-            settings::note_unread(&context, &error);
+            context.shared.syncs.expiry.lock().record_unreachable();
+            settings::record_read_failure(&context, &error);
             Box::pin(acls::sync(&context, Err(&error))).await;
             Box::pin(quotas::sync(&context, Err(&error))).await;
             return context.shared.syncs.fail_all(&error);

@@ -135,8 +135,9 @@ impl SyncStatus {
         self.offset_changes.lock().retain_topics(is_member);
     }
 
-    /// The pause after a copy of offsets that keeps copying busy for a tenth of the time at most.
-    /// One slow copy, as during an election, does not count: the offsets would go stale.
+    /// The pause after a copy of offsets, chosen so that copying takes at most a tenth of the
+    /// time. A single slow copy, as during an election, is ignored: a long pause would let the
+    /// offsets go stale.
     pub(super) fn pause_after_offset_copy(&self, took: Duration) -> Duration {
         let took = self.standby.full_copy_duration(took);
         std::mem::replace(&mut *self.last_offset_copy.lock(), took).min(took) * 9
@@ -156,18 +157,19 @@ impl SyncStatus {
     pub(super) fn record_wait(&self, step: SyncStep, left_out: Option<Problem>) {
         let mut steps = self.steps.lock();
         let status = steps.entry(step).or_default();
-        (status.error, status.is_failing) = (left_out, false);
+        status.error = left_out;
+        status.is_failing = false;
     }
 
-    /// The step is turned off.
+    /// Forgets the results of a step that is turned off.
     pub(super) fn remove(&self, step: SyncStep) {
         self.steps.lock().remove(&step);
     }
 
-    /// No step could run.
+    /// Records that no step could run.
     pub(super) fn fail_all(&self, error: &Error) {
         let mut steps = self.steps.lock();
-        for step in SyncStep::ALL {
+        for step in SyncStep::MANDATORY {
             let status = steps.entry(step).or_default();
             status.errors += 1;
             status.error = Some(error.problem());
@@ -193,7 +195,8 @@ impl SyncStatus {
                     let left_out = problem.to_string();
                     tracing::info!(mirror, step = step.name(), left_out, "synced in part");
                 }
-                (status.last_success, status.error) = (Some(now), left_out);
+                status.last_success = Some(now);
+                status.error = left_out;
             }
             Err(error) => {
                 let error = error.problem();

@@ -38,13 +38,16 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
     if let Ok(patterns) = TopicPatterns::new(&config.topics_include, &config.topics_exclude) {
         let new = new_topics(source, image, mirror, &patterns);
         let names = new.into_iter().map(|(name, _)| name.to_string());
-        problems.extend(some_of(names).map(|topics| Problem::NewTopics { topics }));
-        let (ordinary, mirrored) = taken(source, image, mirror, &patterns);
+        problems.extend(abbreviated(names).map(|topics| Problem::NewTopics { topics }));
+        let (ordinary, mirrored) = name_conflicts(source, image, mirror, &patterns);
+        problems.extend(
+            abbreviated(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }),
+        );
         problems
-            .extend(some_of(mirrored).map(|topics| Problem::NewTopicsInOtherMirrors { topics }));
-        problems.extend(some_of(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
+            .extend(abbreviated(ordinary).map(|topics| Problem::NewTopicNamesTaken { topics }));
         let deleted = deleted_copies(source, image, mirror, &patterns);
-        problems.extend(some_of(deleted).map(|topics| Problem::DeletedCopiesLeftOut { topics }));
+        problems
+            .extend(abbreviated(deleted).map(|topics| Problem::DeletedCopiesLeftOut { topics }));
     }
     let lacking = image.followed_topics(mirror).filter_map(|topic| {
         let total = source.topics.get(&topic.name)?.partitions;
@@ -55,7 +58,7 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
             total,
         })
     });
-    problems.extend(some_of(lacking).map(|topics| Problem::NewPartitions { topics }));
+    problems.extend(abbreviated(lacking).map(|topics| Problem::NewPartitions { topics }));
     problems
 }
 
@@ -75,7 +78,7 @@ fn deleted_copies(
 
 /// Local topics whose names the mirror should copy: ordinary ones, perhaps created by a client
 /// that was too early, and those that belong to another mirror.
-fn taken(
+fn name_conflicts(
     source: &TopicListing,
     image: &MetadataImage,
     mirror: &str,
@@ -85,7 +88,7 @@ fn taken(
     let mut mirrored = Vec::new();
     for (name, listed) in &source.topics {
         let Some(destination) = image.topics.by_name(name) else { continue };
-        // With the same id, the source's is a copy of the one here.
+        // If the ids are equal, the source's topic is a copy of the one here.
         if !patterns.matches(name) || listed.internal || destination.id == listed.topic_id {
             continue;
         }
@@ -93,10 +96,10 @@ fn taken(
             None if image.mirrors.listing(mirror, name).is_none() => {
                 ordinary.push(name.to_string());
             }
-            Some(held) if *held.mirror != *mirror => {
+            Some(member) if *member.mirror != *mirror => {
                 mirrored.push(Item::TopicInMirror {
                     topic: name.to_string(),
-                    mirror: held.mirror.to_string(),
+                    mirror: member.mirror.to_string(),
                 });
             }
             None | Some(_) => {}
@@ -105,7 +108,7 @@ fn taken(
     (ordinary, mirrored)
 }
 
-fn some_of<T>(names: impl IntoIterator<Item = T>) -> Option<List<T>> {
+fn abbreviated<T>(names: impl IntoIterator<Item = T>) -> Option<List<T>> {
     List::first(NAMES_MAX, names).non_empty()
 }
 
@@ -246,7 +249,7 @@ pub(super) mod tests {
     #[test]
     fn long_name_list_is_abbreviated_with_a_count() {
         let names: Vec<String> = (0..13).map(|index| format!("t{index}")).collect();
-        let problem = Problem::NewTopics { topics: some_of(names).unwrap() };
+        let problem = Problem::NewTopics { topics: abbreviated(names).unwrap() };
         assert!(problem.to_string().ends_with("t9 and 3 more"));
     }
 }

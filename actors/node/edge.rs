@@ -42,7 +42,7 @@ pub enum EdgeChild {
     BootstrapPort(MirrorName),
 }
 
-/// What it is started with.
+/// The actor's start arguments.
 #[derive(Debug, Clone)]
 pub struct EdgeArgs {
     pub broker: Arc<Broker>,
@@ -99,7 +99,9 @@ impl Supervisor for EdgeState {
             state.broker.bootstrap_ports.lock().clear();
             state.broker.host.subscribe(Part::Edge, &myself, EdgeMsg::ImageChanged);
             let image = state.broker.host.image();
-            image.mirror_names().for_each(|mirror| state.reconcile_port(&mirror));
+            for mirror in image.mirror_names() {
+                state.reconcile_port(&mirror);
+            }
         }
         Ok(state)
     }
@@ -107,7 +109,9 @@ impl Supervisor for EdgeState {
     async fn handle(&mut self, message: EdgeMsg) -> ActorResult {
         match message {
             EdgeMsg::ImageChanged(delta) => {
-                delta.mirrors.iter().for_each(|mirror| self.reconcile_port(mirror))
+                for mirror in &delta.mirrors {
+                    self.reconcile_port(mirror);
+                }
             }
             EdgeMsg::Child(message) => self.on_child_message(message).await?,
         }

@@ -58,7 +58,7 @@ pub enum LifecycleMsg {
     HeartbeatEnded(Result<BrokerHeartbeatResponse, Error>),
 }
 
-/// What it is started with.
+/// The actor's start arguments.
 #[derive(Debug, Clone)]
 pub struct LifecycleArgs {
     pub host: Arc<Host>,
@@ -153,7 +153,8 @@ impl LifecycleState {
                     LifecycleMsg::Registered(register(&host, incarnation_id).await)
                 }
                 Registration::Registered { epoch, .. } => {
-                    let response = heartbeat(&host, epoch, sockets.as_deref(), false).await;
+                    let response =
+                        heartbeat(&host, epoch, sockets.as_deref(), Intent::KeepRunning).await;
                     LifecycleMsg::HeartbeatEnded(response)
                 }
             };
@@ -348,12 +349,20 @@ fn warn_of_unused_min_isr(host: &Host) {
     }
 }
 
+/// Whether a heartbeat requests a controlled shutdown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Intent {
+    KeepRunning,
+    ShutDown,
+}
+
 async fn heartbeat(
     host: &Arc<Host>,
     epoch: BrokerEpoch,
     sockets: Option<&Sockets>,
-    want_shut_down: bool,
+    intent: Intent,
 ) -> Result<BrokerHeartbeatResponse, Error> {
+    let want_shut_down = intent == Intent::ShutDown;
     // Once its own image has the registration, this node has caught up with it.
     let me = host.node_id();
     let has_registration = |image: &MetadataImage| {
@@ -396,7 +405,7 @@ pub async fn controlled_shutdown(host: &Arc<Host>) {
     }
     let moved = async {
         loop {
-            match heartbeat(host, epoch, None, true).await {
+            match heartbeat(host, epoch, None, Intent::ShutDown).await {
                 Ok(response) if response.should_shut_down => return,
                 Ok(response) if response.error_code != 0 => return,
                 Ok(_) | Err(_) => tokio::time::sleep(FENCED_RETRY).await,

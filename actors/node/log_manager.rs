@@ -36,7 +36,7 @@ pub enum LogManagerMsg {
     MeasureSpace,
 }
 
-/// What it is started with.
+/// The actor's start arguments.
 #[derive(Clone)]
 pub struct LogManagerArgs {
     pub host: Arc<Host>,
@@ -91,8 +91,10 @@ impl Worker for LogManagerState {
                     }
                     Driver::Thread => {
                         options.open_files = OpenFiles::of_process();
-                        let open = move || LogDir::open(disk, &path, options);
-                        Arc::new(tokio::task::spawn_blocking(open).await??)
+                        let opening = tokio::task::spawn_blocking(move || {
+                            LogDir::open(disk, &path, options)
+                        });
+                        Arc::new(opening.await??)
                     }
                 }
             }

@@ -44,7 +44,9 @@ pub async fn text(
         standby::collect(broker),
         groups::collect(broker)
     );
-    states.iter().for_each(|(mirror, state)| standby::add(&mut families, mirror, state));
+    for (mirror, state) in &states {
+        standby::add(&mut families, mirror, state);
+    }
     let memory = broker.host.memory;
     let text = run_blocking(move || {
         process::collect(memory, &mut families);

@@ -45,7 +45,9 @@ struct Pending {
 /// their final leaders. Logs a warning if it gives up.
 pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
     let local: Vec<NodeId> = brokers.iter().map(|broker| broker.host.node_id()).collect();
-    brokers.iter().for_each(|broker| warn_of_missing_disk(&broker.host));
+    for broker in brokers {
+        warn_of_missing_disk(&broker.host);
+    }
     let mut fewest = usize::MAX;
     let mut give_up = Instant::now();
     let mut pauses = retry_pauses();
@@ -61,7 +63,8 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
             return;
         };
         if pending.steps.len() < fewest {
-            (fewest, give_up) = (pending.steps.len(), Instant::now() + STALL_MAX);
+            fewest = pending.steps.len();
+            give_up = Instant::now() + STALL_MAX;
         } else if Instant::now() >= give_up {
             let image = broker.host.image();
             let topic = image.topics.name_of(example.topic_id).map(ToString::to_string);

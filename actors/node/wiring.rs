@@ -1,5 +1,5 @@
-//! What connects the parts of a node, and the arguments that each is started with. Never decides
-//! when to start one.
+//! The registries and queues that connect the parts of a node, and the arguments of each part.
+//! The node's supervisor decides when a part starts.
 
 use std::sync::Arc;
 
@@ -48,7 +48,7 @@ pub struct Wiring {
 }
 
 impl Wiring {
-    /// The connections between parts that have yet to start.
+    /// Creates the empty registries and queues, before any part starts.
     pub fn new(host: &Arc<Host>) -> Wiring {
         let partitions: ActorRegistry<TopicIdPartition, PartitionHandle> =
             ActorRegistry::default();
@@ -126,9 +126,8 @@ pub(super) async fn spawn(
         }
         Part::Replicas => spawner.spawn(Replicas::default(), wiring.replicas()).await,
         Part::Coordinators => {
-            let sources = Arc::new(SourceTransactions::new(&host, &broker.mirrors));
-            let args =
-                CoordinatorsArgs { host, partitions, shards: wiring.shards, standby: sources };
+            let standby = Arc::new(SourceTransactions::new(&host, &broker.mirrors));
+            let args = CoordinatorsArgs { host, partitions, shards: wiring.shards, standby };
             spawner.spawn(Coordinators::default(), args).await
         }
         Part::Shares => {

@@ -17,7 +17,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::AppendPermit;
 use crate::runtime::mailbox::respond;
 
-/// Receives the result of an append that the partition has made itself.
+/// Receives the result of an append that the partition itself has started.
 pub(super) type PendingAppend = tokio::sync::oneshot::Receiver<Result<AppendResult, Error>>;
 
 impl PartitionState {
@@ -40,12 +40,12 @@ impl PartitionState {
 
     pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
         if let Some((append, reply)) = standby::intercept_append(self, append, reply) {
-            self.append_here(append, reply);
+            self.append_locally(append, reply);
         }
     }
 
     /// Passes a write to the local log, or refuses it.
-    pub(super) fn append_here(&mut self, append: AppendRequest, reply: AppendReply) {
+    pub(super) fn append_locally(&mut self, append: AppendRequest, reply: AppendReply) {
         let mut admitted = self.admit(&append);
         // An ordinary partition remembers only what it has refused for lack of space.
         if (self.mirror.is_some() || admitted.as_ref().err().is_none_or(Error::is_disk_full))
@@ -90,8 +90,8 @@ impl PartitionState {
         self.check_acks(append.acks).map(|()| leader.epoch())
     }
 
-    /// The reset that a stop may have left to the first write. The log decides whether it is due:
-    /// only it knows which write is the first to be accepted.
+    /// The MIRROR_PID_RESET that a stop may have deferred until the first write. The log decides
+    /// whether to append it, because only the log knows which write is accepted first.
     fn deferred_reset(&self) -> Option<DeferredReset> {
         let stop = self.stop_at_log_end()?;
         let source_cluster_id = stop.source_cluster_id.clone().unwrap_or_default();
@@ -142,8 +142,8 @@ impl PartitionState {
     }
 }
 
-/// Passes a batch through the guard of its producer's order. `checked` is the
-/// result of the leader's other checks, whose refusals the guard has to remember.
+/// Refuses a batch that would overtake an earlier, refused batch of its producer. `checked` is the
+/// result of the leader's other checks; if it is an error, `order` remembers the refusal.
 pub(super) fn keep_order<T>(
     order: &mut ProducerOrder,
     batch: &BatchHeader,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use protocol::ids::LeaderEpoch;
 use ractor::RpcReplyPort;
 use raft::ReplicaFault;
-use storage::{ReadUpTo, ReadView, RepairPlan};
+use storage::{ReadView, RepairPlan};
 
 use super::reads::read_cached_first;
 use super::repair::Salvage;
@@ -51,8 +51,9 @@ impl PartitionState {
         self.report_fault();
     }
 
-    /// Whether a mirror's new leader must wait until its log has taken back the records that it
-    /// has set aside. Begins that if it is due. The source may be down, or may have deleted them.
+    /// Whether a mirror's new leader must wait until its log has restored the records that it set
+    /// aside. Starts that salvage if it is due. Copying them again may be impossible: the source
+    /// may be down, or may have deleted them.
     pub(super) fn awaits_salvage(&mut self, leader_epoch: LeaderEpoch) -> bool {
         let has_loss = self.lease.view.loss().is_some();
         match self.salvage {
@@ -74,22 +75,22 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let myself = self.myself.clone();
-        let repaired = move |result: Result<(), storage::Error>| {
+        let on_repaired = move |result: Result<(), storage::Error>| {
             // The log may have grown, and may no longer have a fault to report.
             send(&myself, PartitionMsg::ImageChanged);
             respond(reply, result.map_err(Error::from));
         };
-        log_dir.repair(&self.lease, plan, Box::new(repaired));
+        log_dir.repair(&self.lease, plan, Box::new(on_repaired));
     }
 }
 
-/// Reads what the log has now, which marks the first damaged segment.
+/// Reads the log up to its current end. A failed read marks the segment as damaged.
 async fn read_all(view: &Arc<ReadView>) -> Result<(), storage::Error> {
     let mut offset = view.log_start();
     let end = view.log_end();
     while offset < end {
         let read = read_cached_first(view, move |view, mode| {
-            view.read(offset.max(view.log_start()), CHUNK_BYTES, ReadUpTo::LogEnd, true, mode)
+            view.read_chunk(offset.max(view.log_start()), CHUNK_BYTES, mode)
         });
         let next = read.await?.next_offset;
         if next <= offset {

@@ -56,7 +56,7 @@ fn respond(reply: PositionCallback, position: Result<FollowerPosition, Error>) {
     (reply.0)(position);
 }
 
-/// The first of two commands that fails replies, or else the second.
+/// A reply that two log commands share. The first sends it if it fails, otherwise the second.
 type SharedReply = Arc<Mutex<Option<PositionCallback>>>;
 
 fn respond_once(reply: &SharedReply, position: Result<FollowerPosition, Error>) {
@@ -73,8 +73,8 @@ impl FollowerPosition {
 }
 
 impl ReplicaAppend {
-    /// Whether the batches' offsets rise from the fetched one, and each has the leader epoch that
-    /// the leader has recorded for it. The follower's log ends in `last_epoch`.
+    /// Whether the batches' offsets increase from `fetched_from` on, and each has the leader epoch
+    /// that the leader has recorded for it. The follower's log ends in `last_epoch`.
     fn fits_after(&self, last_epoch: Option<LeaderEpoch>) -> bool {
         let mut next = self.fetched_from;
         batch::headers(&self.batches).all(|header| {
@@ -143,10 +143,10 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let view = Arc::clone(&self.lease.view);
-        let settled = move |result: Result<(), storage::Error>| {
+        let on_settled = move |result: Result<(), storage::Error>| {
             respond(reply, result.map(|()| FollowerPosition::of(&view)).map_err(Error::from));
         };
-        log_dir.settle(&self.lease, Box::new(settled));
+        log_dir.settle(&self.lease, Box::new(on_settled));
     }
 
     pub(super) fn on_replica_append(&mut self, append: ReplicaAppend, reply: PositionCallback) {
@@ -165,12 +165,13 @@ impl PartitionState {
         let leader_high_watermark = append.high_watermark;
         self.last_committed =
             Some((append.leader_epoch, view.truncations(), append.high_watermark));
-        // A response that was full has no batches either, but then an epoch may begin above.
+        // An empty response may also mean that there was no room for this partition. An epoch that
+        // begins above the fetch offset shows that the leader has more.
         let is_at_the_end = append.batches.is_empty()
             && append.newer_epochs.iter().all(|epoch| epoch.start <= append.fetched_from);
         // A repair may truncate the log during a fetch, which must not clear the loss.
         let is_current = !self.is_being_truncated() && append.fetched_from == view.log_end();
-        let rises = append.log_start > view.log_start();
+        let log_start_rises = append.log_start > view.log_start();
         let myself = self.myself.clone();
         let finish = move |view: &ReadView| {
             let end = view.log_end();
@@ -194,7 +195,7 @@ impl PartitionState {
             if let Err(error) = space {
                 respond_once(&reply, Err(error));
             }
-            return if rises {
+            return if log_start_rises {
                 self.raise_log_start(&log_dir, append.log_start, reply)
             } else {
                 respond_once(&reply, Ok(position))
@@ -216,20 +217,20 @@ impl PartitionState {
             &self.lease,
             command,
             Box::new(move |result| match result {
-                Ok(_) if rises => drop(finish(&view)),
+                Ok(_) if log_start_rises => drop(finish(&view)),
                 result => {
                     respond_once(&appended, result.map(|_| finish(&view)).map_err(Error::from))
                 }
             }),
         );
-        if rises {
+        if log_start_rises {
             self.raise_log_start(&log_dir, append.log_start, reply);
         }
     }
 
     /// Clears a loss that the controller knows about, once the log has what its leader committed.
     /// The replica is outside the ISR by then, and the leader decides whether it has enough to
-    /// join. What else it had may never come back.
+    /// join. The other records that it had may never come back.
     pub(super) fn clear_reported_loss(&self, registration: &PartitionImage) {
         let view = &self.lease.view;
         let has_committed = |(epoch, truncations, committed): (LeaderEpoch, u64, Offset)| {
@@ -246,18 +247,19 @@ impl PartitionState {
     }
 
     /// Raises the log start to the leader's, once the batches of the same fetch are in the log and
-    /// have moved the high watermark. If it is still above that, there is no need to retry: the
-    /// leader repeats its log start when it sends a high watermark that allows it.
+    /// have moved the high watermark. If the leader's log start is still above the high watermark,
+    /// there is no need to retry: the leader repeats its log start when it sends a high watermark
+    /// that allows it.
     fn raise_log_start(&self, log_dir: &LogDir, to: Offset, reply: SharedReply) {
         let id = self.shared.id();
         let view = Arc::clone(&self.lease.view);
-        let raised = move |result: Result<Offset, storage::Error>| {
+        let on_raised = move |result: Result<Offset, storage::Error>| {
             if let Err(error) = result {
                 tracing::debug!(partition = %id, %to, %error, "the log start was not raised yet");
             }
             respond_once(&reply, Ok(FollowerPosition::of(&view)));
         };
-        log_dir.set_log_start(&self.lease, to, Box::new(raised));
+        log_dir.set_log_start(&self.lease, to, Box::new(on_raised));
     }
 
     pub(super) fn on_diverged(&mut self, divergence: Divergence, reply: PositionCallback) {
@@ -271,12 +273,12 @@ impl PartitionState {
         let partition = image.topics.partition(self.shared.id());
         let is_from_before_rebuild = partition
             .is_some_and(|partition| partition.eligibility.from_before_rebuild.contains(&me));
-        // No follower could copy what lies behind a damaged batch.
+        // No other replica could copy the records after a damaged batch from this one.
         let may_be_last_copy =
             to < self.lease.view.log_end() && (is_from_before_rebuild || self.is_damaged());
         match allowed {
             Ok(follows) if may_be_last_copy || follows == Follows::IncompleteLeader => {
-                match self.check_repetition(to) {
+                match self.check_set_aside_backoff(to) {
                     Ok(()) => self.truncate(to, Follows::IncompleteLeader, reply),
                     Err(error) => respond(reply, Err(error)),
                 }
@@ -286,9 +288,9 @@ impl PartitionState {
         }
     }
 
-    /// Notes that the records from `from` on are about to be set aside, or fails if that has
-    /// happened too recently.
-    fn check_repetition(&mut self, from: Offset) -> Result<(), Error> {
+    /// Starts a backoff for setting aside the records from `from` on, or fails if the previous
+    /// backoff has not ended.
+    fn check_set_aside_backoff(&mut self, from: Offset) -> Result<(), Error> {
         let view = &self.lease.view;
         let last = self.set_aside_backoff.as_deref();
         let next =
@@ -339,8 +341,11 @@ impl PartitionState {
                 );
             }
         }
-        // A report that is on its way may still have this replica elected, for these records.
-        if takes_over || reported.is_some_and(|(_, at)| now < at + 2 * LEADER_REPORT_TIMEOUT) {
+        // A report in flight may still get this replica elected because it has these records.
+        if takes_over
+            || reported
+                .is_some_and(|(_, reported_at)| now < reported_at + 2 * LEADER_REPORT_TIMEOUT)
+        {
             return Err(ActorRefusal::IncompleteLeader(to).into());
         }
         Ok(Follows::IncompleteLeader)
@@ -383,7 +388,8 @@ impl PartitionState {
         from: Offset,
         reply: PositionCallback,
     ) {
-        let allowed = self.check_following(epoch).and_then(|()| self.check_repetition(from));
+        let allowed =
+            self.check_following(epoch).and_then(|()| self.check_set_aside_backoff(from));
         match allowed.and_then(|()| self.host.log_dir()) {
             Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_truncation(reply)),
             Err(error) => respond(reply, Err(error)),
@@ -422,13 +428,14 @@ impl PartitionState {
         let set_aside = Arc::clone(&self.host.set_aside);
         let now = self.host.clock.now();
         let done = self.after_truncation(reply);
-        let truncated = move |result: Result<Truncated, storage::Error>| {
+        let on_truncated = move |result: Result<Truncated, storage::Error>| {
             let records = result.as_ref().map(|truncated| truncated.records_truncated);
-            match (records, follows == Follows::IncompleteLeader) {
-                (Ok(records), false) => tracing::info!(
+            let sets_aside = follows == Follows::IncompleteLeader;
+            match records {
+                Ok(records) if !sets_aside => tracing::info!(
                     partition = %id, %topic, %to, records, "truncated to match the leader"
                 ),
-                (Ok(records), true) => {
+                Ok(records) => {
                     set_aside.records.add(records);
                     tracing::warn!(
                         partition = %id, %topic, %to, records,
@@ -436,21 +443,21 @@ impl PartitionState {
                          *.truncated.log"
                     );
                 }
-                (Err(error), true) => set_aside.failures.admit(now, |_| {
+                Err(error) if sets_aside => set_aside.failures.admit(now, |_| {
                     tracing::warn!(
                         partition = %id, %topic, %error,
                         "the replica stays out of sync until it can set committed records aside"
                     );
                 }),
-                (Err(_), false) => {}
+                Err(_) => {}
             }
             done(result);
         };
-        log_dir.truncate(&self.lease, to, follows, Box::new(truncated));
+        log_dir.truncate(&self.lease, to, follows, Box::new(on_truncated));
     }
 
-    /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the
-    /// truncation may leave it without a record.
+    /// Returns the callback that replies once this follower's log is truncated. Until then, the
+    /// replica does not lead: the truncation may leave it without a record.
     fn after_truncation(&self, reply: PositionCallback) -> LogReply<Truncated> {
         assert!(self.leading_epoch().is_none(), "a leader never truncates to match a replica");
         let view = Arc::clone(&self.lease.view);
@@ -476,9 +483,10 @@ fn may_start_over(log_start: Offset, log_end: Offset, leader_log_start: Offset) 
     log_end < leader_log_start || (log_start == log_end && log_end > leader_log_start)
 }
 
-/// Where to truncate a log, given the other side's largest epoch not above ours and its end there
-/// (KIP-595): the smaller of both ends if we know that epoch too, else the end of our largest
-/// epoch below it, so that the next round compares further down.
+/// Where to truncate a log (KIP-595). `epoch` is the other log's largest epoch that is not above
+/// ours, and `end_offset` is where it ends there. If this log has that epoch too, the result is
+/// the smaller of both ends. Otherwise it is the end of our largest epoch below it, so that the
+/// next round compares further down.
 pub fn divergence_point(view: &ReadView, epoch: LeaderEpoch, end_offset: Offset) -> Offset {
     let log_end = view.log_end();
     let log_start = view.log_start();

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, NodeId, Offset};
 
-/// Empty unless consumers are sent to followers.
+/// Empty unless consumers may fetch from followers (KIP-392).
 #[derive(Debug, Default)]
 pub struct FollowerRanges {
     ranges: Mutex<Vec<(NodeId, LeaderEpoch, RangeInclusive<Offset>)>>,
@@ -29,10 +29,13 @@ impl FollowerRanges {
         is_candidate: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         let ranges = self.ranges.lock();
-        let able = ranges.iter().filter(|(follower, reported_in, offsets)| {
+        let candidates = ranges.iter().filter(|(follower, reported_in, offsets)| {
             *reported_in == epoch && offsets.contains(&offset) && is_candidate(*follower)
         });
-        able.map(|(follower, _, offsets)| (*offsets.end(), *follower)).max().map(|(_, id)| id)
+        candidates
+            .map(|(follower, _, offsets)| (*offsets.end(), *follower))
+            .max()
+            .map(|(_, id)| id)
     }
 }
 

@@ -1,4 +1,5 @@
-//! How a leader learns that a follower is still there, although its partition does not move.
+//! How a leader learns that a follower is still fetching, although the partition has no new
+//! records.
 
 use std::sync::{Arc, Weak};
 
@@ -7,7 +8,7 @@ use protocol::ids::TimestampMs;
 use crate::runtime::clock::SharedMoment;
 
 /// A follower's fetch session or replication stream, as the leader of one of its partitions sees
-/// it. Its messages leave out partitions that did not move.
+/// it. Its messages leave out partitions that have not changed.
 #[derive(Debug, Clone, Default)]
 pub struct FollowerSession {
     last_fetch: SharedMoment,
@@ -24,13 +25,13 @@ impl FollowerSession {
         FollowerSession { last_fetch: last_fetch.clone(), membership, stream: None }
     }
 
-    /// The same as a part of a stream, which lasts as long as `stream` lives.
+    /// Marks this as part of a stream, which lasts as long as `stream` lives.
     pub(crate) fn on_stream(self, stream: &Arc<()>) -> FollowerSession {
         FollowerSession { stream: Some(Arc::downgrade(stream)), ..self }
     }
 
-    /// When the follower last showed that it follows the partition. A stream ends with its
-    /// connection, which a session survives, so its last message counts even after that.
+    /// When the follower last showed that it follows the partition. Unlike a session, a stream
+    /// ends with its connection, so its last message counts even after it has closed.
     pub(super) fn last_contact(&self) -> Option<TimestampMs> {
         let has_closed = self.stream.as_ref().is_some_and(|stream| stream.strong_count() == 0);
         if has_closed { Some(self.last_fetch.get()) } else { self.last_fetch() }

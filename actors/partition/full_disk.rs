@@ -13,7 +13,7 @@ use crate::error::{ActorRefusal, Error};
 /// How much of a full disk's reserve a follower may use to get back into the ISR.
 const BACKLOG_BYTES_MAX: i64 = 8 << 20;
 
-/// The refusal that a partition's new records get, if the image shows that it lacks space.
+/// The error for new records, if the image shows that the partition lacks space.
 pub(crate) fn refusal(image: &MetadataImage, id: TopicIdPartition) -> Option<ActorRefusal> {
     if !image.lacks_space(id) {
         return None;

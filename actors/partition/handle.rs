@@ -23,15 +23,14 @@ use tokio::sync::oneshot;
 use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
-use super::mirror::copy_limit::CopyLimit;
 use super::mirror::stop_report::StopReport;
 use super::mirror::totals::MirrorTotals;
 use super::standby::message::PartitionStandbyMsg;
 use super::standby::shared::PartitionStandbyShared;
 use super::waiters::Waiters;
 use super::{
-    AppendRequest, AppendResult, Deletion, Divergence, FollowerPosition, PartitionMsg,
-    PositionCallback, PositionReport, ReplicaAppend, SourceBounds, standby,
+    AppendRequest, AppendResult, CleanupPolicyCheck, Deletion, Divergence, FollowerPosition,
+    PartitionMsg, PositionCallback, PositionReport, ReplicaAppend, SourceBounds, standby,
 };
 use crate::error::Error;
 use crate::host::Host;
@@ -61,19 +60,17 @@ pub struct PartitionShared {
     pub partition: PartitionIndex,
     /// The incarnation of the topic that its log belongs to.
     pub incarnation: MirrorIncarnation,
-    /// Fetches and coordinators that wait for it to move. They survive a restart of the supervisor
-    /// too: a fetch may still subscribe through the handle of a dead actor.
+    /// Fetches and coordinators that wait for its offsets to change. They survive a restart of the
+    /// supervisor too: a fetch may still subscribe through the handle of a dead actor.
     pub waiters: Arc<Waiters>,
-    /// What mirroring has done here.
+    /// Mirroring metrics of this replica.
     pub mirror_totals: MirrorTotals,
-    /// Whether deletions of its source are waiting, so that its leader needs every log start that
-    /// the source reports, also one that has moved back.
+    /// Whether the mirror is delaying deletions that the source has made. The leader then needs
+    /// every log start that the source reports, even one that has moved back.
     pub delays_deletion: AtomicBool,
-    /// How far it may be copied, if it belongs to `mirror.offset.topics`.
-    pub copy_limit: CopyLimit,
     pub(super) stop_report: StopReport,
     pub(crate) standby: PartitionStandbyShared,
-    /// What its followers hold, while it leads.
+    /// The offsets that the followers hold, while this replica leads.
     pub follower_ranges: FollowerRanges,
     view: RwLock<Option<Arc<ReadView>>>,
     truncating: Arc<()>,
@@ -96,7 +93,6 @@ impl PartitionShared {
             waiters,
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
-            copy_limit: CopyLimit::default(),
             stop_report: StopReport::default(),
             standby: PartitionStandbyShared::default(),
             follower_ranges: FollowerRanges::default(),
@@ -145,7 +141,7 @@ impl PartitionShared {
         })
     }
 
-    /// What can be read of the log; `None` until the first actor has taken its lease.
+    /// The read view of the log; `None` until the first actor has taken its lease.
     pub fn view(&self) -> Option<Arc<ReadView>> {
         self.view.read().clone()
     }
@@ -287,15 +283,13 @@ impl PartitionHandle {
         }
     }
 
-    /// Announces a client's batch that begins a transaction here, before it is verified. Like the
-    /// append, this has no timeout.
+    /// Announces a client's first batch of a transaction in this partition, before it is verified
+    /// with the coordinator. Like the append, this has no timeout.
     ///
     /// # Errors
     /// The partition would refuse the batch.
     pub(crate) async fn begin_verification(&self, batch: BatchHeader) -> Result<(), Error> {
-        let message = |reply| PartitionMsg::BeginVerification(batch, reply);
-        let result = mailbox::call(&self.actor, None, message).await;
-        result.unwrap_or(Err(Error::NoReply { what: WHAT }))
+        self.call_without_timeout(|reply| PartitionMsg::BeginVerification(batch, reply)).await
     }
 
     /// Appends batches of the source cluster, which were fetched for the leader of `leader_epoch`
@@ -327,7 +321,7 @@ impl PartitionHandle {
     /// # Errors
     /// The partition refused, or the followers took longer than `timeout`.
     pub async fn delete_records(&self, to: Offset, timeout: Duration) -> Result<Offset, Error> {
-        self.delete(to, timeout, false).await
+        self.delete(to, timeout, CleanupPolicyCheck::Enforce).await
     }
 
     /// Like [`PartitionHandle::delete_records`], also in a topic that is only compacted.
@@ -336,17 +330,17 @@ impl PartitionHandle {
         to: Offset,
         timeout: Duration,
     ) -> Result<Offset, Error> {
-        self.delete(to, timeout, true).await
+        self.delete(to, timeout, CleanupPolicyCheck::Skip).await
     }
 
     async fn delete(
         &self,
         to: Offset,
         timeout: Duration,
-        ignores_policy: bool,
+        cleanup_policy: CleanupPolicyCheck,
     ) -> Result<Offset, Error> {
         self.call(timeout + DELETION_TIMEOUT, |reply| {
-            PartitionMsg::DeleteRecords(Deletion { to, timeout, ignores_policy, reply })
+            PartitionMsg::DeleteRecords(Deletion { to, timeout, cleanup_policy, reply })
         })
         .await
     }
@@ -424,21 +418,19 @@ impl PartitionHandle {
         self.call(timeout, |reply| PartitionMsg::DropDamaged(leader_epoch, from, reply)).await
     }
 
-    /// Carries out a plan for the damage of this replica's log. This has no timeout, because it
-    /// copies whole segments.
+    /// Carries out a plan to repair this replica's log. This has no timeout, because it copies
+    /// whole segments.
     ///
     /// # Errors
-    /// Those of [`storage::LogDir::repair`], or the actor has ended.
+    /// [`storage::LogDir::repair`] failed, or the actor has ended.
     pub(crate) async fn repair(&self, plan: storage::RepairPlan) -> Result<(), Error> {
-        let message = |reply| PartitionMsg::Repair(Box::new(plan), reply);
-        let result = mailbox::call(&self.actor, None, message).await;
-        result.unwrap_or(Err(Error::NoReply { what: WHAT }))
+        self.call_without_timeout(|reply| PartitionMsg::Repair(Box::new(plan), reply)).await
     }
 
     /// Reports a follower's progress to the leader. Returns false if the actor is gone; report it
     /// again to its successor.
-    pub(crate) fn report_position(&self, fetch: PositionReport) -> bool {
-        self.actor.cast(PartitionMsg::PositionReported(fetch)).is_ok()
+    pub(crate) fn report_position(&self, report: PositionReport) -> bool {
+        self.actor.cast(PartitionMsg::PositionReported(report)).is_ok()
     }
 
     /// Notifies the partition of a change in the image that affects it.
@@ -470,6 +462,14 @@ impl PartitionHandle {
         if self.actor.cast(message).is_err() {
             tracing::trace!(partition = %self.shared.id(), "the partition's actor is gone");
         }
+    }
+
+    async fn call_without_timeout<T: Send + 'static>(
+        &self,
+        message: impl FnOnce(RpcReplyPort<Result<T, Error>>) -> PartitionMsg,
+    ) -> Result<T, Error> {
+        let result = mailbox::call(&self.actor, None, message).await;
+        result.unwrap_or(Err(Error::NoReply { what: WHAT }))
     }
 
     async fn call<T: Send + 'static>(

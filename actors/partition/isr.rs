@@ -21,7 +21,8 @@ pub struct FollowerProgress {
     pub broker_epoch: BrokerEpoch,
     last_fetch_at: TimestampMs,
     last_fetch_leader_end: Offset,
-    /// Fetches in a row, since the last ISR change, that reached the leader's previous end.
+    /// The number of consecutive fetches, since the last ISR change, that reached the leader's
+    /// previous end.
     kept_up: u8,
     session: FollowerSession,
 }
@@ -33,8 +34,8 @@ pub struct ReplicaSet {
     followers: BTreeMap<NodeId, FollowerProgress>,
     /// The ISR the controller has committed.
     isr: BTreeSet<NodeId>,
-    /// The requested ISR, until the controller responds. Until then both count: a wider set is
-    /// always safe.
+    /// The requested ISR, until the controller responds. Until then the high watermark waits for
+    /// the members of both ISRs: a wider set is always safe.
     requested: Option<BTreeSet<NodeId>>,
     /// The leader's log end when it was last checked.
     leader_end: Offset,
@@ -86,9 +87,9 @@ impl ReplicaSet {
         }
         for progress in self.followers.values_mut() {
             if progress.log_end == Some(before)
-                && let Some(at) = progress.session.last_contact()
+                && let Some(last_contact) = progress.session.last_contact()
             {
-                progress.caught_up_at = at;
+                progress.caught_up_at = last_contact;
             }
         }
     }
@@ -154,7 +155,9 @@ impl ReplicaSet {
     /// Forgets everything about the followers that are not in sync, until they fetch again.
     pub fn forget_outside_isr(&mut self, now: TimestampMs) {
         let outside = self.followers.iter_mut().filter(|(id, _)| !self.isr.contains(id));
-        outside.for_each(|(_, progress)| *progress = FollowerProgress::unknown(now));
+        for (_, progress) in outside {
+            *progress = FollowerProgress::unknown(now);
+        }
     }
 
     /// Forgets the log ends of followers that were above `log_end`.
@@ -164,14 +167,19 @@ impl ReplicaSet {
         }
     }
 
-    /// The offset below which every counting replica has everything. `None` until each of them has
+    /// Whether a replica is in the committed or the requested ISR, whose union Kafka calls the
+    /// maximal ISR. The high watermark waits for all of these.
+    fn is_in_maximal_isr(&self, id: NodeId) -> bool {
+        self.isr.contains(&id)
+            || self.requested.as_ref().is_some_and(|requested| requested.contains(&id))
+    }
+
+    /// The lowest log end in the maximal ISR. `None` until each member has
     /// reported its log end.
     pub fn committed_end(&self) -> Option<Offset> {
         let mut end = self.leader_end;
         for (id, progress) in &self.followers {
-            let counts = self.isr.contains(id)
-                || self.requested.as_ref().is_some_and(|requested| requested.contains(id));
-            if counts {
+            if self.is_in_maximal_isr(*id) {
                 end = end.min(progress.log_end?);
             }
         }
@@ -184,11 +192,9 @@ impl ReplicaSet {
 
     /// Whether every follower in the current or the requested ISR has reported a log end of at
     /// most `end`.
-    pub fn hold_at_most(&self, end: Offset) -> bool {
+    pub fn all_end_at_or_below(&self, end: Offset) -> bool {
         self.followers.iter().all(|(id, progress)| {
-            let counts = self.isr.contains(id)
-                || self.requested.as_ref().is_some_and(|requested| requested.contains(id));
-            !counts || progress.log_end.is_some_and(|held| held <= end)
+            !self.is_in_maximal_isr(*id) || progress.log_end.is_some_and(|held| held <= end)
         })
     }
 
@@ -215,10 +221,12 @@ impl ReplicaSet {
     }
 
     /// Whether a follower outside the ISR has the leader's whole log, or keeps up with it. One
-    /// fetch does not show the latter: its predecessor may be from before an outage.
+    /// fetch does not prove the latter, because the fetch before it may predate an outage.
     pub fn is_near_end(&self, follower: NodeId) -> bool {
         let progress = self.followers.get(&follower);
-        progress.is_some_and(|one| one.log_end == Some(self.leader_end) || one.kept_up >= 2)
+        progress.is_some_and(|progress| {
+            progress.log_end == Some(self.leader_end) || progress.kept_up >= 2
+        })
     }
 
     /// Where a follower's log ends, if it has fetched in this leader epoch.
@@ -228,14 +236,17 @@ impl ReplicaSet {
 
     /// Whether a follower's fetch session still has this partition.
     pub fn is_in_session(&self, follower: NodeId) -> bool {
-        self.followers.get(&follower).is_some_and(|one| one.session.last_fetch().is_some())
+        self.followers
+            .get(&follower)
+            .is_some_and(|progress| progress.session.last_fetch().is_some())
     }
 
     /// Whether a follower fetches: its session still has this partition, and was used within
     /// `lag_max_ms`.
     pub fn is_fetching(&self, follower: NodeId, now: TimestampMs, lag_max_ms: i64) -> bool {
-        let last_fetch = self.followers.get(&follower).and_then(|one| one.session.last_fetch());
-        last_fetch.is_some_and(|at| now.0 - at.0 <= lag_max_ms)
+        let last_fetch =
+            self.followers.get(&follower).and_then(|progress| progress.session.last_fetch());
+        last_fetch.is_some_and(|fetched_at| now.0 - fetched_at.0 <= lag_max_ms)
     }
 
     /// Whether a member of the ISR is behind, or has not reported its log end.

@@ -42,28 +42,28 @@ pub enum IsrUnchanged {
 pub struct IsrChanges {
     queue: mpsc::UnboundedSender<(u64, IsrChange)>,
     requests: Arc<AtomicU64>,
-    /// What leaders requested last. An actor that is restarted does not know whether its
-    /// predecessor's request takes effect.
-    by_leaders: Arc<Mutex<BTreeMap<TopicIdPartition, LeadersRequest>>>,
+    /// The last request of each leader. It is kept here because a restarted actor must know that
+    /// its predecessor's request may still take effect.
+    by_leaders: Arc<Mutex<BTreeMap<TopicIdPartition, LeaderRequest>>>,
 }
 
 #[derive(Debug)]
-struct LeadersRequest {
+struct LeaderRequest {
     partition_epoch: PartitionEpoch,
     isr: BTreeSet<NodeId>,
 }
 
 impl IsrChanges {
-    /// The queue and its other end.
+    /// Returns the queue and its receiver.
     pub fn new() -> (IsrChanges, mpsc::UnboundedReceiver<(u64, IsrChange)>) {
         let (queue, changes) = mpsc::unbounded_channel();
         (IsrChanges { queue, requests: Arc::default(), by_leaders: Arc::default() }, changes)
     }
 
-    /// As [`IsrChanges::request`], for a leader that counts the members of the requested ISR until
-    /// it knows the outcome.
+    /// As [`IsrChanges::request`], for a leader, whose high watermark waits for the members of the
+    /// requested ISR until the outcome is known.
     pub fn request_as_leader(&self, change: IsrChange) -> u64 {
-        let request = LeadersRequest {
+        let request = LeaderRequest {
             partition_epoch: change.partition_epoch,
             isr: change.isr.iter().map(|(member, _)| *member).collect(),
         };

@@ -22,7 +22,8 @@ use crate::runtime::mailbox::respond;
 use deletions::PendingDeletions;
 use verifications::FirstBatches;
 
-/// How long after a refused write a gap in a producer's sequence numbers may come from it.
+/// For this long after a refused write, a gap in a producer's sequence numbers is attributed to
+/// that refusal.
 const SEQUENCE_SETTLES_MS: i64 = 2_000;
 
 /// The state of one leadership.
@@ -44,16 +45,16 @@ pub struct LeaderState {
     pub min_isr: MinIsr,
     /// Whether the controller allows a member of the ISR to truncate committed records.
     pub members_may_truncate: bool,
-    /// The stop that made the partition writable, also if its mirror has been deleted since.
+    /// The stop that made the partition writable, even if its mirror has been deleted since.
     pub last_stop: Option<Arc<MirrorStop>>,
     /// Where this epoch begins in the log; followers below it may not join the ISR. `None` until
     /// the log has recorded the epoch.
     epoch_start: Option<Offset>,
     /// How often the log had been truncated when the followers' progress was last checked.
     truncations: u64,
-    /// The number of the last request for an ISR.
+    /// The number of the last request to change the ISR.
     isr_request: u64,
-    /// Whether the requested ISR is that of a predecessor.
+    /// Whether the pending ISR request was taken over from an earlier incarnation of the actor.
     is_request_adopted: bool,
     /// It is unknown whether the requested ISR took effect: the next tick requests it again.
     request_again: bool,
@@ -65,8 +66,8 @@ pub struct LeaderState {
 }
 
 impl LeaderState {
-    /// Takes over a predecessor's request for an ISR, which may still take effect: its members
-    /// count until the outcome is known. The next tick requests it.
+    /// Takes over a predecessor's request for an ISR, which may still take effect: the high
+    /// watermark waits for its members until the outcome is known. The next tick queries that.
     pub fn adopt_request(&mut self, isr: BTreeSet<NodeId>) {
         self.replicas.set_requested(isr);
         self.is_request_adopted = true;
@@ -79,7 +80,7 @@ impl LeaderState {
         self.request_again |= self.is_request_adopted;
     }
 
-    /// Notes that these batches go to the log.
+    /// Records that these batches are about to be appended.
     pub(super) fn note_append(&mut self, batches: &[u8]) {
         self.first_batches.on_append(batches);
     }
@@ -120,7 +121,7 @@ impl LeaderState {
         self.epoch
     }
 
-    /// The partition epoch of the newest registration seen.
+    /// The newest partition epoch that this leader has seen.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.partition_epoch
     }
@@ -157,12 +158,12 @@ impl LeaderState {
     }
 
     /// The same leader continues in a new epoch.
-    pub fn on_raised(&mut self, epoch: LeaderEpoch) {
+    pub fn on_epoch_bumped(&mut self, epoch: LeaderEpoch) {
         self.epoch = epoch;
         self.epoch_start = None;
     }
 
-    /// Applies a newer registration with the same leader.
+    /// Applies newer metadata of the partition, with the same leader.
     pub fn on_registration(
         &mut self,
         replicas: impl IntoIterator<Item = NodeId>,
@@ -171,7 +172,8 @@ impl LeaderState {
         now: TimestampMs,
     ) {
         self.partition_epoch = partition_epoch;
-        (self.request_again, self.is_request_adopted) = (false, false);
+        self.request_again = false;
+        self.is_request_adopted = false;
         self.replicas.on_committed(replicas, isr, now);
     }
 
@@ -247,33 +249,33 @@ impl PartitionState {
         self.maybe_advance_high_watermark();
     }
 
-    pub(super) fn on_position_report(&mut self, fetch: &PositionReport) {
-        let PositionReport { replica, broker_epoch, log_end, .. } = *fetch;
+    pub(super) fn on_position_report(&mut self, report: &PositionReport) {
+        let PositionReport { replica, broker_epoch, log_end, .. } = *report;
         let now = self.host.clock.now();
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if !leader.replicas.on_fetch(replica, broker_epoch, log_end, &fetch.session, now) {
+        if !leader.replicas.on_fetch(replica, broker_epoch, log_end, &report.session, now) {
             return;
         }
-        if fetch.log_start != Offset::NONE {
-            leader.replicas.on_log_start(replica, fetch.log_start);
+        if report.log_start != Offset::NONE {
+            leader.replicas.on_log_start(replica, report.log_start);
         }
         self.maybe_advance_high_watermark();
         self.complete_deletions();
-        self.expel_if_behind(replica, log_end);
+        self.shrink_isr_if_records_lost(replica, log_end);
         self.maybe_expand_isr(Some(replica));
         if self.mirror.is_some() {
             self.on_mirror(MirrorInput::ReplicationProgressed);
         }
     }
 
-    /// Checks where this leader's log ends, and whether it was truncated. If so, followers that
-    /// were ahead of its new end hold records that are gone here. How much they share with the log
-    /// is known again only after their next fetch.
+    /// Reads where this leader's log ends, and whether it was truncated. After a truncation,
+    /// followers that were ahead of its new end hold records that are gone here. How much they
+    /// share with the log is known again only after their next fetch.
     ///
     /// Called before each message: whatever is appended after a truncation comes with a later one.
-    pub(super) fn notice_log_end(&mut self) {
+    pub(super) fn refresh_log_end(&mut self) {
         let view = &self.lease.view;
         let truncations = view.truncations();
         let log_end = view.log_end();
@@ -286,31 +288,31 @@ impl PartitionState {
         }
     }
 
-    /// Raises the high watermark to what every counting replica has, and completes pending writes.
-    /// It stands still while the committed ISR is smaller than the minimum (KIP-966).
+    /// Raises the high watermark to the lowest log end in the maximal ISR, and completes pending
+    /// writes. It stands still while the committed ISR is smaller than the minimum (KIP-966).
     pub(super) fn maybe_advance_high_watermark(&mut self) {
         let view = &self.lease.view;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         leader.replicas.on_leader_end(view.log_end());
-        let enough = leader.has_min_isr();
-        let limit = if enough { view.log_end() } else { leader.min_isr.applies_from };
+        let has_min_isr = leader.has_min_isr();
+        let limit = if has_min_isr { view.log_end() } else { leader.min_isr.applies_from };
         if let Some(end) = leader.replicas.committed_end().map(|end| end.min(limit))
             && end > view.high_watermark()
         {
             view.advance_high_watermark(self.lease.incarnation, end);
         }
-        leader.pending.complete_up_to(view.high_watermark(), enough);
+        leader.pending.complete_up_to(view.high_watermark(), has_min_isr);
         if self.mirror.is_some() {
             self.on_mirror(MirrorInput::ReplicationProgressed);
         }
     }
 
-    /// Whether every counting follower has reported a log end of at most `end`.
-    pub(super) fn followers_hold_at_most(&self, end: Offset) -> bool {
+    /// Whether every follower in the maximal ISR has reported a log end of at most `end`.
+    pub(super) fn followers_end_at_or_below(&self, end: Offset) -> bool {
         match &self.role {
-            Role::Leader(leader) => leader.replicas.hold_at_most(end),
+            Role::Leader(leader) => leader.replicas.all_end_at_or_below(end),
             Role::Follower { .. } | Role::Idle => false,
         }
     }

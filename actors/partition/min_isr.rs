@@ -11,8 +11,8 @@ use crate::host::Host;
 pub struct MinIsr {
     /// See [`MetadataImage::min_isr`].
     pub replicas: usize,
-    /// Records below were committed before a failover raised the minimum. They stay readable under
-    /// a leader that starts with an older high watermark, however small its ISR is.
+    /// Records below this offset were committed before a failover raised the minimum. They stay
+    /// readable under a leader that starts with an older high watermark, however small its ISR is.
     pub applies_from: Offset,
 }
 

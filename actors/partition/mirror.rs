@@ -9,7 +9,6 @@
 //! | It appends the source's batches, in MIRRORING. | `mirror/append.rs` |
 //! | It aborts open transactions and appends MIRROR_PID_RESET, in STOPPING. | `mirror/stop.rs` |
 
-pub(crate) mod copy_limit;
 pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod removal;
@@ -61,6 +60,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::runtime::clock::millis;
 use crate::runtime::mailbox::respond;
+use crate::runtime::runtimes::AbortOnDrop;
 
 /// Input for the mirror state machine of a partition.
 #[derive(Debug)]
@@ -73,7 +73,7 @@ pub enum MirrorInput {
     },
     /// From a task or a timer of one leadership.
     Outcome {
-        /// The number of the leadership.
+        /// The generation of the leadership that started the work.
         generation: u64,
         outcome: LeadershipOutcome,
     },
@@ -83,7 +83,8 @@ pub enum MirrorInput {
     MirrorRestarted,
     /// An operator requested the current desired state again: a FAILED partition retries at once.
     RetryNow,
-    /// An operator lets a partition that cannot follow its source discard the records in the way.
+    /// An operator allows a partition that cannot follow its source to discard the conflicting
+    /// records.
     Discard,
     /// A producer got an error that it does not retry.
     WriteFailed(ProducerId),
@@ -116,9 +117,9 @@ pub enum LeadershipOutcome {
 /// A change of the log that removes records.
 #[derive(Debug, Clone, Copy)]
 pub enum LogChange {
-    /// Everything from an offset on goes.
+    /// Removes all records from this offset on.
     Truncate(Offset),
-    /// Everything goes, and the log begins again at an offset.
+    /// Removes all records, and restarts the log at this offset.
     Reset(Offset),
 }
 
@@ -137,7 +138,7 @@ pub struct MirrorReport {
     pub state: MirroringState,
     /// See [`PartitionMirror::is_settled`].
     pub is_settled: bool,
-    /// The newest durable row, while the machine has one.
+    /// The newest state that is stored in `__mirror_state`, if the machine has one.
     pub row: Option<StoredState>,
     /// One past the last offset.
     pub log_end: Offset,
@@ -145,16 +146,16 @@ pub struct MirrorReport {
     pub high_watermark: Offset,
     /// Where the oldest open transaction begins, or else the high watermark.
     pub last_stable_offset: Offset,
-    /// Why copying failed permanently. The leader remembers it beyond a stop.
+    /// Why copying failed permanently. The leader still remembers it after a stop.
     pub failure: Option<Problem>,
-    /// What the source has deleted, and the mirror's deletion delay keeps.
+    /// Records that the source has deleted, but that the mirror's deletion delay still keeps.
     pub delayed_deletion: DelayedDeletion,
-    /// What the log spanned when this leader last stopped copying it.
+    /// The log's offset range when this leader last stopped copying it.
     pub offsets_at_stop: Option<Range<Offset>>,
     pub standby: PartitionStandbyReport,
 }
 
-/// The machine and what it needs to act.
+/// Runs a partition's mirror state machine, and carries out its effects.
 #[derive(Debug)]
 pub struct MirrorRunner {
     host: Arc<Host>,
@@ -175,7 +176,7 @@ pub struct MirrorRunner {
     awaited: AwaitedConditions,
     source_start: SourceStart,
     truncation: Option<truncate::PendingTruncation>,
-    /// Number of this leadership: outcomes of an earlier one's effects are dropped.
+    /// Generation of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
     timer: Timer,
     /// When this leader began to stop mirroring.
@@ -187,13 +188,13 @@ pub struct MirrorRunner {
     /// Keeps the report alive that `shared` refers to.
     published: Option<Arc<MirrorReport>>,
     /// The task that starts fetching as soon as the mirror's actor runs.
-    fetching: Option<crate::runtime::runtimes::AbortOnDrop>,
+    fetching: Option<AbortOnDrop>,
     /// The comparison with the source's log, while the machine waits for it.
-    comparison: Option<crate::runtime::runtimes::AbortOnDrop>,
+    comparison: Option<AbortOnDrop>,
     /// The task that fetches damaged batches from the source again.
-    source_repair: Option<crate::runtime::runtimes::AbortOnDrop>,
-    /// The task that has the stop recorded, and the leader epoch it does so in.
-    recording: Option<(LeaderEpoch, crate::runtime::runtimes::AbortOnDrop)>,
+    source_repair: Option<AbortOnDrop>,
+    /// The task that records the stop with the controller, and its leader epoch.
+    recording: Option<(LeaderEpoch, AbortOnDrop)>,
 }
 
 impl MirrorRunner {
@@ -308,7 +309,7 @@ impl MirrorRunner {
                 event = FetchEvent::OutdatedWithConsent.into();
             }
             if matches!(event, MirrorEvent::Log(LogEvent::Truncated { .. })) {
-                self.shared.copy_limit.reset();
+                self.shared.standby.copy_limit.reset();
                 standby::on_truncated(partition);
             }
             let name = event.name();
@@ -320,7 +321,7 @@ impl MirrorRunner {
                         self.machine.state(),
                         MirroringState::Mirroring | MirroringState::EpochFencing
                     ) {
-                        self.shared.copy_limit.reset();
+                        self.shared.standby.copy_limit.reset();
                     }
                     if self.machine.truncation_epoch().is_none() {
                         self.truncation = None;
@@ -329,8 +330,8 @@ impl MirrorRunner {
                         self.comparison = None;
                     }
                     self.suspend_deletions();
-                    self.time_failover();
-                    self.note_failure();
+                    self.measure_failover();
+                    self.record_failure();
                     standby::after_transition(self);
                     for effect in effects {
                         events.extend(self.execute(partition, effect));
@@ -347,8 +348,9 @@ impl MirrorRunner {
         self.publish_report(partition);
     }
 
-    /// A refused start does not count: nothing was being copied.
-    fn note_failure(&mut self) {
+    /// Remembers why copying failed permanently. A refused start is ignored: nothing was being
+    /// copied.
+    fn record_failure(&mut self) {
         if !matches!(self.machine.state(), MirroringState::Stopping | MirroringState::Stopped) {
             let failed = self.machine.row().filter(|row| {
                 let was_copying = row.previous == MirroringState::Mirroring || row.has_diverged;
@@ -359,7 +361,7 @@ impl MirrorRunner {
     }
 
     /// Measures how long a stop takes, until clients can write.
-    fn time_failover(&mut self) {
+    fn measure_failover(&mut self) {
         let now = self.host.clock.now();
         if self.machine.state() == MirroringState::Stopping {
             self.stopping_since.get_or_insert(now);
@@ -445,14 +447,15 @@ impl MirrorRunner {
             return;
         };
         if (desired, record) != (self.desired, self.record) {
-            (self.desired, self.record) = (desired, record);
+            self.desired = desired;
+            self.record = record;
             self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
         }
     }
 }
 
 /// The retry policy from the broker's `mirror.failed.retry.*` settings.
-fn retries(config: &config::MirrorBrokerConfig) -> FailureRetries {
+fn retry_policy(config: &config::MirrorBrokerConfig) -> FailureRetries {
     FailureRetries {
         backoff: Backoff::new(
             millis(config.failed_retry_initial_backoff),
@@ -503,7 +506,7 @@ impl PartitionState {
             let desired = runner.desired;
             let record = runner.record;
             let jitter_seed = runner.generation;
-            let retries = retries(&self.host.config.mirror);
+            let retries = retry_policy(&self.host.config.mirror);
             let lead = Lead { leader_epoch, desired, record, jitter_seed, retries };
             runner.feed(self, LeadershipEvent::BecameLeader(lead));
             self.mirror = Some(runner);

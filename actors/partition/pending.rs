@@ -1,5 +1,5 @@
 //! The leader's writes that wait for the high watermark, in offset order. It keeps no timers: a
-//! caller that stops waiting closes its end, and the next cleanup drops its entry.
+//! caller that stops waiting closes its reply channel, and the next cleanup drops its entry.
 
 use std::collections::VecDeque;
 
@@ -46,11 +46,11 @@ impl PendingAcks {
         self.entries.insert(place, entry);
     }
 
-    /// Completes every pending write below the high watermark. Unless `enough` replicas are in
-    /// sync for min.insync.replicas, they fail although they are in the log, and so do later ones
-    /// with [`Acks::AllFailFast`]. The rest wait for the ISR to grow, as in Kafka.
-    pub fn complete_up_to(&mut self, high_watermark: Offset, enough: bool) {
-        if enough {
+    /// Completes every pending write below the high watermark. If the ISR is smaller than
+    /// min.insync.replicas, they fail although they are in the log, and so do later ones with
+    /// [`Acks::AllFailFast`]. The rest wait for the ISR to grow, as in Kafka.
+    pub fn complete_up_to(&mut self, high_watermark: Offset, has_min_isr: bool) {
+        if has_min_isr {
             let count = self.entries.partition_point(|entry| entry.committed_at <= high_watermark);
             for entry in self.entries.drain(..count) {
                 assert!(

@@ -17,7 +17,7 @@ const AWAITED_BYTES_MIN: usize = 64 * 1024;
 /// Reads from the page cache, or on a blocking thread if the data is not cached.
 ///
 /// # Errors
-/// Those of `read`.
+/// Any error of `read`.
 pub async fn read_cached_first<T: Send + 'static>(
     view: &Arc<ReadView>,
     read: impl Fn(&ReadView, ReadMode) -> Result<T, Error> + Send + 'static,
@@ -45,8 +45,10 @@ impl FetchRead {
     /// Reads without charging an account.
     pub(crate) async fn run(self, view: &Arc<ReadView>) -> Result<ReadBatches, Error> {
         let FetchRead { from, up_to, bytes_max, is_first } = self;
-        let read = move |view: &ReadView, mode| view.read(from, bytes_max, up_to, is_first, mode);
-        read_cached_first(view, read).await
+        read_cached_first(view, move |view, mode| {
+            view.read(from, bytes_max, up_to, is_first, mode)
+        })
+        .await
     }
 
     /// Reads as much as `account` has room for, which is charged until the bytes are dropped.

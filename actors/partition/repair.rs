@@ -1,6 +1,6 @@
 //! Replaces the damaged batches of a replica's log in place. A mirror does that by itself with the
-//! batches of its source (`mirror/source_repair.rs`). An operator can also give up batches that
-//! nobody has (`api/records/repair_partition.rs`).
+//! batches of its source (`mirror/source_repair.rs`). An operator can also give up batches that no
+//! replica has (`api/records/repair_partition.rs`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
 /// How many bytes one repair fetches from one place, at most.
 const COPIES_BYTES_MAX: usize = 128 << 20;
 
-/// A mirror's attempt to take back what a recovery has set aside behind damage.
+/// A mirror's attempt to restore the records after a damaged batch, which recovery has set aside.
 #[derive(Debug, Default)]
 pub(super) enum Salvage {
     #[default]
@@ -51,15 +51,17 @@ async fn salvage(
     leader_epoch: LeaderEpoch,
     now: TimestampMs,
 ) -> Result<(), Error> {
-    let plan = move || RepairPlan::for_loss(&view, &[], Unrestorable::Keep, leader_epoch, now);
-    let plan = plan_off_thread(plan).await?;
+    let plan = plan_off_thread(move || {
+        RepairPlan::for_loss(&view, &[], Unrestorable::Keep, leader_epoch, now)
+    })
+    .await?;
     if plan.is_empty() { Ok(()) } else { partition.repair(plan).await }
 }
 
 /// Makes a plan on a thread that may wait for the disk.
 ///
 /// # Errors
-/// Those of `plan`.
+/// Any error of `plan`.
 pub(crate) async fn plan_off_thread(
     plan: impl FnOnce() -> Result<RepairPlan, storage::Error> + Send + 'static,
 ) -> Result<RepairPlan, Error> {
@@ -68,7 +70,7 @@ pub(crate) async fn plan_off_thread(
 }
 
 /// Collects another log's batches at damaged offsets, one fetch at a time. It also collects the
-/// batch behind each damage, with which a plan checks that the two logs agree there.
+/// batch after each damaged range, with which a plan checks that the two logs agree there.
 #[derive(Debug)]
 pub(crate) struct CopyCollector {
     /// What is still to be fetched, last range first.

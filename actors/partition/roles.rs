@@ -48,7 +48,7 @@ impl PartitionState {
         }
         if registration.leader == Some(me) {
             if self.leading_epoch().is_none() && self.is_being_truncated() {
-                // The end of the truncation has this called again.
+                // This function runs again when the truncation has ended.
                 return;
             }
             // The controller elects a replica whose loss it knows only if a mirror copies the
@@ -56,16 +56,17 @@ impl PartitionState {
             let may_lead = self.lease.view.loss().is_none()
                 || self.leading_epoch().is_some()
                 || registration.fault_of(me) == Some(ReplicaFault::Incomplete);
-            let is_copy =
+            let is_mirroring =
                 image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
-            let is_new_copy_leader = may_lead && is_copy && self.leading_epoch().is_none();
-            if is_new_copy_leader && self.awaits_salvage(registration.leader_epoch) {
-                // The end of the salvage has this called again.
+            let is_new_mirror_leader = may_lead && is_mirroring && self.leading_epoch().is_none();
+            if is_new_mirror_leader && self.awaits_salvage(registration.leader_epoch) {
+                // This function runs again when the salvage has ended.
                 self.become_idle();
             } else if may_lead {
                 self.lead(&image, id, registration, me);
             } else {
-                // Nobody may copy this log. The report has the controller elect another leader.
+                // No follower may copy this incomplete log. Its fault report makes the controller
+                // elect another leader.
                 self.become_idle();
             }
         } else if registration.replicas.contains(&me) {
@@ -104,7 +105,7 @@ impl PartitionState {
             }
             Role::Leader(leader) if leader.epoch() < registration.leader_epoch => {
                 // A bump: the same leader in a new epoch. Pending writes keep waiting.
-                leader.on_raised(registration.leader_epoch);
+                leader.on_epoch_bumped(registration.leader_epoch);
                 leader.on_registration(replicas, isr, registration.partition_epoch, now);
                 leader.forget_followers_outside_isr(now);
                 leader.min_isr = min_isr;
@@ -174,8 +175,9 @@ impl PartitionState {
         );
     }
 
-    /// A writable leader can get lost records from nowhere. It leads after an unclean election, or
-    /// after the stop of a mirror that was still copying them: accept the loss, and continue.
+    /// A writable leader has nowhere to recover lost records from. It leads after an unclean
+    /// election, or after the stop of a mirror that was still copying them: accept the loss, and
+    /// continue.
     ///
     /// The marker of a transaction that is still open may be among the lost records. That
     /// transaction is aborted, because its producer's next commit would otherwise include it. The
@@ -191,7 +193,7 @@ impl PartitionState {
         );
         for mut marker in markers {
             marker.producer_epoch = ProducerEpoch(marker.producer_epoch.0.saturating_add(1));
-            // The log takes it before any client's write, so nothing has to wait for it.
+            // The log appends the marker before any client's write, so nothing has to wait for it.
             drop(self.append_control(end_transaction_marker(&marker), Acks::Leader));
         }
         view.clear_loss();
@@ -254,8 +256,8 @@ impl PartitionState {
         self.serve(ServingRole::Leader, epoch);
     }
 
-    /// Controllers that were restored from older copies hand out epochs that the log has passed,
-    /// and in which it accepts no write.
+    /// Controllers that were restored from older copies assign leader epochs below the log's last
+    /// epoch. The log accepts no write in those, so the epoch has to be raised.
     fn bump_outdated_epoch(&self, epoch: LeaderEpoch) {
         let id = self.shared.id();
         let last_epoch = self.lease.view.last_epoch();
@@ -270,7 +272,8 @@ impl PartitionState {
         let myself = self.myself.clone();
         drop(self.host.runtimes.spawn_data(async move {
             if let Err(error) = bumped.await {
-                // The next incarnation tries again, and would be started without a pause.
+                // The restarted actor tries again. Wait here, because it is restarted without a
+                // backoff.
                 tokio::time::sleep(BUMP_RETRY).await;
                 myself.stop(Some(format!("the leader epoch was not raised: {error}")));
             }
@@ -285,13 +288,13 @@ impl PartitionState {
     /// Adds this leader's epoch to the log's epoch cache, before any append of this epoch.
     pub(super) fn start_epoch(&mut self, leader_epoch: LeaderEpoch) {
         let myself = self.myself.clone();
-        let started = move |result: Result<_, storage::Error>| {
+        let on_started = move |result: Result<_, storage::Error>| {
             let result = result.map(|_| ()).map_err(Error::from);
             super::send(&myself, PartitionMsg::EpochStarted { leader_epoch, result });
         };
         match self.host.log_dir() {
             Ok(log_dir) => {
-                log_dir.start_leader_epoch(&self.lease, leader_epoch, Box::new(started));
+                log_dir.start_leader_epoch(&self.lease, leader_epoch, Box::new(on_started));
             }
             Err(error) => self.on_epoch_started(leader_epoch, Err(error)),
         }

@@ -1,8 +1,8 @@
 //! Compares selected records of a partition's log with those of a log that has the same leader
 //! epochs, here or in another cluster. It neither fetches from the other log nor truncates.
 //!
-//! Since an epoch's records all come from one leader, a single one that both logs have decides
-//! about the epoch.
+//! All records of an epoch come from one leader, so comparing a single record that both logs have
+//! shows whether they agree on the epoch.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use mirror::overlap::{self, Overlap};
 use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::messages::fetch_response::PartitionData;
+use storage::ReadView;
 use storage::epochs::EpochStart;
-use storage::{ReadUpTo, ReadView};
 
 use super::reads::read_cached_first;
 
@@ -64,8 +64,8 @@ pub async fn divergence(
     Ok((found == Overlap::Different).then_some(EpochEnd { epoch: lower, end_offset }))
 }
 
-/// Compares another log's batches with the records that this one has at `offsets`, up to the first
-/// batch that decides.
+/// Compares another log's batches with the records that this one has at `offsets`, until a batch
+/// shows whether they are the same.
 ///
 /// # Errors
 /// As [`divergence`].
@@ -77,11 +77,11 @@ pub async fn compare(
     read_cached_first(view, move |view, mode| {
         let batches = batch::split(theirs.clone()).map_while(Result::ok);
         for theirs in batches.take_while(|theirs| theirs.header.base_offset < offsets.end) {
-            let at = theirs.header.base_offset.max(offsets.start);
-            if theirs.header.next_offset() <= at {
+            let offset = theirs.header.base_offset.max(offsets.start);
+            if theirs.header.next_offset() <= offset {
                 continue;
             }
-            let ours = view.read(at, 1, ReadUpTo::LogEnd, true, mode)?;
+            let ours = view.read_batch(offset, mode)?;
             let Some(Ok(ours)) = batch::split(ours.bytes).next() else { continue };
             let found = overlap::compare(&theirs, &ours, offsets.end);
             match found.map_err(storage::Error::invalid)? {

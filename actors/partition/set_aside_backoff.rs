@@ -16,7 +16,8 @@ const PAUSES: Retries = Retries::doubling_ms(1_000, 24 * 60 * 60 * 1_000);
 #[derive(Debug, Clone)]
 pub(super) struct SetAsideBackoff {
     offsets: Range<Offset>,
-    /// How often the log had been truncated before. If that stays, the attempt has failed.
+    /// How often the log had been truncated before. If the count has not changed since, the
+    /// attempt failed.
     truncations: u64,
     pauses: Retries,
     may_repeat_at: Instant,
@@ -26,7 +27,8 @@ impl SetAsideBackoff {
     /// The state after a log with this many `truncations` has set `offsets` aside.
     ///
     /// # Errors
-    /// That would repeat the `last` time too soon. The error is the time to wait.
+    /// The offsets overlap those of `last`, whose backoff has not ended. The error is the time to
+    /// wait.
     pub(super) fn after(
         last: Option<&SetAsideBackoff>,
         offsets: Range<Offset>,

@@ -284,7 +284,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         is_same_topic: true,
     };
     happens(SourceEvent::Facts(facts).into());
-    let common = CommonPrefix::up_to(Offset(2), true);
+    let common = CommonPrefix::proven(Offset(2));
     happens(SourceEvent::Compared(common).into());
     permit_truncation(&mut nodes, id).await;
     eventually("the log is truncated", || view.log_end() == Offset(2)).await;
@@ -382,7 +382,7 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Nothing is awaited from here on, so that no other reply comes between these.
-        let shared = CommonPrefix::up_to(Offset(2), true);
+        let shared = CommonPrefix::proven(Offset(2));
         let row = StoredState {
             state: MirroringState::Preparing,
             leader_epoch,
@@ -484,7 +484,7 @@ async fn a_follower_does_not_lead_while_its_log_is_being_emptied() {
         high_watermark: Offset(end),
         log_start: Offset::ZERO,
         newer_epochs,
-        compacted: vec![CompactionReach::new(Offset(50), LeaderEpoch(0), false)],
+        compacted: vec![CompactionReach::in_this_cluster(Offset(50), LeaderEpoch(0))],
     };
     follower.replica_append(fetched(5, 10, Vec::new()), WAIT_TIMEOUT).await.unwrap();
 

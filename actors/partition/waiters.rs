@@ -1,5 +1,5 @@
 //! The waiters of a partition: fetches, and coordinators that load it. They are notified when it
-//! moves. This never reads the log.
+//! moves, which means that its offsets change. This never reads the log.
 //!
 //! A fetch of many partitions subscribes to each of them once and then learns which ones moved, so
 //! that idle partitions cost nothing. It is woken only when there is something to read: a consumer
@@ -33,11 +33,11 @@ struct Waiting {
 struct Waiter {
     target: Arc<Target>,
     position: Offset,
-    /// Whether the number was passed on already.
-    is_noted: bool,
+    /// Whether the partition is already listed in [`MovedPartitions`].
+    is_reported: bool,
 }
 
-/// Whom a subscription notifies, and of what.
+/// Where a subscription reports moves, and which offset it watches.
 #[derive(Debug)]
 struct Target {
     up_to: ReadUpTo,
@@ -67,8 +67,8 @@ impl MovedPartitions {
 }
 
 impl Waiter {
-    fn note(&mut self) {
-        if !std::mem::replace(&mut self.is_noted, true) {
+    fn report_move(&mut self) {
+        if !std::mem::replace(&mut self.is_reported, true) {
             self.target.moved.numbers.lock().push(self.target.number);
         }
     }
@@ -93,7 +93,7 @@ impl Waiters {
     /// Notifies waiters after the log's bounds have changed.
     pub(crate) fn on_moved(&self, view: &ReadView) {
         self.waiting.lock().by_ticket.retain(|_, waiter| {
-            waiter.note();
+            waiter.report_move();
             // A fetch above the log end has to learn that the log was truncated.
             let wakes = view.bound(waiter.target.up_to) > waiter.position
                 || view.log_end() < waiter.position;
@@ -110,7 +110,7 @@ impl Waiters {
         let mut waiting = self.waiting.lock();
         waiting.generation += 1;
         for mut waiter in std::mem::take(&mut waiting.by_ticket).into_values() {
-            waiter.note();
+            waiter.report_move();
             waiter.target.moved.readable.notify_one();
         }
     }
@@ -139,7 +139,7 @@ impl PartitionSubscription {
     /// Reports the next move, and wakes the waiter once there is something to read at `position`.
     /// Call this before reading the partition, so that no move in between is missed.
     pub(crate) fn wait_from(&self, position: Offset) {
-        let waiter = Waiter { target: Arc::clone(&self.target), position, is_noted: false };
+        let waiter = Waiter { target: Arc::clone(&self.target), position, is_reported: false };
         self.waiters.waiting.lock().by_ticket.insert(self.ticket, waiter);
     }
 }

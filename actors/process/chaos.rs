@@ -195,13 +195,17 @@ impl Chaos {
         // A start in progress may be waiting for its disk.
         disks::end_delays(&self.cluster);
         self.nodes.close().await;
-        self.controls.iter().for_each(|controls| controls.close());
+        if let Some(controls) = &self.controls {
+            controls.close();
+        }
     }
 
     async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {
         let mut undone = actors::undo(&self.cluster);
         undone.extend(self.cluster.neighbours().injected.clear());
-        self.cluster.brokers().values().for_each(|node| node.host.tree.end_backoffs());
+        for node in self.cluster.brokers().values() {
+            node.host.tree.end_backoffs();
+        }
         self.cluster.services().end_backoffs();
         // Nodes come last: they could not start on a failing disk.
         undone.extend(self.nodes.revive().await?);

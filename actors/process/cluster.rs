@@ -50,7 +50,7 @@ pub enum Error {
 /// Messages to a cluster.
 #[derive(Debug)]
 pub(crate) enum ClusterMsg {
-    /// Describe a node, so that it can be started.
+    /// Store a node's arguments, so that it can be started.
     Describe(Box<NodeArgs>),
     /// Start a node.
     Start {
@@ -77,7 +77,7 @@ pub(crate) enum ClusterMsg {
         /// Why it ended.
         reply: RpcReplyPort<String>,
     },
-    /// Hand over a node's handle, to crash or stop it.
+    /// Remove and return a node's handle, so that the caller can crash or stop the node.
     Take {
         node: NodeId,
         /// Its handle, if it runs. The cluster treats the node as ended from now on.
@@ -150,9 +150,14 @@ impl ClusterHandle {
         let args = ClusterArgs { name: name.to_string() };
         let (actor, _join) = Actor::spawn_linked(None, Cluster, args, supervisor).await?;
         let cell = actor.get_cell();
-        let (neighbours, members, failures_expected, services) = Default::default();
-        let handle =
-            ClusterHandle { actor, neighbours, members, failures_expected, services, memory };
+        let handle = ClusterHandle {
+            actor,
+            neighbours: Arc::default(),
+            members: Arc::default(),
+            failures_expected: Arc::default(),
+            services: Arc::default(),
+            memory,
+        };
         Ok((handle, cell))
     }
 
@@ -164,8 +169,8 @@ impl ClusterHandle {
     /// The actors that belong to no node. The tree is created on first use, because the journal
     /// exists only once the nodes are described.
     pub(super) fn services(&self) -> &Arc<ActorTree> {
-        let create = || Arc::new(ActorTree::new(None, self.neighbours.journal().cloned()));
-        self.services.get_or_init(create)
+        self.services
+            .get_or_init(|| Arc::new(ActorTree::new(None, self.neighbours.journal().cloned())))
     }
 
     /// Whether a node of this process is neither down nor frozen.
@@ -218,10 +223,10 @@ impl ClusterHandle {
         &self.neighbours
     }
 
-    /// Describes nodes, so that they can be started any number of times.
+    /// Adds nodes to the cluster without starting them. Each can be started any number of times.
     ///
     /// # Errors
-    /// The memory limit is too small for them. None is described then.
+    /// The memory limit is too small for them. In that case, no node is added.
     pub(crate) async fn describe(&self, nodes: Vec<NodeArgs>) -> Result<(), Error> {
         let Some(first) = nodes.first() else { return Ok(()) };
         // A simulation must not depend on the machine.
@@ -231,7 +236,9 @@ impl ClusterHandle {
         };
         let configs: Vec<_> = nodes.iter().map(|node| Arc::clone(&node.config)).collect();
         self.memory.add_nodes(&first.cluster, &configs, cgroup)?;
-        nodes.into_iter().for_each(|node| self.describe_node(node));
+        for node in nodes {
+            self.describe_node(node);
+        }
         Ok(())
     }
 
@@ -297,11 +304,14 @@ impl ClusterHandle {
         self.stop_nodes(&[node], scope).await;
     }
 
-    /// Stops several nodes cleanly. All hand over their partitions before any ends, because that
-    /// may need their votes.
+    /// Stops several nodes cleanly. All hand over their partitions before any of them stops,
+    /// because the controller quorum may need their votes to commit the new leaders.
     pub(crate) async fn stop_nodes(&self, nodes: &[NodeId], scope: StopScope) {
-        let leaving = self.brokers().into_iter().filter(|(id, _)| nodes.contains(id));
-        leaving.for_each(|(_, broker)| broker.host.runtimes.thaw());
+        for (id, broker) in self.brokers() {
+            if nodes.contains(&id) {
+                broker.host.runtimes.thaw();
+            }
+        }
         let running = join_all(nodes.iter().map(|node| self.take(*node))).await;
         let running: Vec<NodeHandle> = running.into_iter().flatten().collect();
         if scope == StopScope::Node {
@@ -417,7 +427,9 @@ impl ClusterState {
         let why = ending.why().to_owned();
         self.running.remove(&node);
         if self.running.is_empty() {
-            self.awaiting_last.drain(..).for_each(|reply| respond(reply, why.clone()));
+            for reply in self.awaiting_last.drain(..) {
+                respond(reply, why.clone());
+            }
         }
         self.ended.insert(node, why);
     }
@@ -461,7 +473,7 @@ impl ClusterState {
         reply: RpcReplyPort<Result<Arc<Broker>, Error>>,
     ) {
         match result {
-            // Its supervision event came first, and was ignored because it did not run yet.
+            // The event of its end arrived first, and was ignored: it was not in `running` yet.
             Ok((handle, broker)) if handle.has_ended() => {
                 let why = broker.host.failure().unwrap_or("the node ended right after its start");
                 self.ended.insert(node, why.to_owned());
@@ -481,7 +493,7 @@ impl ClusterState {
 /// connect and create topics. Returns false if that takes longer than `timeout`.
 pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], timeout: Duration) -> bool {
     // An earlier incarnation may still be registered and unfenced: compare the epochs, too.
-    let unfenced = |image: &MetadataImage| {
+    let all_unfenced = |image: &MetadataImage| {
         brokers.iter().all(|node| {
             let host = &node.host;
             let registered = image.cluster.broker(host.node_id());
@@ -491,7 +503,7 @@ pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], timeout: Duration)
     };
     let wait = async {
         for broker in brokers {
-            if !broker.host.wait_for_image(timeout, unfenced).await {
+            if !broker.host.wait_for_image(timeout, all_unfenced).await {
                 return false;
             }
         }

@@ -57,7 +57,7 @@ impl DevCluster {
     /// Like [`DevCluster::start`], with a console on the HTTP ports.
     ///
     /// # Errors
-    /// The same.
+    /// Those of [`DevCluster::start`].
     pub async fn start_with(
         process: &ProcessHandle,
         spec: &DevSpec,

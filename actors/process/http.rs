@@ -40,7 +40,7 @@ const BODY_BYTES_MAX: usize = 16 << 10;
 /// A development cluster also accepts the command `produce`, with its records.
 const DEV_BODY_BYTES_MAX: usize = 2 << 20;
 
-/// Those of them that have passed no access check; a further one displaces an older one.
+/// The most connections that have passed no access check; a further one displaces an older one.
 const PENDING_MAX: usize = 256;
 
 /// Clients that send nothing must not keep others out for long.

@@ -86,7 +86,9 @@ impl InternalConnector {
         let image = best.host.image();
         let has_address = |broker: &&Arc<raft::BrokerRegistration>| {
             let listener = broker.listener(listener_name(&best));
-            listener.is_some_and(|at| HostPort::new(&at.host, at.port).to_string() == address)
+            listener.is_some_and(|listener| {
+                HostPort::new(&listener.host, listener.port).to_string() == address
+            })
         };
         let node = image.cluster.unfenced().find(has_address).ok_or("its broker is fenced")?.id;
         match self.cluster.members().get(&node).map(|member| member.broker()) {

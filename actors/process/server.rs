@@ -127,7 +127,9 @@ impl Server {
                     continue;
                 };
                 let last = reported.get(&node);
-                if last.is_none_or(|(last, at)| *last != what || at.elapsed() > REPORT_REPEAT) {
+                if last.is_none_or(|(last, reported_at)| {
+                    *last != what || reported_at.elapsed() > REPORT_REPEAT
+                }) {
                     tracing::warn!(%node, "waiting for {what}");
                     reported.insert(node, (what, Instant::now()));
                 }

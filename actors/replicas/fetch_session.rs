@@ -90,10 +90,16 @@ impl FetchSession {
         self.changed.insert(id);
     }
 
-    /// Pauses a partition, or resumes it.
-    pub fn hold(&mut self, id: TopicIdPartition, held: bool) {
-        let differs = if held { self.held.insert(id) } else { self.held.remove(&id) };
-        if differs {
+    /// Pauses a partition.
+    pub fn hold(&mut self, id: TopicIdPartition) {
+        if self.held.insert(id) {
+            self.changed.insert(id);
+        }
+    }
+
+    /// Resumes a paused partition.
+    pub fn release(&mut self, id: TopicIdPartition) {
+        if self.held.remove(&id) {
             self.changed.insert(id);
         }
     }
@@ -214,7 +220,7 @@ fn group(
     limits: FetchLimits,
     elsewhere: &BTreeSet<TopicIdPartition>,
 ) -> Vec<FetchTopic> {
-    let partition = |(id, position): &(TopicIdPartition, FetchPosition)| FetchPartition {
+    let fetch_partition = |(id, position): &(TopicIdPartition, FetchPosition)| FetchPartition {
         partition: id.partition.0,
         current_leader_epoch: position.leader_epoch.0,
         fetch_offset: position.offset.0,
@@ -229,7 +235,7 @@ fn group(
     let topics = topics.map(|same| FetchTopic {
         topic: same[0].1.topic.to_string(),
         topic_id: same[0].0.topic_id.0,
-        partitions: same.iter().map(partition).collect(),
+        partitions: same.iter().map(fetch_partition).collect(),
     });
     topics.collect()
 }

@@ -51,17 +51,25 @@ impl FollowerThrottle {
     ) {
         let version = host.image_version();
         if self.image_version.replace(version) != Some(version) {
-            std::mem::take(&mut self.throttled).into_iter().for_each(|id| session.hold(id, false));
+            for id in std::mem::take(&mut self.throttled) {
+                session.release(id);
+            }
             if limits_followers(host) {
-                let waits = |id: &TopicIdPartition| {
+                let is_throttled = |id: &TopicIdPartition| {
                     ReplicaThrottle::of_follower(host, *id)
                         .is_some_and(|throttle| throttle.may_delay())
                 };
-                self.throttled = followers().into_iter().filter(waits).collect();
+                self.throttled = followers().into_iter().filter(is_throttled).collect();
             }
         }
         let holds = !self.throttled.is_empty() && host.follower_rate.allowance().is_none();
-        self.throttled.iter().for_each(|id| session.hold(*id, holds));
+        for &id in &self.throttled {
+            if holds {
+                session.hold(id);
+            } else {
+                session.release(id);
+            }
+        }
         if !holds {
             self.waker = None;
         } else if self.waker.is_none() {

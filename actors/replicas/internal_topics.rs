@@ -30,14 +30,16 @@ pub(crate) fn lacking_replicas(host: &Host, image: &MetadataImage) -> [(&'static
     })
 }
 
+/// The internal topics that have too few replicas.
+fn lacking_topics(host: &Host, image: &MetadataImage) -> Vec<&'static str> {
+    let lacking = lacking_replicas(host, image).into_iter();
+    lacking.filter(|(_, partitions)| *partitions > 0).map(|(topic, _)| topic).collect()
+}
+
 /// Warns as soon as a topic has too few replicas, and again until it has enough.
 pub(super) async fn warn_while_lacking(host: Arc<Host>) {
-    let topics = |image: &MetadataImage| -> Vec<&str> {
-        let lacking = lacking_replicas(&host, image).into_iter();
-        lacking.filter(|(_, partitions)| *partitions > 0).map(|(topic, _)| topic).collect()
-    };
     loop {
-        let lacking = topics(&host.image());
+        let lacking = lacking_topics(&host, &host.image());
         if !lacking.is_empty() {
             tracing::warn!(
                 topics = lacking.join(","),
@@ -46,7 +48,8 @@ pub(super) async fn warn_while_lacking(host: Arc<Host>) {
                  rebalance'"
             );
         }
-        let has_changed = |image: &MetadataImage| topics(image).is_empty() != lacking.is_empty();
+        let has_changed =
+            |image: &MetadataImage| lacking_topics(&host, image).is_empty() != lacking.is_empty();
         host.wait_for_image(WARNING_INTERVAL, has_changed).await;
     }
 }

@@ -13,7 +13,6 @@ use protocol::messages::alter_partition_request::{BrokerState, PartitionData, To
 use protocol::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use tokio::sync::mpsc;
 
-use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::host::peers::typed;
@@ -81,9 +80,9 @@ type Results = Result<BTreeMap<TopicIdPartition, ErrorCode>, IsrUnchanged>;
 
 async fn send(host: &Arc<Host>, changes: &[(u64, IsrChange)]) -> Results {
     let request = Request::from(request_for(host, changes));
-    let lost = |error: Error| IsrUnchanged::Lost(error.to_string());
     let response = controller_client::call(host, request, TIMEOUT).await;
-    let response: AlterPartitionResponse = response.and_then(typed).map_err(lost)?;
+    let response: AlterPartitionResponse =
+        response.and_then(typed).map_err(|error| IsrUnchanged::Lost(error.to_string()))?;
     let code = ErrorCode::from_code(response.error_code);
     if code != ErrorCode::None {
         return Err(IsrUnchanged::Outdated(code.message()));

@@ -46,10 +46,10 @@ pub(super) async fn fetch(
     };
     let response =
         leader_client::call(host, leader, request.into(), config.request_timeout, leads);
-    let silent = || Error::NoReply { what: "the leader" };
-    let Response::Fetch(response) = response.await? else { return Err(silent()) };
+    let no_reply = || Error::NoReply { what: "the leader" };
+    let Response::Fetch(response) = response.await? else { return Err(no_reply()) };
     let mut data = response.responses.into_iter().flat_map(|topic| topic.partitions);
-    let data = data.next().ok_or_else(silent)?;
+    let data = data.next().ok_or_else(no_reply)?;
     check_transfer(host, leader, data.records.as_slice(), data.prefix_checksum)?;
     Ok(data)
 }

@@ -13,7 +13,7 @@ use raft::{MetadataImage, TopicImage};
 use storage::LogId;
 use storage::lease::is_damaged_id;
 
-use super::{ReplicasState, delete_log};
+use super::{LogDisposal, ReplicasState, delete_log};
 use crate::host::Host;
 use crate::partition::PartitionShared;
 use crate::partition::standby::lost_tail::{self, LostTail};
@@ -63,13 +63,14 @@ pub(super) fn prepare_related_replicas(
 ) {
     let Some(topic) = image.topics.by_id(id.topic_id) else { return };
     if topic.is_staging() && !replicas.shared.contains_key(&id) {
-        replicas.reconcile(image, TopicIdPartition { topic_id: topic.live_id(), ..id }, true);
+        let live = TopicIdPartition { topic_id: topic.live_id(), ..id };
+        replicas.reconcile(image, live, LogDisposal::SetAside);
     }
     if let Some(swap) = &topic.swap {
         for topic_id in [swap.staging_id, topic.id] {
             let earlier = TopicIdPartition { topic_id, ..id };
             if replicas.shared.get(&earlier).is_some_and(|shared| !shared.is_current(image)) {
-                replicas.remove(image, earlier, true);
+                replicas.remove(image, earlier, LogDisposal::SetAside);
             }
         }
     }
@@ -80,7 +81,7 @@ pub(super) fn prepare_related_replicas(
 pub(super) fn delete_dropped_staging_logs(replicas: &ReplicasState) {
     let Ok(log_dir) = replicas.host.log_dir() else { return };
     let host = Arc::downgrade(&replicas.host);
-    let listed = move |logs: Result<Vec<LogId>, storage::Error>| {
+    let on_listed = move |logs: Result<Vec<LogId>, storage::Error>| {
         // If the directory is closed, the next start deletes them.
         let (Ok(logs), Some(host)) = (logs, host.upgrade()) else { return };
         let Ok(log_dir) = host.log_dir() else { return };
@@ -88,10 +89,10 @@ pub(super) fn delete_dropped_staging_logs(replicas: &ReplicasState) {
             delete_log(&log_dir, log);
         }
     };
-    log_dir.list(raft::standby::staging::is_staging_name, Box::new(listed));
+    log_dir.list(raft::standby::staging::is_staging_name, Box::new(on_listed));
 }
 
-/// Those of a broker's staging logs that it no longer needs.
+/// The staging logs that a broker no longer needs.
 fn dropped(image: &MetadataImage, mut logs: Vec<LogId>, me: NodeId) -> Vec<LogId> {
     if logs.is_empty() {
         return logs;

@@ -164,7 +164,7 @@ impl CallerAccess<'_> {
         self.allows_on_prefix(operation, resource_type, "")
     }
 
-    /// The same for every resource whose name begins with `prefix`.
+    /// Whether the operation is allowed on every resource whose name begins with `prefix`.
     pub(crate) fn allows_on_prefix(
         &self,
         operation: Operation,

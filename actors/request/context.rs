@@ -193,7 +193,7 @@ impl RequestContext {
         self.kafka_release_for(self.is_heliograph.as_ref()?.load(Ordering::Relaxed))
     }
 
-    /// The same, given whether the caller names Heliograph as its software.
+    /// The Kafka release to imitate, given whether the caller names Heliograph as its software.
     pub(crate) fn kafka_release_for(&self, is_heliograph: bool) -> Option<KafkaRelease> {
         let is_own = is_heliograph || self.session.internal || self.claimed_node.is_some();
         self.broker.host.peers.neighbours().kafka_release.get().copied().filter(|_| !is_own)

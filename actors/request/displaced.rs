@@ -108,9 +108,10 @@ impl DisplacedClients {
 
     /// Whether the client is displaced, and has not had the time to move yet.
     pub fn must_leave(&self, request: DemotedTopicRequest<'_>) -> bool {
-        let is_recent = |at: TimestampMs| request.now.0 - at.0 < MOVE_MS;
+        let is_recent = |time: TimestampMs| request.now.0 - time.0 < MOVE_MS;
         let sent_back_at = *request.connection.sent_back_at.lock();
-        let had_time = sent_back_at.is_some_and(|at| at >= request.demoted_at && !is_recent(at));
+        let had_time =
+            sent_back_at.is_some_and(|time| time >= request.demoted_at && !is_recent(time));
         let moving = &self.moving_consumers;
         (!had_time && self.track(request).is_some_and(is_recent))
             || moving.end_of_move(request.connection, request.client_key(), request.now).is_some()
@@ -121,7 +122,7 @@ impl DisplacedClients {
     pub fn sends_back(&self, request: DemotedTopicRequest<'_>) -> bool {
         let must_leave = self.must_leave(request);
         let mut sent_back_at = request.connection.sent_back_at.lock();
-        if must_leave && sent_back_at.is_none_or(|at| at < request.demoted_at) {
+        if must_leave && sent_back_at.is_none_or(|time| time < request.demoted_at) {
             *sent_back_at = Some(request.now);
         }
         let mut clients = self.clients.lock();

@@ -174,7 +174,9 @@ impl CachedSession {
         partitions: impl IntoIterator<Item = SessionPartition>,
     ) -> CachedSession {
         let mut session = CachedSession { next_epoch: 1, by_id, ..CachedSession::default() };
-        partitions.into_iter().for_each(|partition| session.set(partition));
+        for partition in partitions {
+            session.set(partition);
+        }
         session
     }
 
@@ -348,7 +350,7 @@ struct Cached {
     follower: Option<FollowerFetcher>,
     /// The session's weight.
     size: usize,
-    /// The same on a client's account; empty for a follower.
+    /// The session's weight, charged to a client's account; empty for a follower.
     grant: Grant,
 }
 
@@ -422,8 +424,12 @@ impl FetchSessions {
         }
         content.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         let before = content.weight;
-        changed.into_iter().for_each(|partition| content.set(partition));
-        forgotten.iter().for_each(|partition| content.remove(partition));
+        for partition in changed {
+            content.set(partition);
+        }
+        for partition in &forgotten {
+            content.remove(partition);
+        }
         let size = content.weight;
         drop(content);
         if size == 0 {
@@ -544,7 +550,8 @@ impl Cache {
             let session = (cached.size, *id);
             let (count, smallest) =
                 accounts.entry(cached.grant.account().owner()).or_insert((0_usize, session));
-            (*count, *smallest) = (*count + 1, session.min(*smallest));
+            *count += 1;
+            *smallest = session.min(*smallest);
         }
         let own = accounts.get(owner).map_or(0, |(count, _)| *count);
         let (most, (_, id)) = accounts.into_values().max()?;

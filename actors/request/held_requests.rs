@@ -80,6 +80,8 @@ impl HeldPlace {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        self.0.0.iter().for_each(|queue| _ = queue.length.fetch_sub(1, Ordering::AcqRel));
+        if let Some(queue) = &self.0.0 {
+            queue.length.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }

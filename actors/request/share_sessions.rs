@@ -130,7 +130,9 @@ impl ShareSessions {
             }
             None => (member.clone(), BTreeMap::new()),
         };
-        partitions.values_mut().for_each(|interest| *interest = Interest::Forgotten);
+        for interest in partitions.values_mut() {
+            *interest = Interest::Forgotten;
+        }
         let bytes = (partitions.len() + 1) * member.bytes_per_partition();
         let on_same_connection =
             sessions.values().filter(|session| Arc::ptr_eq(&session.disconnected, &disconnected));

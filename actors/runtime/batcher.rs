@@ -104,7 +104,9 @@ where
                 }
             }
         }
-        repeated.into_iter().rev().for_each(|entry| queue.push_front(entry));
+        for entry in repeated.into_iter().rev() {
+            queue.push_front(entry);
+        }
         if items.is_empty() {
             queues.remove(destination);
             return None;
@@ -132,7 +134,9 @@ impl<T: Clone, R, I: Ord + Clone> RequestBatch<T, R, I> {
     where
         R: Clone,
     {
-        self.items.into_values().for_each(|(_, reply)| drop(reply.send(result.clone())));
+        for (_, reply) in self.items.into_values() {
+            drop(reply.send(result.clone()));
+        }
     }
 
     /// Returns once no caller waits any more.

@@ -97,7 +97,7 @@ impl SharedMoment {
     }
 
     /// Whether both are clones of the same moment.
-    pub fn is(&self, other: &SharedMoment) -> bool {
+    pub fn ptr_eq(&self, other: &SharedMoment) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 }

@@ -35,19 +35,19 @@ pub fn crash_point(name: impl Display) {
 }
 
 /// Like [`crash_point`], for one of many.
-pub(crate) fn crash_point_of(name: &str, of: impl Display) {
-    crash_point(format_args!("{name}-{of}"));
+pub(crate) fn crash_point_of(name: &str, subject: impl Display) {
+    crash_point(format_args!("{name}-{subject}"));
 }
 
-/// Panics if the fail point `name` for `of` is set to `panic`, like a bug in one actor of many.
-pub(crate) fn panic_point(name: &str, of: impl Display) {
-    evaluate(format_args!("{name}-{of}"));
+/// Panics if the fail point `name` for `subject` is set to `panic`, like a bug in one actor.
+pub(crate) fn panic_point(name: &str, subject: impl Display) {
+    evaluate(format_args!("{name}-{subject}"));
 }
 
-/// Whether the fail point `name` for `of` is set to `return`: a test takes periodic work out of a
-/// race that way, or makes sure that a missing step is noticed.
-pub(crate) fn is_skipped(name: &str, of: impl Display) -> bool {
-    evaluate(format_args!("{name}-{of}")).is_some()
+/// Whether the fail point `name` for `subject` is set to `return`: a test takes periodic work out
+/// of a race that way, or makes sure that a missing step is noticed.
+pub(crate) fn is_skipped(name: &str, subject: impl Display) -> bool {
+    evaluate(format_args!("{name}-{subject}")).is_some()
 }
 
 /// Performs the action of a fail point. If that is `return`, returns its argument, which may be

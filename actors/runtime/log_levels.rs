@@ -161,21 +161,23 @@ impl LogLevels {
 
 /// Reads `level`, `module=level`, or `module`, which stands for everything that it logs.
 fn parse_directive(directive: &str) -> Option<(String, &'static str)> {
-    let level_of = |text: &str| {
-        LEVELS.into_iter().chain([OFF]).find(|level| level.eq_ignore_ascii_case(text))
-    };
-    if let Some(level) = level_of(directive) {
+    if let Some(level) = parse_level(directive) {
         return Some((ROOT.to_owned(), level));
     }
     let (module, level) = directive.split_once('=').unwrap_or((directive, "TRACE"));
     let is_module = module.starts_with(|first: char| first.is_ascii_alphabetic())
         && module.chars().all(|letter| letter.is_ascii_alphanumeric() || "_:".contains(letter));
-    Some((module.replace("::", "."), level_of(level)?)).filter(|_| is_module && module != ROOT)
+    Some((module.replace("::", "."), parse_level(level)?)).filter(|_| is_module && module != ROOT)
 }
 
 fn directive(logger: &str, level: &str) -> String {
     let level = if level == "FATAL" { OFF } else { level }.to_ascii_lowercase();
     if logger == ROOT { level } else { format!("{}={level}", logger.replace('.', "::")) }
+}
+
+/// The level with this name, in any case.
+fn parse_level(text: &str) -> Option<&'static str> {
+    LEVELS.into_iter().chain([OFF]).find(|level| level.eq_ignore_ascii_case(text))
 }
 
 #[cfg(test)]

@@ -62,8 +62,9 @@ impl LoginThreads {
         let task = {
             let mut pool = self.pool.lock();
             if pool.is_none() {
-                let report = |error: &io::Error| tracing::warn!(%error, "cannot start a login");
-                *pool = start().inspect_err(report).ok();
+                *pool = start()
+                    .inspect_err(|error| tracing::warn!(%error, "cannot start a login"))
+                    .ok();
             }
             let ThreadPool { runtime, queues } = pool.as_ref()?;
             // The lowest byte of the hash selects the queue.

@@ -37,7 +37,7 @@ impl Retries {
     pub fn next_pause(&mut self) -> Duration {
         self.failures = self.failures.saturating_add(1);
         let pause_ms = match self.failures {
-            // Also if a setting has put the limit below it.
+            // The first pause is not capped by `max_ms`.
             1 => self.backoff.initial_ms,
             failures => self.backoff.delay_ms(failures, 0),
         };
@@ -49,10 +49,10 @@ impl Retries {
         sleep(self.next_pause()).await;
     }
 
-    /// Like [`Retries::wait`], but returns false at `end` if no time is left for another attempt.
-    pub async fn wait_before(&mut self, end: Instant) -> bool {
-        sleep_until(end.min(Instant::now() + self.next_pause())).await;
-        Instant::now() < end
+    /// Like [`Retries::wait`], but returns false at `deadline` if no time is left to try again.
+    pub async fn wait_before(&mut self, deadline: Instant) -> bool {
+        sleep_until(deadline.min(Instant::now() + self.next_pause())).await;
+        Instant::now() < deadline
     }
 }
 
@@ -77,9 +77,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wait_ends_at_the_deadline() {
         let mut retries = Retries::doubling_ms(10, 50);
-        let end = Instant::now() + Duration::from_millis(25);
-        assert!(retries.wait_before(end).await);
-        assert!(!retries.wait_before(end).await);
-        assert_eq!(Instant::now(), end);
+        let deadline = Instant::now() + Duration::from_millis(25);
+        assert!(retries.wait_before(deadline).await);
+        assert!(!retries.wait_before(deadline).await);
+        assert_eq!(Instant::now(), deadline);
     }
 }

@@ -61,7 +61,9 @@ impl RuntimeHandles {
 
     /// Ends a freeze, if there is one.
     pub(crate) fn thaw(&self) {
-        self.parked.iter().for_each(|parked| parked.lock().clear());
+        if let Some(parked) = &self.parked {
+            parked.lock().clear();
+        }
     }
 
     /// Whether [`RuntimeHandles::freeze`] holds the node.

@@ -24,13 +24,14 @@ use crate::supervision::{
 };
 
 /// Pause before retrying a child whose start failed with [`NotReady`].
-const NOT_NOW_PAUSE: Duration = Duration::from_millis(50);
+const NOT_READY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The result of a start, or the end of a pause; sent to the supervisor's own mailbox.
+/// The result of a child's start, or the end of the backoff before its restart; sent to the
+/// supervisor's own mailbox.
 #[derive(Debug)]
 pub struct ChildMsg<K> {
     key: K,
-    /// Number of the start it belongs to. A child that was restarted meanwhile has a newer one.
+    /// Start generation; messages from earlier starts of the child are ignored.
     start: u64,
     event: ChildEvent,
 }
@@ -121,7 +122,7 @@ struct Entry {
     /// It failed too often and has not run since.
     offline: bool,
     history: RestartHistory,
-    /// [`Branch::resets`] when it last ended.
+    /// The value of [`Branch::resets`] when the child last ended.
     resets: u64,
 }
 
@@ -133,7 +134,9 @@ impl<K: Debug> Debug for Children<K> {
 
 impl<K> Drop for Children<K> {
     fn drop(&mut self) {
-        self.entries.values().for_each(|entry| entry.incarnation.on_orphaned());
+        for entry in self.entries.values() {
+            entry.incarnation.on_orphaned();
+        }
     }
 }
 
@@ -165,8 +168,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     pub fn spawn<A: Actor>(&mut self, key: K, name: &str, actor: A, args: A::Arguments) {
         // A start's future is large. The box is allocated only when the task runs, so thousands of
         // queued starts do not each hold one.
-        let start = |spawner: Spawner| async move { Box::pin(spawner.spawn(actor, args)).await };
-        self.start(key, name, start);
+        self.start(key, name, |spawner| async move { Box::pin(spawner.spawn(actor, args)).await });
     }
 
     /// Like [`Children::spawn`], but waits for the start: for children that start quickly or that
@@ -183,7 +185,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         self.on_message(ChildMsg { key, start: number, event })
     }
 
-    /// Starts the child `key` with the supervisor's own `start`, in the background.
+    /// Starts the child `key` in the background, by running the future that `start` returns.
     pub fn start<F: Future<Output = Result<ActorCell, SpawnErr>> + Send + 'static>(
         &mut self,
         key: K,
@@ -264,12 +266,12 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
                 cell.stop(None);
                 None
             }
-            (Some(_), ChildEvent::Started(Err(error))) => match not_now(&error) {
+            (Some(_), ChildEvent::Started(Err(error))) => match not_ready_reason(&error) {
                 Some(why) => {
                     tracing::debug!(child = ?key, why, "the child cannot start yet");
-                    self.pause(key.clone(), start, NOT_NOW_PAUSE);
+                    self.pause(key.clone(), start, NOT_READY_PAUSE);
                     let ending = Ending::StartFailed(why);
-                    let verdict = SupervisorAction::Restart(NOT_NOW_PAUSE);
+                    let verdict = SupervisorAction::Restart(NOT_READY_PAUSE);
                     Some(ChildChange::Ended(EndedChild { key, ending, verdict }))
                 }
                 None => self.on_ended(key, Ending::StartFailed(why_not_started(&error))),
@@ -304,7 +306,8 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         entry.cell = None;
         let resets = self.branch.resets();
         if std::mem::replace(&mut entry.resets, resets) != resets {
-            (entry.history, entry.offline) = (RestartHistory::default(), false);
+            entry.history = RestartHistory::default();
+            entry.offline = false;
         }
         let mut verdict =
             supervision::on_child_ended((self.policy_of)(&key), &ending, &mut entry.history, now);
@@ -346,7 +349,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     /// Stops and forgets all children.
     pub fn stop_all(&mut self) {
         let keys: Vec<K> = self.entries.keys().cloned().collect();
-        keys.iter().for_each(|key| self.stop_and_forget(key));
+        for key in &keys {
+            self.stop_and_forget(key);
+        }
     }
 
     /// Forgets a child without stopping it. Returns it if it is running.
@@ -416,7 +421,7 @@ pub fn has_ended(cell: &ActorCell) -> bool {
     matches!(cell.get_status(), ActorStatus::Stopping | ActorStatus::Stopped)
 }
 
-fn not_now(error: &SpawnErr) -> Option<String> {
+fn not_ready_reason(error: &SpawnErr) -> Option<String> {
     let SpawnErr::StartupFailed(inner) = error else { return None };
     inner.downcast_ref::<NotReady>().map(|NotReady(why)| why.clone())
 }
@@ -436,7 +441,7 @@ pub fn why_not_started(error: &SpawnErr) -> String {
 fn log_ending(child: &str, ending: &Ending, verdict: &SupervisorAction, node_is_ending: bool) {
     match ending {
         Ending::Stopped => tracing::debug!(%child, "child stopped on request"),
-        // Actors then fail because others have gone first.
+        // While a node stops, actors fail because those they depend on have already ended.
         _ if node_is_ending => tracing::debug!(%child, ?ending, "child ended with its node"),
         Ending::Failed(why) | Ending::Killed(why) | Ending::StartFailed(why) => {
             tracing::warn!(%child, why, ?verdict, "child ended");

@@ -63,6 +63,7 @@ parts! {
 /// The parts of a node that is only a controller.
 pub(crate) const CONTROLLER_PARTS: [Part; 2] = [Part::Controller, Part::Edge];
 
-/// What a clean stop ends one by one, in this order. The other parts have nothing to finish.
+/// The parts that a clean shutdown stops one by one, in this order. The other parts have nothing
+/// to finish.
 pub(crate) const STOP_ORDER: [Part; 4] =
     [Part::Edge, Part::Lifecycle, Part::Replicas, Part::LogManager];

@@ -1,5 +1,5 @@
-//! The running actors of one kind on this node: their handles, by what each of them serves. Only
-//! their supervisor writes it; it starts and ends no actor itself.
+//! The running actors of one kind on this node: a map from a key, such as a partition, to the
+//! actor's handle. Only their supervisor writes to it. The registry starts and stops no actor.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -34,13 +34,13 @@ impl<K: Ord + Clone, H: Clone> RunningActors<K, H> {
         self.handles.read().values().cloned().collect()
     }
 
-    /// Every running actor, with what it serves.
+    /// Every running actor, with its key.
     pub fn entries(&self) -> Vec<(K, H)> {
         self.handles.read().iter().map(|(key, handle)| (key.clone(), handle.clone())).collect()
     }
 }
 
-/// Write access to the same, for their supervisor.
+/// Write access to [`RunningActors`], for their supervisor.
 #[derive(Debug)]
 pub struct ActorRegistry<K, H> {
     running: RunningActors<K, H>,
@@ -77,7 +77,7 @@ impl<K: Ord, H> ActorRegistry<K, H> {
         self.running.handles.write().insert(key, handle);
     }
 
-    /// Removes one that has ended.
+    /// Removes an actor that has ended.
     pub fn remove<Q: Ord + ?Sized>(&self, key: &Q)
     where
         K: Borrow<Q>,

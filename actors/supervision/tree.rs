@@ -41,7 +41,7 @@ pub struct Branch {
     supervisor: Option<Arc<str>>,
 }
 
-/// The path of the actor with this name, as commands and logs have it.
+/// The path of the actor with this name, as used in commands and logs.
 pub fn path(node: impl Into<Option<NodeId>>, name: &str) -> String {
     node.into().map_or_else(|| name.to_owned(), |node| format!("node/{node}/{name}"))
 }
@@ -94,13 +94,15 @@ impl ActorTree {
         listed
     }
 
-    /// Ends every pause.
+    /// Resumes every paused actor.
     pub(crate) fn resume_all(&self) {
-        self.actors().iter().for_each(|actor| actor.resume());
+        for actor in &self.actors() {
+            actor.resume();
+        }
     }
 
-    /// Restarts at once the actors that wait for their restart: the cause of their end is gone.
-    /// Earlier failures no longer count towards backoffs and restart limits.
+    /// Ends the backoff of every actor that waits for its restart, because the cause of the
+    /// failures is gone. Earlier failures no longer count towards backoffs and restart limits.
     pub(crate) fn end_backoffs(&self) {
         self.resets.fetch_add(1, Ordering::Relaxed);
         self.backoffs_ended.notify_waiters();
@@ -118,7 +120,7 @@ impl Branch {
         path(self.tree.node, &actor.name)
     }
 
-    /// Tells the journal that an actor has ended, and will be restarted.
+    /// Records in the journal that an actor has ended, and will be restarted.
     pub fn report_restart(&self, actor: &Incarnation, why: &str) {
         if let Some(journal) = &self.tree.journal {
             let text = format!("{}: {why}", self.path_of(actor));
@@ -148,8 +150,8 @@ impl Branch {
         actor
     }
 
-    /// Removes an actor that will not be restarted. Its pause ends, since nobody could end it
-    /// later.
+    /// Removes an actor that will not be restarted. It is resumed if it was paused, since nobody
+    /// could resume it later.
     pub fn remove(&self, actor: &Arc<Incarnation>) {
         actor.resume();
         let mut actors = self.tree.actors.lock();

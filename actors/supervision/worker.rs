@@ -1,4 +1,4 @@
-//! An actor without children. Like a supervisor, it is written as its state.
+//! An actor without children. Like a supervisor, it is a trait that the actor's state implements.
 
 use std::marker::PhantomData;
 

@@ -196,14 +196,13 @@ pub(super) fn read(values: &Resolved) -> CleanerConfig {
 }
 
 pub(super) fn check(cleaner: &CleanerConfig, faults: &mut Vec<ConfigFault>) {
-    let mut conflict = |text: &str| faults.push(ConfigFault::conflict(text));
     if cleaner.dedupe_buffer_size / cleaner.threads < KEY_BYTES_MIN {
-        conflict(
+        faults.push(ConfigFault::conflict(
             "'log.cleaner.dedupe.buffer.size' must be at least 1 MiB for each of the \
              'log.cleaner.threads'",
-        );
+        ));
     }
     if cleaner.io_buffer_load_factor <= 0.0 {
-        conflict("'log.cleaner.io.buffer.load.factor' must be above 0");
+        faults.push(ConfigFault::conflict("'log.cleaner.io.buffer.load.factor' must be above 0"));
     }
 }

@@ -262,15 +262,17 @@ fn check_default(setting: &Bounded) -> Result<(), ConfigFault> {
 }
 
 fn assignors(values: &Resolved, faults: &mut Vec<ConfigFault>) -> Vec<String> {
-    let short_name = |given: &String| {
-        let found = BUILT_IN.iter().find(|(name, class)| given == name || given == class);
-        if found.is_none() {
-            let reason = "only uniform and range exist here, and no Java class can be loaded";
-            faults.push(ConfigFault::invalid(ASSIGNORS, given, reason));
+    let mut names = Vec::new();
+    for given in values.entries(ASSIGNORS) {
+        match BUILT_IN.iter().find(|(name, class)| given == name || given == class) {
+            Some((name, _)) => names.push((*name).to_owned()),
+            None => {
+                let reason = "only uniform and range exist here, and no Java class can be loaded";
+                faults.push(ConfigFault::invalid(ASSIGNORS, given, reason));
+            }
         }
-        found.map(|(name, _)| (*name).to_owned())
-    };
-    values.entries(ASSIGNORS).iter().filter_map(short_name).collect()
+    }
+    names
 }
 
 fn migration_policy(values: &Resolved, faults: &mut Vec<ConfigFault>) -> MigrationPolicy {

@@ -9,7 +9,7 @@ use super::not_built::BROKER_NOT_BUILT;
 use super::quotas::AddressLimits;
 use super::table;
 use super::{BrokerConfig, ChangeScope, replication, validate_broker_change};
-use crate::describe::{Described, SettingSource, synonym};
+use crate::describe::{SettingDescription, SettingSource, synonym};
 use crate::error::{ConfigFault, Error};
 use crate::schema::{SettingKey, SettingScope};
 use crate::syntax::properties::Properties;
@@ -74,8 +74,8 @@ impl DynamicConfig {
         let mut is_readable = |scope, name: &String, raw: &mut String| {
             let Err(fault) = validate_broker_change(scope, name, raw) else { return true };
             faults.push(fault);
-            let decides = ["log.cleanup.", "log.retention.", "log.cleaner."];
-            keeps_records |= decides.iter().any(|prefix| name.starts_with(prefix));
+            let prefixes = ["log.cleanup.", "log.retention.", "log.cleaner."];
+            keeps_records |= prefixes.iter().any(|prefix| name.starts_with(prefix));
             false
         };
         cluster.retain(|name, raw| is_readable(ChangeScope::Cluster, name, raw));
@@ -117,18 +117,20 @@ impl DynamicConfig {
     /// A warning for each startup setting that has no effect, because the metadata holds another
     /// value. That may surprise: a new cluster stores its `min.insync.replicas` by itself.
     pub fn overridden_warnings(&self) -> Vec<String> {
-        let warning = |(name, given): (&String, &String)| {
-            let key = table::find(name).filter(|key| !key.is_sensitive())?;
-            let stored = self.layers.given(name)?;
-            (key.parse(stored).ok() != key.parse(given).ok()).then(|| {
-                format!(
-                    "{name}={given} has no effect, because the cluster has stored the value \
-                     {stored} earlier. Change it with 'heliograph kafka-configs --entity-type \
-                     brokers', or start with an empty directory."
-                )
-            })
-        };
-        self.layers.fixed.iter().filter_map(warning).collect()
+        let fixed = self.layers.fixed.iter();
+        fixed.filter_map(|(name, given)| self.overridden_warning(name, given)).collect()
+    }
+
+    fn overridden_warning(&self, name: &str, given: &str) -> Option<String> {
+        let key = table::find(name).filter(|key| !key.is_sensitive())?;
+        let stored = self.layers.given(name)?;
+        (key.parse(stored).ok() != key.parse(given).ok()).then(|| {
+            format!(
+                "{name}={given} has no effect, because the cluster has stored the value \
+                 {stored} earlier. Change it with 'heliograph kafka-configs --entity-type \
+                 brokers', or start with an empty directory."
+            )
+        })
     }
 
     pub(super) fn check_compaction_lags(&self) -> Result<(), ConfigFault> {
@@ -148,13 +150,14 @@ impl DynamicConfig {
 
 /// Every built broker setting with its value and source. As in Kafka, the rates of the replication
 /// throttles are listed only while they are set, and so are settings without effect.
-pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
+pub fn describe_broker(config: &DynamicConfig) -> Vec<SettingDescription> {
     let is_set = |key: &&SettingKey| config.layers().given(key.name).is_some();
     table::described()
         .chain(BROKER_NOT_BUILT.iter().filter(is_set))
         .map(|key| {
             let read_only = key.scope == SettingScope::ReadOnly;
-            Described::new(key, read_only, broker_synonyms(key, config.layers()))
+            let synonyms = broker_synonyms(key, config.layers());
+            SettingDescription { read_only, ..SettingDescription::new(key, synonyms) }
         })
         .filter(|entry| {
             entry.source != SettingSource::Default || !replication::RATES.contains(&&*entry.name)
@@ -164,13 +167,14 @@ pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
 }
 
 /// The settings that are given with a listener's prefix.
-fn describe_listeners(layers: &Layers) -> impl Iterator<Item = Described> {
+fn describe_listeners(layers: &Layers) -> impl Iterator<Item = SettingDescription> {
     let names: BTreeSet<&String> = layers.entries().map(|(name, _)| name).collect();
     names.into_iter().filter_map(move |name| {
         let key = table::find(name).filter(|key| key.name != name.as_str())?;
         let own = layers.set(name).map(|(source, raw)| synonym(name, raw, source));
         let synonyms = own.chain(broker_synonyms(key, layers)).collect();
-        let described = Described::new(key, check_scope(name, true).is_err(), synonyms);
-        Some(Described { name: name.clone().into(), ..described })
+        let read_only = check_scope(name, ChangeScope::Broker).is_err();
+        let described = SettingDescription::new(key, synonyms);
+        Some(SettingDescription { name: name.clone().into(), read_only, ..described })
     })
 }

@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::BrokerConfig;
+use crate::mirror::keys;
 use crate::resolved::Resolved;
+use crate::schema::Value;
+
+const MAX_BYTES: &str = "mirror.fetch.max.bytes";
+const RESPONSE_MAX_BYTES: &str = "mirror.fetch.response.max.bytes";
 
 /// How a follower or a mirror fetches.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +35,7 @@ pub struct MirrorFetchConfig {
     pub fetch: FetchConfig,
     /// Whether either sets `mirror.fetch.max.bytes`. If not, the size adapts to the link.
     pub is_partition_size_set: bool,
-    /// The same for `mirror.fetch.response.max.bytes`.
+    /// Whether the mirror or the broker sets `mirror.fetch.response.max.bytes`.
     pub is_response_size_set: bool,
     /// Whether `mirror.writes` is `forward`, so that producers wait for its fetches.
     pub forwards_writes: bool,
@@ -39,26 +44,54 @@ pub struct MirrorFetchConfig {
 impl BrokerConfig {
     /// How a mirror with these validated settings fetches on this broker.
     pub fn mirror_fetch(&self, settings: Option<&BTreeMap<String, String>>) -> MirrorFetchConfig {
-        let own = |name: &str| settings?.get(name)?.trim().parse::<i64>().ok();
-        let int = |name, or| own(name).and_then(|number| i32::try_from(number).ok()).unwrap_or(or);
-        let is_set = |name| own(name).is_some() || self.is_set(name);
+        let overrides = FetchOverrides::new(settings);
         let broker = &self.mirror_fetch;
         let fetch = FetchConfig {
-            max_bytes: int("mirror.fetch.max.bytes", broker.max_bytes),
-            min_bytes: int("mirror.fetch.min.bytes", broker.min_bytes),
-            response_max_bytes: int("mirror.fetch.response.max.bytes", broker.response_max_bytes),
-            wait_max_ms: int("mirror.fetch.wait.max.ms", broker.wait_max_ms),
-            backoff: own("mirror.fetch.backoff.ms")
-                .map_or(broker.backoff, |ms| Duration::from_millis(ms.unsigned_abs())),
+            max_bytes: overrides.max_bytes.unwrap_or(broker.max_bytes),
+            min_bytes: overrides.min_bytes.unwrap_or(broker.min_bytes),
+            response_max_bytes: overrides.response_max_bytes.unwrap_or(broker.response_max_bytes),
+            wait_max_ms: overrides.wait_max_ms.unwrap_or(broker.wait_max_ms),
+            backoff: overrides.backoff.unwrap_or(broker.backoff),
             request_timeout: broker.request_timeout,
         };
         MirrorFetchConfig {
             fetch,
-            is_partition_size_set: is_set("mirror.fetch.max.bytes"),
-            is_response_size_set: is_set("mirror.fetch.response.max.bytes"),
+            is_partition_size_set: overrides.max_bytes.is_some() || self.is_set(MAX_BYTES),
+            is_response_size_set: overrides.response_max_bytes.is_some()
+                || self.is_set(RESPONSE_MAX_BYTES),
             forwards_writes: settings.is_some_and(crate::standby::forwards_writes),
         }
     }
+}
+
+/// The `mirror.fetch.*` settings of one mirror, which replace those of the broker.
+struct FetchOverrides {
+    max_bytes: Option<i32>,
+    min_bytes: Option<i32>,
+    response_max_bytes: Option<i32>,
+    wait_max_ms: Option<i32>,
+    backoff: Option<Duration>,
+}
+
+impl FetchOverrides {
+    fn new(settings: Option<&BTreeMap<String, String>>) -> FetchOverrides {
+        let backoff_ms = mirror_int(settings, "mirror.fetch.backoff.ms");
+        FetchOverrides {
+            max_bytes: mirror_int(settings, MAX_BYTES),
+            min_bytes: mirror_int(settings, "mirror.fetch.min.bytes"),
+            response_max_bytes: mirror_int(settings, RESPONSE_MAX_BYTES),
+            wait_max_ms: mirror_int(settings, "mirror.fetch.wait.max.ms"),
+            backoff: backoff_ms.map(|ms| Duration::from_millis(ms.unsigned_abs().into())),
+        }
+    }
+}
+
+/// Parses a mirror's setting of type INT by its entry in the schema. Returns `None` if it is not
+/// set.
+fn mirror_int(settings: Option<&BTreeMap<String, String>>, name: &str) -> Option<i32> {
+    let raw = settings?.get(name)?;
+    let Ok(Value::Number(number)) = keys::find(name)?.parse(raw) else { return None };
+    i32::try_from(number).ok()
 }
 
 pub(super) fn read(prefix: &str, request_timeout: Duration, values: &Resolved) -> FetchConfig {

@@ -3,8 +3,8 @@
 //! default.
 
 use super::listener_prefix::{ListenerKey, is_store_key, listener_of_store_key};
-use super::table;
 use super::timing::Profile;
+use super::{ChangeScope, table};
 use crate::describe::{SettingSource, Synonym, synonym};
 use crate::error::ConfigFault;
 use crate::mirror::client_files;
@@ -87,10 +87,14 @@ impl Layers {
             faults.extend(check(name, raw).err());
         }
         for (name, raw) in &self.cluster {
-            faults.extend(check_scope(name, false).and_then(|()| check(name, raw)).err());
+            faults.extend(
+                check_scope(name, ChangeScope::Cluster).and_then(|()| check(name, raw)).err(),
+            );
         }
         for (name, raw) in &self.broker {
-            faults.extend(check_scope(name, true).and_then(|()| check(name, raw)).err());
+            faults.extend(
+                check_scope(name, ChangeScope::Broker).and_then(|()| check(name, raw)).err(),
+            );
         }
         faults
     }
@@ -135,15 +139,18 @@ pub(crate) fn check(name: &str, raw: &str) -> Result<(), ConfigFault> {
 }
 
 /// Checks that the setting may change at run time, for one broker or for all.
-pub(crate) fn check_scope(name: &str, one_broker: bool) -> Result<(), ConfigFault> {
+pub(crate) fn check_scope(name: &str, scope: ChangeScope) -> Result<(), ConfigFault> {
+    let for_one_broker = scope == ChangeScope::Broker;
     let key = table::find(name).ok_or_else(|| ConfigFault::unknown(name, table::names()))?;
     match key.scope {
         SettingScope::ClusterWide => Ok(()),
-        SettingScope::ClusterDefault if !one_broker => Ok(()),
+        SettingScope::ClusterDefault if !for_one_broker => Ok(()),
         SettingScope::ClusterDefault => {
             Err(ConfigFault::ClusterDefaultOnly { name: name.to_owned() })
         }
-        SettingScope::ReadOnly if one_broker && listener_of_store_key(name).is_some() => Ok(()),
+        SettingScope::ReadOnly if for_one_broker && listener_of_store_key(name).is_some() => {
+            Ok(())
+        }
         SettingScope::ReadOnly if is_store_key(key.name) => Err(ConfigFault::conflict(format!(
             "Change '{0}' for one broker and one listener, as listener.name.NAME.{0}",
             key.name

@@ -39,5 +39,7 @@ pub(crate) fn is_store_key(key: &str) -> bool {
 
 /// The listener, in upper case, whose keystore or truststore this broker setting describes.
 pub fn listener_of_store_key(name: &str) -> Option<String> {
-    ListenerKey::parse(name).filter(|at| is_store_key(at.key)).map(|at| at.listener.to_uppercase())
+    ListenerKey::parse(name)
+        .filter(|parsed| is_store_key(parsed.key))
+        .map(|parsed| parsed.listener.to_uppercase())
 }

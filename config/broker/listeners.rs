@@ -108,16 +108,19 @@ impl Listeners {
         let addresses = named_addresses(values, "listeners", faults);
         let in_use = addresses.iter().map(|(name, _)| name).chain(controllers.first()).collect();
         let protocols = protocols_in_use(values, in_use, &controllers, faults);
-        let listener = |(name, bind): (String, HostPort)| {
-            let host = if bind.is_wildcard() { "" } else { &bind.host };
-            let advertised =
-                advertised.get(&name).cloned().unwrap_or(HostPort::new(host, bind.port));
-            let is_controller = controllers.contains(&name);
-            let kind = if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
-            let protocol = protocols.get(&name).copied().unwrap_or_default();
-            ListenerConfig { name, bind, advertised, kind, protocol }
-        };
-        let bound: Vec<_> = addresses.into_iter().map(listener).collect();
+        let bound: Vec<_> = addresses
+            .into_iter()
+            .map(|(name, bind)| {
+                let host = if bind.is_wildcard() { "" } else { &bind.host };
+                let advertised =
+                    advertised.get(&name).cloned().unwrap_or(HostPort::new(host, bind.port));
+                let is_controller = controllers.contains(&name);
+                let kind =
+                    if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
+                let protocol = protocols.get(&name).copied().unwrap_or_default();
+                ListenerConfig { name, bind, advertised, kind, protocol }
+            })
+            .collect();
         check_ports(&bound, faults);
         check_roles(&bound, &controllers, roles, faults);
         let inter_broker = roles.broker.then(|| inter_broker_name(values, &protocols, faults));
@@ -134,18 +137,23 @@ pub(crate) fn listener_names(values: &Resolved, setting: &str) -> Vec<String> {
     values.entries(setting).iter().map(|name| name.to_uppercase()).collect()
 }
 
-/// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
 fn check_ports(bound: &[ListenerConfig], faults: &mut Vec<ConfigFault>) {
-    let is_v4 = |at: &ListenerConfig| at.bind.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
-    for (index, one) in bound.iter().enumerate().filter(|(_, at)| at.bind.port != 0) {
-        let port = one.bind.port;
-        let clashes = |other: &ListenerConfig| {
-            other.bind.port == port && is_v4(one).zip(is_v4(other)).is_none_or(|(a, b)| a == b)
-        };
-        if bound[..index].iter().any(clashes) {
+    for (index, listener) in bound.iter().enumerate() {
+        let port = listener.bind.port;
+        if port != 0 && bound[..index].iter().any(|other| clashes(&listener.bind, &other.bind)) {
             faults.push(ConfigFault::conflict(format!("'listeners' uses port {port} twice")));
         }
     }
+}
+
+/// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
+fn clashes(first: &HostPort, second: &HostPort) -> bool {
+    let are_different_families =
+        match (first.host.parse::<IpAddr>(), second.host.parse::<IpAddr>()) {
+            (Ok(first), Ok(second)) => first.is_ipv4() != second.is_ipv4(),
+            _ => false,
+        };
+    first.port == second.port && !are_different_families
 }
 
 fn check_roles(
@@ -160,7 +168,7 @@ fn check_roles(
         return;
     }
     for name in controllers {
-        let is_bound = bound.iter().any(|at| at.name == *name);
+        let is_bound = bound.iter().any(|listener| listener.name == *name);
         if roles.broker && !roles.controller && is_bound {
             faults.push(ConfigFault::conflict(format!(
                 "A node that is only a broker has no controller listener: remove {name} from \
@@ -174,10 +182,11 @@ fn check_roles(
         }
     }
     if roles.controller && !roles.broker {
-        faults.extend(bound.iter().filter(|at| at.kind == ListenerKind::Broker).map(|at| {
+        let for_clients = bound.iter().filter(|listener| listener.kind == ListenerKind::Broker);
+        faults.extend(for_clients.map(|listener| {
             ConfigFault::conflict(format!(
                 "A node that is only a controller serves no clients: remove {} from 'listeners'",
-                at.name
+                listener.name
             ))
         }));
     }
@@ -192,7 +201,7 @@ fn protocols_in_use(
     let map = protocols(values.entries("listener.security.protocol.map"), faults);
     // As in Kafka, controllers are left open by default only where everything is.
     let mut named = names.iter().filter_map(|name| SecurityProtocol::from_name(name));
-    let is_open = map.is_empty() && named.all(|one| one == SecurityProtocol::Plaintext);
+    let is_open = map.is_empty() && named.all(|protocol| protocol == SecurityProtocol::Plaintext);
     let mut found = BTreeMap::new();
     for name in names {
         let default = (is_open && controllers.contains(name)).then(SecurityProtocol::default);
@@ -218,7 +227,9 @@ fn inter_broker_name(
     let protocol = values.text(setting).unwrap_or_default().to_uppercase();
     let name =
         values.text("inter.broker.listener.name").unwrap_or(protocol.clone()).to_uppercase();
-    if protocol != "PLAINTEXT" && protocols.get(&name).is_none_or(|one| one.name() != protocol) {
+    if protocol != "PLAINTEXT"
+        && protocols.get(&name).is_none_or(|mapped| mapped.name() != protocol)
+    {
         let reason = format!("there is no listener {name} with that protocol");
         faults.push(ConfigFault::invalid(setting, &protocol, reason));
     }
@@ -230,8 +241,8 @@ fn check_inter_broker(
     bound: &[ListenerConfig],
     advertised: &BTreeMap<String, HostPort>,
 ) -> Result<(), ConfigFault> {
-    let for_brokers = bound.iter().filter(|at| at.kind == ListenerKind::Broker);
-    let names: Vec<&str> = for_brokers.map(|at| at.name.as_str()).collect();
+    let for_brokers = bound.iter().filter(|listener| listener.kind == ListenerKind::Broker);
+    let names: Vec<&str> = for_brokers.map(|listener| listener.name.as_str()).collect();
     if names.is_empty() {
         return Err(ConfigFault::conflict(
             "A broker needs a listener that is not the controller's",
@@ -258,12 +269,12 @@ fn check_advertised(
     faults: &mut Vec<ConfigFault>,
 ) {
     let addresses: Vec<(&String, &HostPort)> = if advertised.is_empty() {
-        bound.iter().map(|at| (&at.name, &at.bind)).collect()
+        bound.iter().map(|listener| (&listener.name, &listener.bind)).collect()
     } else {
         advertised.iter().collect()
     };
     for (name, address) in addresses.into_iter().filter(|(name, _)| !controllers.contains(name)) {
-        if !bound.iter().any(|at| at.name == *name) {
+        if !bound.iter().any(|listener| listener.name == *name) {
             faults.push(ConfigFault::conflict(format!(
                 "'advertised.listeners' names {name}, which is not in 'listeners'"
             )));

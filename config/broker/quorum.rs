@@ -93,8 +93,8 @@ pub struct QuorumDiscovery {
 }
 
 pub(super) fn roles(values: &Resolved) -> Roles {
-    let has = |role| values.entries("process.roles").iter().any(|given| given == role);
-    Roles { broker: has("broker"), controller: has("controller") }
+    let has_role = |role| values.entries("process.roles").iter().any(|given| given == role);
+    Roles { broker: has_role("broker"), controller: has_role("controller") }
 }
 
 /// The voters, checked against this node's id and roles. Adds every problem to `faults`.
@@ -114,8 +114,9 @@ pub(super) fn voters(values: &Resolved, faults: &mut Vec<ConfigFault>) -> Vec<Vo
         faults.push(ConfigFault::conflict(format!("'{VOTERS}' lists a node twice")));
     }
     let mut seen = BTreeSet::new();
-    let mut addresses = voters.iter().map(|voter| &voter.address).filter(|at| at.port != 0);
-    if let Some(shared) = addresses.find(|at| !seen.insert(*at)) {
+    let mut addresses =
+        voters.iter().map(|voter| &voter.address).filter(|address| address.port != 0);
+    if let Some(shared) = addresses.find(|address| !seen.insert(*address)) {
         faults.push(ConfigFault::conflict(format!("'{VOTERS}' lists the address {shared} twice")));
     }
     if !ids.is_empty() && roles(values).controller != ids.contains(&node_id) {
@@ -152,21 +153,26 @@ fn parse_list<T: FromStr<Err = String>>(
     values: &Resolved,
     key: &'static str,
 ) -> Result<Vec<T>, ConfigFault> {
-    let parse =
-        |entry: &String| entry.parse().map_err(|why| ConfigFault::invalid(key, entry, why));
-    values.entries(key).iter().map(parse).collect()
+    values
+        .entries(key)
+        .iter()
+        .map(|entry| entry.parse().map_err(|why| ConfigFault::invalid(key, entry, why)))
+        .collect()
+}
+
+fn is_loopback(address: &HostPort) -> bool {
+    matches!(address.host.as_str(), "localhost" | "127.0.0.1" | "::1")
 }
 
 /// Whether the settings show that `address` is this node's controller listener. The port alone
 /// does not: a controller meant to join another machine's quorum would start a second cluster.
 fn is_own(address: &HostPort, listeners: &[ListenerConfig]) -> bool {
-    let is_local = |at: &HostPort| matches!(at.host.as_str(), "localhost" | "127.0.0.1" | "::1");
-    let is_this_machine =
-        is_local(address) || listeners.iter().any(|at| at.advertised.host == address.host);
-    listeners.iter().filter(|at| at.kind == ListenerKind::Controller).any(|at| {
-        let host_is_bound = at.bind.host == address.host
-            || (at.bind.is_wildcard() && is_this_machine)
-            || (is_local(&at.bind) && is_local(address));
-        at.advertised == *address || (host_is_bound && at.bind.port == address.port)
+    let is_this_machine = is_loopback(address)
+        || listeners.iter().any(|listener| listener.advertised.host == address.host);
+    listeners.iter().filter(|listener| listener.kind == ListenerKind::Controller).any(|listener| {
+        let host_is_bound = listener.bind.host == address.host
+            || (listener.bind.is_wildcard() && is_this_machine)
+            || (is_loopback(&listener.bind) && is_loopback(address));
+        listener.advertised == *address || (host_is_bound && listener.bind.port == address.port)
     })
 }

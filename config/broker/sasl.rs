@@ -236,7 +236,9 @@ pub(super) fn read(
     faults: &mut Vec<ConfigFault>,
 ) -> BTreeMap<String, SaslListenerConfig> {
     let secured = listeners.iter().filter(|listener| listener.protocol.has_sasl());
-    secured.map(|at| (at.name.clone(), read_listener(layers, &at.name, faults))).collect()
+    secured
+        .map(|listener| (listener.name.clone(), read_listener(layers, &listener.name, faults)))
+        .collect()
 }
 
 fn read_listener(

@@ -215,12 +215,14 @@ impl SecurityConfig {
         &self,
         layers: &Layers,
     ) -> Result<BTreeMap<String, ListenerTls>, ConfigFault> {
-        let changed = |(name, old): (&String, &ListenerTls)| {
-            let tls = connection::listener_tls(&settings(layers, name, None));
-            let new = tls.and_then(|tls| ListenerTls { tls, ..old.clone() }.checked());
-            Ok((name.clone(), new.map_err(|fault| of_listener(name, &fault))?))
-        };
-        self.tls.iter().map(changed).collect()
+        self.tls
+            .iter()
+            .map(|(name, old)| {
+                let tls = connection::listener_tls(&settings(layers, name, None));
+                let new = tls.and_then(|tls| ListenerTls { tls, ..old.clone() }.checked());
+                Ok((name.clone(), new.map_err(|fault| of_listener(name, &fault))?))
+            })
+            .collect()
     }
 }
 
@@ -276,14 +278,16 @@ fn read_tls(
     let text = |key: &str| settings.get(key).map_or("", |raw| raw.trim());
     let is_client = [&listeners.controller, &listeners.inter_broker]
         .iter()
-        .any(|at| at.as_deref() == Some(name));
+        .any(|listener| listener.as_deref() == Some(name));
     let is_server = bound(listeners, name).is_some() || !is_client;
-    let has_principals = bound(listeners, name).is_some_and(|at| !at.protocol.has_sasl());
+    let has_principals =
+        bound(listeners, name).is_some_and(|listener| !listener.protocol.has_sasl());
     // Where clients identify themselves otherwise, only the listener's own value counts (KIP-684).
     let mut own = layers.fixed.keys().filter_map(|name| ListenerKey::parse(name));
     let applies = has_principals
-        || own.any(|at| at.key == "ssl.client.auth" && at.listener.eq_ignore_ascii_case(name));
-    let rules = || PrincipalRules::parse(text("ssl.principal.mapping.rules"));
+        || own.any(|setting| {
+            setting.key == "ssl.client.auth" && setting.listener.eq_ignore_ascii_case(name)
+        });
     let tls = ListenerTls {
         tls: connection::listener_tls(&settings)?,
         is_server,
@@ -293,7 +297,9 @@ fn read_tls(
             "requested" if applies => ClientAuth::Requested,
             _ => ClientAuth::None,
         },
-        principal_rules: has_principals.then(rules).transpose()?,
+        principal_rules: has_principals
+            .then(|| PrincipalRules::parse(text("ssl.principal.mapping.rules")))
+            .transpose()?,
         allow_dn_changes: text("ssl.allow.dn.changes").eq_ignore_ascii_case("true"),
         allow_san_changes: text("ssl.allow.san.changes").eq_ignore_ascii_case("true"),
     };

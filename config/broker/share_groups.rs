@@ -356,11 +356,8 @@ fn parse_offset_reset(text: &str) -> Option<StartPosition> {
     let iso_duration = text.strip_prefix("by_duration:")?.to_ascii_lowercase();
     let components = iso_duration.strip_prefix('p')?;
     let (days, time) = components.split_once('t').unwrap_or((components, ""));
-    let has_units = |part: &str, units: &str| {
-        part.chars().all(|letter| letter.is_ascii_digit() || units.contains(letter))
-    };
     let age = humantime::parse_duration(&format!("{days}{time}")).ok()?;
-    let has_only_iso_units = has_units(days, "d") && has_units(time, "hms.");
+    let has_only_iso_units = has_only_units(days, "d") && has_only_units(time, "hms.");
     has_only_iso_units.then_some(StartPosition::Age(age))
 }
 
@@ -380,4 +377,9 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<ConfigFault>) -> ShareGro
     };
     faults.extend(config.check_group(&Properties::new()).err());
     config
+}
+
+/// Whether a part of a duration consists of digits and the letters in `units`.
+fn has_only_units(part: &str, units: &str) -> bool {
+    part.chars().all(|letter| letter.is_ascii_digit() || units.contains(letter))
 }

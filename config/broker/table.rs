@@ -46,7 +46,8 @@ pub(super) fn described() -> impl Iterator<Item = &'static SettingKey> {
 
 /// The setting with that name, built or not. The name may have a listener's prefix.
 pub(crate) fn find(name: &str) -> Option<&'static SettingKey> {
-    let name = ListenerKey::parse(name).filter(ListenerKey::is_valid).map_or(name, |at| at.key);
+    let name =
+        ListenerKey::parse(name).filter(ListenerKey::is_valid).map_or(name, |parsed| parsed.key);
     built().chain(BROKER_NOT_BUILT).find(|key| key.name == name)
 }
 

@@ -100,7 +100,7 @@ pub fn ignored_keys_note<'a>(names: impl Iterator<Item = &'a String>) -> Option<
     (!ignored.is_empty()).then(|| format!("These client settings have no effect here: {list}."))
 }
 
-/// Why a key is refused that is neither among `known` nor ignored.
+/// The error for a key that is neither among `known` nor ignored.
 pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> ConfigFault {
     if let Some(&(name, java)) = LIBRDKAFKA_KEYS.iter().find(|(key, _)| *key == name) {
         ConfigFault::LibrdkafkaKey { name, java }
@@ -116,7 +116,7 @@ pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> 
     }
 }
 
-/// A value in the spelling that the table of mirror settings has.
+/// Normalizes a value to the spelling that the table of mirror settings uses.
 pub(crate) fn canonical<'a>(name: &str, raw: &'a str) -> Cow<'a, str> {
     match name {
         "security.protocol" | "ssl.keystore.type" | "ssl.truststore.type" => {

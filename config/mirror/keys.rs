@@ -35,7 +35,7 @@ const KIP_NAMES: [(&str, &str); 12] = [
     ("topics.include", "mirror.topics.include"),
 ];
 
-/// Our name for a mirror's setting, which Apache Kafka is adopting under another.
+/// Maps Apache Kafka's newer name of a mirror's setting to ours. Other names stay as they are.
 pub fn mirror_key_name(name: &str) -> &str {
     KIP_NAMES.iter().find(|(theirs, _)| *theirs == name).map_or(name, |(_, ours)| ours)
 }

@@ -304,25 +304,21 @@ impl Given<'_> {
         because_of: &str,
         is_idle: impl Fn(&str) -> bool,
     ) -> Result<(), ConfigFault> {
-        let changes = |name: &str, raw: &str| find(name).is_some_and(|key| !key.is_default(raw));
-        let idle = self.settings.iter().find(|(name, raw)| is_idle(name) && changes(name, raw));
-        idle.map_or(Ok(()), |(name, _)| {
-            Err(ConfigFault::conflict(format!(
-                "'{name}' has no effect with {because_of}: change that, or remove '{name}'"
-            )))
-        })
+        let is_changed =
+            |name: &str, raw: &str| find(name).is_some_and(|key| !key.is_default(raw));
+        let idle = self.settings.iter().find(|(name, raw)| is_idle(name) && is_changed(name, raw));
+        let Some((name, _)) = idle else { return Ok(()) };
+        Err(ConfigFault::conflict(format!(
+            "'{name}' has no effect with {because_of}: change that, or remove '{name}'"
+        )))
     }
 
     fn tls(&self) -> Result<TlsConfig, ConfigFault> {
         let cipher_suites = split_list(self.text("ssl.cipher.suites").unwrap_or_default());
         let versions = self.versions()?;
-        let fits = |suite: &String| {
-            // TLS 1.3 has suites of its own, which name no key exchange.
-            let version =
-                if suite.contains("_WITH_") { TlsVersion::V1_2 } else { TlsVersion::V1_3 };
-            versions.contains(&version)
-        };
-        if !cipher_suites.is_empty() && !cipher_suites.iter().any(fits) {
+        let is_usable =
+            cipher_suites.iter().any(|suite| versions.contains(&version_of_suite(suite)));
+        if !cipher_suites.is_empty() && !is_usable {
             let reason = "None of the 'ssl.cipher.suites' belongs to an enabled version of TLS";
             return Err(ConfigFault::conflict(reason));
         }
@@ -594,6 +590,11 @@ pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, ConfigFault> {
         let reason = "it must be an http or https address without a user, or file:///PATH";
         ConfigFault::invalid(TOKEN_URL, "[hidden]", reason)
     })
+}
+
+/// TLS 1.3 has cipher suites of its own, which name no key exchange.
+fn version_of_suite(suite: &str) -> TlsVersion {
+    if suite.contains("_WITH_") { TlsVersion::V1_2 } else { TlsVersion::V1_3 }
 }
 
 #[cfg(test)]

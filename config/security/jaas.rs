@@ -33,7 +33,7 @@ pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
     if text.trim_start().starts_with("${") {
         return Err("write the login module itself, with placeholders for its options' values");
     }
-    let mut tokens = tokens(text, false)?.into_iter();
+    let mut tokens = tokens(text, Syntax::Setting)?.into_iter();
     let module = module(&mut tokens)?;
     if tokens.next().is_some() {
         return Err("nothing may follow the semicolon: only one login module is possible");
@@ -71,8 +71,17 @@ fn module(tokens: &mut impl Iterator<Item = Token>) -> Result<LoginModule, &'sta
     Ok(LoginModule { class, options })
 }
 
-/// Only a file has braces and comments.
-fn tokens(text: &str, is_file: bool) -> Result<Vec<Token>, &'static str> {
+/// Where a JAAS text comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Syntax {
+    /// The value of `sasl.jaas.config`.
+    Setting,
+    /// A JAAS file, which also has braces and comments.
+    File,
+}
+
+fn tokens(text: &str, syntax: Syntax) -> Result<Vec<Token>, &'static str> {
+    let is_file = syntax == Syntax::File;
     let mut tokens = Vec::new();
     let mut chars = text.chars().peekable();
     while let Some(first) = chars.next() {
@@ -90,8 +99,8 @@ fn tokens(text: &str, is_file: bool) -> Result<Vec<Token>, &'static str> {
             first => {
                 let mut word = String::from(first);
                 let ends = if is_file { "=;\"'{}/" } else { "=;\"'" };
-                let inside = |c: &char| !c.is_whitespace() && !ends.contains(*c);
-                while let Some(next) = chars.next_if(inside) {
+                while let Some(next) = chars.next_if(|c| !c.is_whitespace() && !ends.contains(*c))
+                {
                     word.push(next);
                 }
                 Token::Word(word)

@@ -81,9 +81,8 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         "U" => str::to_uppercase,
         _ => return Err(SYNTAX.into()),
     };
-    let compile = |pattern: &str| Regex::new(pattern).map_err(|error| error.to_string());
-    let pattern = compile(pattern)?;
-    let whole = compile(&format!("^(?:{pattern})$"))?;
+    let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
+    let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())?;
     let replacement = translate(replacement, pattern.captures_len());
     Ok((Rule::Replace { whole, pattern, replacement, case }, rest))
 }

@@ -37,17 +37,6 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
 
 /// The text that [`parse_properties`] reads back as these properties.
 pub fn format_properties(properties: &Properties) -> String {
-    let escape = |text: &str, special: &str| -> String {
-        let escaped = text.char_indices().map(|(at, c)| {
-            let is_at_edge = at == 0 || at + c.len_utf8() == text.len();
-            if c.is_control() || special.contains(c) || (c.is_whitespace() && is_at_edge) {
-                format!("\\u{:04x}", u32::from(c))
-            } else {
-                c.to_string()
-            }
-        });
-        escaped.collect()
-    };
     let lines = properties
         .iter()
         .map(|(key, value)| escape(key, "\\=:#! ") + "=" + &escape(value, "\\") + "\n");
@@ -116,6 +105,19 @@ fn unescape(text: &str) -> String {
         }
     }
     out
+}
+
+/// Escapes control characters, those in `special`, and whitespace at either end.
+fn escape(text: &str, special: &str) -> String {
+    let escaped = text.char_indices().map(|(index, c)| {
+        let is_at_edge = index == 0 || index + c.len_utf8() == text.len();
+        if c.is_control() || special.contains(c) || (c.is_whitespace() && is_at_edge) {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
+    });
+    escaped.collect()
 }
 
 #[cfg(test)]

@@ -25,13 +25,8 @@ impl ThrottledReplicas {
         {
             return Ok(ThrottledReplicas::All);
         }
-        let is_number = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
-        let id = |text: &str| Some(text).filter(is_number)?.parse().ok();
-        let pair = |entry: &String| {
-            let (partition, broker) = entry.split_once(':')?;
-            Some((id(partition)?, id(broker)?))
-        };
-        let pairs: Option<BTreeSet<(i32, i32)>> = entries.iter().map(pair).collect();
+        let pairs: Option<BTreeSet<(i32, i32)>> =
+            entries.iter().map(|entry| parse_pair(entry)).collect();
         pairs
             .map(ThrottledReplicas::Listed)
             .ok_or_else(|| "it must be * or a list of partition:broker pairs".to_owned())
@@ -44,6 +39,20 @@ impl ThrottledReplicas {
             ThrottledReplicas::Listed(pairs) => pairs.contains(&(partition, broker)),
         }
     }
+}
+
+/// Parses `partition:broker`.
+fn parse_pair(entry: &str) -> Option<(i32, i32)> {
+    let (partition, broker) = entry.split_once(':')?;
+    Some((parse_id(partition)?, parse_id(broker)?))
+}
+
+/// Parses a number without a sign.
+fn parse_id(text: &str) -> Option<i32> {
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

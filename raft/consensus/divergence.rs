@@ -1,8 +1,9 @@
 //! Detects that a leader's history contradicts what this member knows to be committed.
 //!
-//! Raft rules that out only while no voter forgets. One that was restored from a snapshot of its
-//! disk does, and can elect a leader that lacks committed entries. openraft assumes that whatever
-//! is committed matches, so this member would apply the leader's entries on top of other ones.
+//! Raft rules that out only as long as no voter loses state. A voter that was restored from a
+//! snapshot of its disk has lost some, and can elect a leader that lacks committed entries.
+//! openraft assumes that whatever is committed matches, so this member would apply the leader's
+//! entries on top of other ones.
 
 use super::type_config::{LogId, Vote};
 
@@ -28,18 +29,19 @@ impl Accepted {
         let has_two_leaders = own.committed
             && own.leader_id.term == leader.leader_id.term
             && own.leader_id != leader.leader_id;
-        // In one log, terms never fall as indexes rise.
-        let conflicts = |committed: LogId, entry: LogId| {
-            let ours = committed.leader_id.term;
-            let theirs = entry.leader_id.term;
-            (entry.index <= committed.index && theirs > ours)
-                || (entry.index >= committed.index && theirs < ours)
-        };
         has_two_leaders
             || self
                 .committed
                 .is_some_and(|committed| entries.any(|entry| conflicts(committed, entry)))
     }
+}
+
+/// Whether two entries cannot be in the same log, where terms never fall as indexes rise.
+fn conflicts(committed: LogId, entry: LogId) -> bool {
+    let ours = committed.leader_id.term;
+    let theirs = entry.leader_id.term;
+    (entry.index <= committed.index && theirs > ours)
+        || (entry.index >= committed.index && theirs < ours)
 }
 
 #[cfg(test)]

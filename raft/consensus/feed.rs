@@ -150,18 +150,20 @@ impl Feed {
     /// Starts over from a snapshot that was installed.
     pub(super) fn reset(&self, position: EntryPosition, image: Arc<MetadataImage>) {
         let mut state = self.state.lock();
-        (state.last, state.image) = (position, image);
-        (state.recent, state.recent_bytes) = (VecDeque::new(), 0);
+        state.last = position;
+        state.image = image;
+        state.recent = VecDeque::new();
+        state.recent_bytes = 0;
         self.appended.notify_waiters();
     }
 
     pub(super) fn observers(&self) -> Vec<ObserverProgress> {
         let mut state = self.state.lock();
-        state.observers.retain(|_, one| one.last_fetch.elapsed() < OBSERVER_EXPIRY);
+        state.observers.retain(|_, observer| observer.last_fetch.elapsed() < OBSERVER_EXPIRY);
         state.observers.values().copied().collect()
     }
 
-    /// Forgets the fetches of nodes from before they became members.
+    /// Forgets the observers that have since become members.
     pub(super) fn forget_observers(&self, members: &BTreeMap<RaftId, QuorumMember>) {
         let is_member = |node: &NodeId| members.values().any(|member| member.node_id == *node);
         self.state.lock().observers.retain(|node, _| !is_member(node));
@@ -175,7 +177,10 @@ impl Feed {
         let from = EntryPosition { term: request.last_term, index: request.last_index };
         let appended = self.appended.notified();
         let is_caught_up = self.state.lock().admit(request, from)?;
-        if is_caught_up && let Ok(wait_ms @ 1..) = u64::try_from(request.max_wait_ms) {
+        if is_caught_up
+            && let Ok(wait_ms) = u64::try_from(request.max_wait_ms)
+            && wait_ms > 0
+        {
             let wait = Duration::from_millis(wait_ms).min(WAIT_MAX);
             tokio::time::timeout(wait, appended).await.unwrap_or_default();
         }
@@ -204,7 +209,7 @@ impl Feed {
         })
     }
 
-    /// A snapshot that the recent entries continue.
+    /// A snapshot new enough that all entries after it are in `recent`.
     async fn snapshot(&self) -> Result<(EntryPosition, Bytes), FetchError> {
         let (position, image) = {
             let state = self.state.lock();
@@ -245,7 +250,7 @@ impl State {
         }
         let node_id = NodeId(request.node_id);
         let now = Instant::now();
-        let earlier = self.observers.remove(&node_id).and_then(|one| one.last_caught_up);
+        let earlier = self.observers.remove(&node_id).and_then(|observer| observer.last_caught_up);
         let progress = ObserverProgress {
             node_id,
             directory_id: DirectoryId(request.directory_id),

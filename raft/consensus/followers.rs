@@ -40,18 +40,23 @@ pub(crate) fn track(raft: &Raft) -> watch::Receiver<Followers> {
 
 fn updated(known: &Followers, metrics: &openraft::RaftMetrics<TypeConfig>) -> Followers {
     let membership = metrics.membership_config.membership();
+    let others = membership.voter_ids().filter(|member| *member != metrics.id);
+    others.filter_map(|member| Some((member, progress_of(member, known, metrics)?))).collect()
+}
+
+fn progress_of(
+    member: RaftId,
+    known: &Followers,
+    metrics: &openraft::RaftMetrics<TypeConfig>,
+) -> Option<FollowerProgress> {
     let committed = metrics.local_committed.map(|id| id.index);
-    let progress = |member: RaftId| {
-        let matched = metrics.replication.as_ref()?.get(&member)?.map(|id| id.index);
-        let acknowledged = metrics.heartbeat.as_ref()?.get(&member).and_then(Option::as_ref);
-        let last_contact = acknowledged.map(|at| Instant::now() - at.elapsed());
-        let last_caught_up = if matched >= committed {
-            last_contact
-        } else {
-            known.get(&member).and_then(|known| known.last_caught_up)
-        };
-        let matched = matched.map(LogIndex);
-        Some((member, FollowerProgress { matched, last_contact, last_caught_up }))
+    let matched = metrics.replication.as_ref()?.get(&member)?.map(|id| id.index);
+    let acknowledged = metrics.heartbeat.as_ref()?.get(&member).and_then(Option::as_ref);
+    let last_contact = acknowledged.map(|time| Instant::now() - time.elapsed());
+    let last_caught_up = if matched >= committed {
+        last_contact
+    } else {
+        known.get(&member).and_then(|known| known.last_caught_up)
     };
-    membership.voter_ids().filter(|member| *member != metrics.id).filter_map(progress).collect()
+    Some(FollowerProgress { matched: matched.map(LogIndex), last_contact, last_caught_up })
 }

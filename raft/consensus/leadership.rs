@@ -62,7 +62,8 @@ impl Leadership {
 /// Whether the leader's quorum has been silent for longer than `election_max`.
 fn quorum_is_silent(metrics: &RaftMetrics, election_max: Duration) -> bool {
     let alone = metrics.membership_config.membership().voter_ids().count() <= 1;
-    let silent = metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() > election_max);
+    let silent =
+        metrics.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() > election_max);
     metrics.state == ServerState::Leader && !alone && silent
 }
 
@@ -115,7 +116,8 @@ impl QuorumTracker {
         self.recovering = leadership.am_leader
             && (silent || self.recovering && applied < metrics.last_log_index);
         if silent {
-            (leadership.am_leader, leadership.leader) = (false, None);
+            leadership.am_leader = false;
+            leadership.leader = None;
         }
         leadership.ready &= !self.recovering;
         leadership
@@ -169,7 +171,8 @@ pub(crate) async fn track(
             // openraft dropped its sender: its core has ended.
             let mut last = sender.borrow().clone();
             last.stopped.get_or_insert_with(|| String::from("the Raft core has ended"));
-            (last.am_leader, last.ready) = (false, false);
+            last.am_leader = false;
+            last.ready = false;
             publish(&sender, last);
             return;
         }
@@ -177,24 +180,24 @@ pub(crate) async fn track(
 }
 
 fn publish(sender: &watch::Sender<Leadership>, leadership: Leadership) {
-    sender.send_if_modified(|present| {
-        if *present == leadership {
+    sender.send_if_modified(|current| {
+        if *current == leadership {
             return false;
         }
-        if (present.leader, present.term, present.am_leader)
+        if (current.leader, current.term, current.am_leader)
             != (leadership.leader, leadership.term, leadership.am_leader)
         {
             let name = |leader: Option<NodeId>| leader.map_or("none".into(), |id| id.to_string());
             tracing::info!(
                 "quorum leader {} in term {} → {} in term {}{}",
-                name(present.leader),
-                present.term,
+                name(current.leader),
+                current.term,
                 name(leadership.leader),
                 leadership.term,
                 if leadership.am_leader { ", this node" } else { "" }
             );
         }
-        *present = leadership;
+        *current = leadership;
         true
     });
 }

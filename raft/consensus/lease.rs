@@ -32,5 +32,5 @@ pub(crate) async fn renew_after(
 }
 
 fn is_valid(metrics: &openraft::RaftMetrics<TypeConfig>, timing: QuorumTiming) -> bool {
-    metrics.last_quorum_acked.as_ref().is_some_and(|at| at.elapsed() < timing.lease())
+    metrics.last_quorum_acked.as_ref().is_some_and(|acked| acked.elapsed() < timing.lease())
 }

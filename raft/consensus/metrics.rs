@@ -64,7 +64,7 @@ impl Metrics {
             members_index: metrics.membership_config.log_id().map(|id| LogIndex(id.index)),
             is_changing: sets.len() > 1 || membership.non_write_voter_ids().next().is_some(),
             matched: replication
-                .map(|(id, last)| (*id, last.map(|l| LogIndex(l.index))))
+                .map(|(id, last)| (*id, last.map(|last| LogIndex(last.index))))
                 .collect(),
         }
     }

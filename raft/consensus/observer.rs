@@ -77,7 +77,8 @@ impl Observer {
         if response.snapshot_size > 0 {
             if let Some(bytes) = self.add_chunk(&response)? {
                 let (image, _delta) = self.replay(MetadataImage::default(), bytes).await?;
-                (self.unpublished, self.last) = (Some(image), last);
+                self.unpublished = Some(image);
+                self.last = last;
             }
             return Ok(None);
         }
@@ -90,7 +91,8 @@ impl Observer {
                 (image, delta)
             }
         };
-        (self.published, self.last) = (Arc::new(image), last);
+        self.published = Arc::new(image);
+        self.last = last;
         Ok(Some(Published { image: Arc::clone(&self.published), delta, index: last.index }))
     }
 
@@ -114,14 +116,14 @@ impl Observer {
         mut image: MetadataImage,
         bytes: Bytes,
     ) -> io::Result<(MetadataImage, MetadataDelta)> {
-        let replay = move || {
+        off_thread(self.in_place, move || {
             let records: Vec<MetadataRecord> =
                 envelope::decode(EnvelopeKind::Records, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
                     .map_err(io::Error::other)?;
             let delta = image.replay_batch(&records).map_err(io::Error::other)?;
             Ok((image, delta))
-        };
-        off_thread(self.in_place, replay).await?
+        })
+        .await?
     }
 }
 

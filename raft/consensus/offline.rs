@@ -1,4 +1,4 @@
-//! The store of a member that does not run, opened to make it the only member of a new group.
+//! The store of a stopped member, opened to make it the only member of a new group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -80,7 +80,8 @@ impl OfflineStore {
                 }
                 EntryPayload::Membership(membership) => members = members_of(membership),
             }
-            (last, is_unused) = (Some(entry.log_id), false);
+            last = Some(entry.log_id);
+            is_unused = false;
         }
         Ok(OfflineStore { image, members, is_unused, last, dir, store, guard })
     }

@@ -82,7 +82,7 @@ impl ConsensusOptions {
     pub(crate) fn to_config(&self) -> Result<Config, Error> {
         let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         // An openraft follower waits for the leader's lease, which is the longest election
-        // timeout, and then for a random timeout. Each gets half of our longest silence.
+        // timeout, and then for a random timeout. Each gets half of `election_max`.
         let lease = millis(self.timing.lease());
         // Rare heartbeats must neither narrow the range of random timeouts, which would delay
         // elections, nor slow down the retries of replication.

@@ -74,20 +74,10 @@ impl ProgressFile {
     /// # Errors
     /// [`Error::Io`]. An unreadable file counts as new, on the assumption that the store itself is
     /// not damaged.
-    pub(crate) fn open(at: &ProgressPath) -> Result<ProgressFile, Error> {
-        let ProgressPath { disk, path } = at;
-        let open = || -> io::Result<(DiskFile, Vec<u8>)> {
-            let file = disk.create(path)?;
-            let bytes = read_all(&file)?;
-            if bytes.len() < FILE_BYTES {
-                let missing = vec![0; FILE_BYTES - bytes.len()];
-                file.write_at(u64::try_from(bytes.len()).unwrap_or(u64::MAX), &missing)?;
-                file.sync_data()?;
-                disk.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
-            }
-            Ok((file, bytes))
-        };
-        let (file, bytes) = open().map_err(|error| io_error(path, "opening", &error))?;
+    pub(crate) fn open(location: &ProgressPath) -> Result<ProgressFile, Error> {
+        let ProgressPath { disk, path } = location;
+        let (file, bytes) =
+            open_and_read(disk, path).map_err(|error| io_error(path, "opening", &error))?;
         let newest = bytes.chunks(SLOT_BYTES).filter_map(read_slot).max_by_key(|slot| slot.number);
         if newest.is_none() && bytes.iter().any(|byte| *byte != 0) {
             tracing::warn!(
@@ -135,6 +125,19 @@ impl ProgressFile {
         }
         self.write(Progress { last, ..self.latest() })
     }
+}
+
+/// Returns the file, padded to its full size, and what it held before.
+fn open_and_read(disk: &Disk, path: &Path) -> io::Result<(DiskFile, Vec<u8>)> {
+    let file = disk.create(path)?;
+    let bytes = read_all(&file)?;
+    if bytes.len() < FILE_BYTES {
+        let missing = vec![0; FILE_BYTES - bytes.len()];
+        file.write_at(u64::try_from(bytes.len()).unwrap_or(u64::MAX), &missing)?;
+        file.sync_data()?;
+        disk.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
+    }
+    Ok((file, bytes))
 }
 
 fn read_all(file: &DiskFile) -> io::Result<Vec<u8>> {

@@ -3,7 +3,7 @@
 //!
 //! Each proposal of a term relies on all earlier ones. openraft may refuse one, because its leader
 //! has not heard from the quorum for a moment, and accept the next in the same term. So after a
-//! refusal, nothing of that term is accepted until somebody starts over, with an empty batch.
+//! refusal, no proposal of that term is accepted until the caller starts over with an empty batch.
 
 use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
@@ -13,7 +13,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::error::ProposeError;
 use super::lease;
-use super::member::QuorumMember;
 use super::options::{ENTRY_BYTES_MAX, QuorumTiming};
 use super::state_machine::Raft;
 use super::type_config::{CommittedLeader, MetadataBatch, TypeConfig};
@@ -108,18 +107,18 @@ pub(crate) async fn serve(
     mut queue: mpsc::UnboundedReceiver<Proposal>,
     timing: QuorumTiming,
 ) {
-    let mut refused_in = None;
+    let mut refused_term = None;
     while let Some(Proposal { batch, term, sent }) = queue.recv().await {
         if term.is_some() && batch.records.is_empty() {
-            refused_in = None;
+            refused_term = None;
         }
-        let result = if term.is_some() && term == refused_in {
+        let result = if term.is_some() && term == refused_term {
             Err(ProposeError::NotLeader { leader: None })
         } else {
             write_with_lease(&raft, batch, term, timing).await
         };
         if term.is_some() && matches!(result, Ok(WriteOutcome::Known(Err(_)))) {
-            refused_in = term;
+            refused_term = term;
         }
         // The proposer may have given up waiting.
         let _ = sent.send(result);
@@ -175,14 +174,13 @@ fn stopped(reason: &str) -> ProposeError {
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> ProposeError {
-    let leader = |member: Option<QuorumMember>| member.map(|member| member.node_id);
     match error {
         ClientWriteError::ForwardToLeader(forward) => {
-            ProposeError::NotLeader { leader: leader(forward.leader_node) }
+            ProposeError::NotLeader { leader: forward.leader_node.map(|leader| leader.node_id) }
         }
-        ClientWriteError::LogEntryDiscarded(forward) => {
-            ProposeError::OutcomeUnknown { leader: leader(forward.leader_node) }
-        }
+        ClientWriteError::LogEntryDiscarded(forward) => ProposeError::OutcomeUnknown {
+            leader: forward.leader_node.map(|leader| leader.node_id),
+        },
         ClientWriteError::PreconditionFailed(_) => ProposeError::NotLeader { leader: None },
         ClientWriteError::ChangeMembershipError(error) => stopped(&error.to_string()),
     }

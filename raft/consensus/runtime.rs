@@ -112,10 +112,10 @@ struct Watched<T> {
     changed: Notify,
 }
 
-/// The changing side.
+/// The sending half of a watch channel.
 pub struct Sender<T>(Arc<Watched<T>>);
 
-/// The watching side.
+/// The receiving half of a watch channel.
 pub struct Receiver<T> {
     shared: Arc<Watched<T>>,
     seen: u64,

@@ -60,7 +60,7 @@ impl Server {
         has_diverged.wait_for(|diverged| *diverged).await.expect("the sender is borrowed");
     }
 
-    /// Whether this call of a leader, or an earlier one, contradicts what this member accepted.
+    /// Whether this call from a leader, or an earlier one, contradicts what this member accepted.
     fn has_diverged(&self, call: &Call) -> bool {
         let contradicts = match call {
             Call::Append(Frozen(call)) => {
@@ -96,7 +96,7 @@ impl Server {
         }
     }
 
-    /// When a call last arrived that only a leader makes.
+    /// When the last append or snapshot call arrived, which only a leader sends.
     pub(crate) fn last_leader_call(&self) -> Option<Instant> {
         *self.last_leader_call.lock()
     }

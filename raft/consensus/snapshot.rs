@@ -114,30 +114,34 @@ pub(crate) async fn save(
         bytes: u64::try_from(bytes.len()).unwrap_or(u64::MAX),
         crc32c: checksum(&bytes),
     };
-    let save = move |store: &mut dyn MetadataStore| {
-        if decode_value::<Index>(store, StoreKey::Snapshot, EnvelopeKind::SnapshotIndex)?.as_ref()
-            == Some(&index)
-        {
-            return Ok(());
-        }
-        store.write_snapshot(&index.file, &bytes)?;
-        let value = encode_value(EnvelopeKind::SnapshotIndex, &index)?;
-        store.write(vec![StoreWrite::Put(StoreKey::Snapshot, value)])?;
-        store.flush()?;
-        store.keep_only_snapshot(&index.file)
-    };
-    store.call(save).await.map_err(io::Error::other)
+    store.call(move |store| make_current(store, &index, &bytes)).await.map_err(io::Error::other)
+}
+
+fn make_current(store: &mut dyn MetadataStore, index: &Index, bytes: &Bytes) -> Result<(), Error> {
+    if read_index(store)?.as_ref() == Some(index) {
+        return Ok(());
+    }
+    store.write_snapshot(&index.file, bytes)?;
+    let value = encode_value(EnvelopeKind::SnapshotIndex, index)?;
+    store.write(vec![StoreWrite::Put(StoreKey::Snapshot, value)])?;
+    store.flush()?;
+    store.keep_only_snapshot(&index.file)
+}
+
+fn read_index(store: &dyn MetadataStore) -> Result<Option<Index>, Error> {
+    decode_value(store, StoreKey::Snapshot, EnvelopeKind::SnapshotIndex)
+}
+
+fn read_current(store: &dyn MetadataStore) -> Result<Option<(Index, Bytes)>, Error> {
+    let Some(index) = read_index(store)? else { return Ok(None) };
+    let bytes = store.read_snapshot(&index.file)?;
+    Ok(Some((index, bytes)))
 }
 
 /// The current snapshot, checked against the index.
 pub(crate) async fn current(store: &StoreHandle) -> io::Result<Option<Snapshot>> {
-    let read = |store: &mut dyn MetadataStore| {
-        let index = decode_value::<Index>(store, StoreKey::Snapshot, EnvelopeKind::SnapshotIndex)?;
-        let Some(index) = index else { return Ok(None) };
-        let bytes = store.read_snapshot(&index.file)?;
-        Ok::<_, Error>(Some((index, bytes)))
-    };
-    let Some((index, bytes)) = store.call(read).await.map_err(io::Error::other)? else {
+    let stored = store.call(|store| read_current(store)).await.map_err(io::Error::other)?;
+    let Some((index, bytes)) = stored else {
         return Ok(None);
     };
     let actual_bytes = bytes.len();

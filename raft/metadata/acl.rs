@@ -121,7 +121,7 @@ pub struct Acl {
     pub host: String,
     /// What is allowed or denied.
     pub operation: Operation,
-    /// Which of the two.
+    /// Whether the operation is allowed or denied.
     pub permission: Permission,
 }
 
@@ -145,7 +145,7 @@ pub fn first_match<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> Option<&'a s
     first.filter(|topic| acl.resource_type == ResourceType::Topic && acl.applies_to(topic))
 }
 
-/// A mirror has copied an ACL, or no longer has a say in it.
+/// A mirror has copied an ACL, or has given up its claim to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorAcl {
     /// The mirror.
@@ -195,7 +195,7 @@ impl Operations {
         self.0 & (1 << operation.code()) != 0
     }
 
-    /// The set less one operation.
+    /// The set without `operation`.
     #[must_use]
     pub fn without(self, operation: Operation) -> Operations {
         Operations(self.0 & !(1 << operation.code()))

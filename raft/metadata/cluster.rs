@@ -65,8 +65,8 @@ impl MetadataImage {
                 && [BrokerEpoch::NONE.0, known.epoch.0].contains(&request.previous_broker_epoch)
         });
         let complete = standby::replicas::complete_replicas(self, request);
-        let mut records = self.updates_for(id, |at| {
-            if is_same_directory && complete.contains(&at) {
+        let mut records = self.updates_for(id, |partition| {
+            if is_same_directory && complete.contains(&partition) {
                 BrokerStatus::Restarted(id)
             } else if known.is_none_or(|known| known.directory_id != args.directory_id) {
                 BrokerStatus::Emptied(id)
@@ -99,7 +99,8 @@ impl MetadataImage {
         // The directory's lock proves that the earlier process is gone only on the same machine.
         // Elsewhere, this may be an old copy of the directory.
         let hosts = request.listeners.iter().map(|listener| &listener.host);
-        let may_be_copy = !known.fenced && hosts.ne(known.listeners.iter().map(|at| &at.host));
+        let may_be_copy =
+            !known.fenced && hosts.ne(known.listeners.iter().map(|listener| &listener.host));
         if args.session_alive && (known.directory_id != args.directory_id || may_be_copy) {
             return Err(Error::DuplicateBroker {
                 broker,
@@ -167,31 +168,30 @@ impl MetadataImage {
         request: &BrokerHeartbeatRequest,
     ) -> Decision<BrokerHeartbeatResponse> {
         let broker = self.cluster.broker(id).expect("its epoch was just checked");
-        let caught_up = request.current_metadata_offset >= broker.epoch.0;
+        let is_caught_up = request.current_metadata_offset >= broker.epoch.0;
         let mut records = Vec::new();
-        let status = |fenced: bool, should_shut_down: bool| BrokerHeartbeatResponse {
-            is_caught_up: caught_up,
-            is_fenced: fenced,
-            should_shut_down,
+        let mut response = BrokerHeartbeatResponse {
+            is_caught_up,
+            is_fenced: false,
+            should_shut_down: false,
             ..BrokerHeartbeatResponse::default()
         };
-        let response = if request.want_shut_down {
+        if request.want_shut_down {
             if broker.fenced || !self.leads_anything(id) {
                 records.extend(self.fence_records(broker));
-                status(true, true)
+                response.is_fenced = true;
+                response.should_shut_down = true;
             } else {
                 records.extend(self.shutdown_records(broker));
-                status(false, false)
             }
         } else if request.want_fence {
             records.extend(self.fence_records(broker));
-            status(true, false)
-        } else if broker.fenced && caught_up {
+            response.is_fenced = true;
+        } else if broker.fenced && is_caught_up {
             records.extend(self.unfence_records(broker));
-            status(false, false)
         } else {
-            status(broker.fenced, false)
-        };
+            response.is_fenced = broker.fenced;
+        }
         Decision::new(records, response)
     }
 
@@ -233,12 +233,20 @@ impl MetadataImage {
 
     fn fence_records(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
         let mut records = self.updates_for(broker.id, |_| BrokerStatus::Inactive(broker.id));
-        records.extend((!broker.fenced).then(|| changed(broker, Some(true), None)));
+        if !broker.fenced {
+            let change = BrokerChanged { fenced: Some(true), ..no_change(broker) };
+            records.push(MetadataRecord::BrokerChanged(change));
+        }
         records
     }
 
     fn unfence_records(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
-        let mut records = vec![changed(broker, Some(false), Some(false))];
+        let change = BrokerChanged {
+            fenced: Some(false),
+            in_controlled_shutdown: Some(false),
+            ..no_change(broker)
+        };
+        let mut records = vec![MetadataRecord::BrokerChanged(change)];
         records.extend(self.updates_for(broker.id, |_| BrokerStatus::Active(broker.id)));
         records
     }
@@ -248,22 +256,20 @@ impl MetadataImage {
             return Vec::new();
         }
         let mut records = self.updates_for(broker.id, |_| BrokerStatus::Inactive(broker.id));
-        records.push(changed(broker, None, Some(true)));
+        let change = BrokerChanged { in_controlled_shutdown: Some(true), ..no_change(broker) };
+        records.push(MetadataRecord::BrokerChanged(change));
         records
     }
 }
 
-fn changed(
-    broker: &BrokerRegistration,
-    fenced: Option<bool>,
-    in_controlled_shutdown: Option<bool>,
-) -> MetadataRecord {
-    MetadataRecord::BrokerChanged(BrokerChanged {
+/// A change of the broker's status without any flag set yet.
+fn no_change(broker: &BrokerRegistration) -> BrokerChanged {
+    BrokerChanged {
         id: broker.id,
         epoch: broker.epoch,
-        fenced,
-        in_controlled_shutdown,
-    })
+        fenced: None,
+        in_controlled_shutdown: None,
+    }
 }
 
 fn registered_at(epoch: BrokerEpoch) -> BrokerRegistrationResponse {

@@ -68,17 +68,10 @@ impl MetadataImage {
             resources: request.resources.iter().map(as_set_operations).collect(),
             validate_only: request.validate_only,
         };
-        let result = |one: AlterConfigsResourceResponse| {
-            alter_configs_response::AlterConfigsResourceResponse {
-                error_code: one.error_code,
-                error_message: one.error_message,
-                resource_type: one.resource_type,
-                resource_name: one.resource_name,
-            }
-        };
-        let decision = self.alter_each(&changes, |one| self.replace_resource(one, voters));
+        let decision =
+            self.alter_each(&changes, |resource| self.replace_resource(resource, voters));
         decision.map(|response| AlterConfigsResponse {
-            responses: response.responses.into_iter().map(result).collect(),
+            responses: response.responses.into_iter().map(as_legacy_response).collect(),
             ..AlterConfigsResponse::default()
         })
     }
@@ -132,8 +125,9 @@ impl MetadataImage {
             others.remove(&entry.name);
         }
         let config_operation = Operation::Delete as i8;
-        let delete = |name| AlterableConfig { name, config_operation, value: None };
-        change.configs.extend(others.into_keys().map(delete));
+        let deletions =
+            others.into_keys().map(|name| AlterableConfig { name, config_operation, value: None });
+        change.configs.extend(deletions);
         change
     }
 
@@ -146,7 +140,9 @@ impl MetadataImage {
             (resource.resource_type, resource.resource_name.clone())
         };
         let mut counts: BTreeMap<(i8, String), usize> = BTreeMap::new();
-        request.resources.iter().for_each(|one| *counts.entry(key(one)).or_default() += 1);
+        for resource in &request.resources {
+            *counts.entry(key(resource)).or_default() += 1;
+        }
         let mut records = Vec::new();
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
@@ -209,7 +205,7 @@ impl MetadataImage {
                 config::check_topic_settings(&after)
                     .map_err(|fault| invalid(fault.to_string()))?;
                 if authority == Authority::Client {
-                    self.check_kept(resource, before, &after)?;
+                    self.check_not_overwritten_by_mirror(resource, before, &after)?;
                 }
             }
             ResourceKind::Broker if self.has_elr() => check_min_isr(name, before, &after)?,
@@ -221,8 +217,8 @@ impl MetadataImage {
     /// A mirror changes only topics that are being mirrored: a late response from the source must
     /// not change one that was stopped meanwhile.
     pub(crate) fn check_copied(&self, name: &str) -> Result<(), Error> {
-        let held = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
-        if held.is_some_and(|held| held.desired == MirrorDesired::Active) {
+        let member = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+        if member.is_some_and(|member| member.desired == MirrorDesired::Active) {
             return Ok(());
         }
         let reason = format!("Topic '{name}' is not being mirrored.");
@@ -232,7 +228,7 @@ impl MetadataImage {
     /// Refuses a client's change that the topic's mirror would undo at its next sync. If the
     /// mirror forwards writes, even a value that the copy already has is refused: the client means
     /// the source's topic, which may have another value.
-    fn check_kept(
+    fn check_not_overwritten_by_mirror(
         &self,
         change: &AlterConfigsResource,
         before: &ExplicitSettings,
@@ -240,24 +236,23 @@ impl MetadataImage {
     ) -> Result<(), Error> {
         let name = change.resource_name.as_str();
         // The source's settings overwrite those of a paused topic once it is resumed.
-        let held = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
-        let held = held.filter(|held| held.desired != MirrorDesired::Stopped);
-        let Some(mirror) = held.map(|held| &held.mirror) else { return Ok(()) };
+        let member = self.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+        let member = member.filter(|member| member.desired != MirrorDesired::Stopped);
+        let Some(mirror) = member.map(|member| &member.mirror) else { return Ok(()) };
         let config = self.mirror_config(mirror)?;
         let excluded = PatternSet::new(&config.topic_properties_exclude)
             .map_err(|error| Error::InvalidConfig { reason: error.to_string() })?;
         let is_forwarded = self.topics.id_of(name).is_some_and(|id| self.forwards_writes(id));
         let mut changed = change.configs.iter().map(|entry| &entry.name).filter(|key| {
-            let is_own = config::is_never_mirrored(key) || excluded.matches(key);
-            !is_own && (is_forwarded || before.get(*key) != after.get(*key))
+            let is_local = config::is_never_mirrored(key) || excluded.matches(key);
+            !is_local && (is_forwarded || before.get(*key) != after.get(*key))
         });
-        changed.next().map_or(Ok(()), |key| {
-            let reason = format!(
-                "Topic '{name}' gets '{key}' from the source of mirror '{mirror}': change it \
+        let Some(key) = changed.next() else { return Ok(()) };
+        let reason = format!(
+            "Topic '{name}' gets '{key}' from the source of mirror '{mirror}': change it \
                  there, or add it to the mirror's mirror.topic.properties.exclude."
-            );
-            Err(Error::InvalidRequest { reason })
-        })
+        );
+        Err(Error::InvalidRequest { reason })
     }
 
     fn existing_resource(
@@ -330,6 +325,17 @@ fn check_distinct_keys(resource: &AlterConfigsResource) -> Result<(), Error> {
         return Err(Error::InvalidRequest { reason });
     }
     Ok(())
+}
+
+fn as_legacy_response(
+    response: AlterConfigsResourceResponse,
+) -> alter_configs_response::AlterConfigsResourceResponse {
+    alter_configs_response::AlterConfigsResourceResponse {
+        error_code: response.error_code,
+        error_message: response.error_message,
+        resource_type: response.resource_type,
+        resource_name: response.resource_name,
+    }
 }
 
 fn as_set_operations(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 
-use crate::metadata::image::{ConfigResource, MetadataImage, TopicImage};
+use crate::metadata::image::{ConfigResource, MetadataImage, MirrorImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{MetadataRecord, ResourceKind};
 
@@ -32,8 +32,8 @@ pub struct MetadataDelta {
     pub configs: BTreeSet<ConfigResource>,
     /// Mirrors whose configuration, source, or topics changed.
     pub mirrors: BTreeSet<MirrorName>,
-    /// Whether a snapshot replaced the image. What it lacks was probably deleted, but lost
-    /// metadata looks the same.
+    /// Whether a snapshot replaced the image. Whatever the snapshot lacks was probably deleted,
+    /// but lost metadata would look the same.
     pub from_snapshot: bool,
 }
 
@@ -56,7 +56,7 @@ impl MetadataDelta {
         self.topics.retain(|id| !later.removed_topics.contains_key(id));
         self.topics.extend(later.topics);
         self.removed_topics.extend(later.removed_topics);
-        self.partitions.retain(|at| !later.removed_partitions.contains(at));
+        self.partitions.retain(|id| !later.removed_partitions.contains(id));
         self.partitions.extend(later.partitions);
         self.removed_partitions.extend(later.removed_partitions);
         self.configs.extend(later.configs);
@@ -65,7 +65,7 @@ impl MetadataDelta {
 
     /// Adds what `record` will change in `before`, the image it is about to be replayed on.
     #[expect(clippy::too_many_lines, reason = "a flat match over all records")]
-    pub(crate) fn note(&mut self, before: &MetadataImage, record: &MetadataRecord) {
+    pub(crate) fn add_record(&mut self, before: &MetadataImage, record: &MetadataRecord) {
         match record {
             MetadataRecord::ClusterCreated(_) | MetadataRecord::FeatureLevel(_) => {
                 self.cluster = true;
@@ -84,7 +84,7 @@ impl MetadataDelta {
                     .topics
                     .partitions_with_staging()
                     .filter(|(_, image)| image.tracks_elr());
-                self.partitions.extend(tracking.map(|(at, _)| at));
+                self.partitions.extend(tracking.map(|(id, _)| id));
             }
             MetadataRecord::Config(r) => {
                 self.configs.insert(ConfigResource::new(r.resource, &r.name));
@@ -173,9 +173,9 @@ impl MetadataDelta {
         let Some(topic) = before.topics.by_id(topic_id) else { return };
         self.removed_topics.insert(topic_id, topic.name.clone());
         self.note_live_topic(before, topic);
-        for at in partitions_of(topic) {
-            self.partitions.remove(&at);
-            self.removed_partitions.insert(at);
+        for id in partitions_of(topic) {
+            self.partitions.remove(&id);
+            self.removed_partitions.insert(id);
         }
         if before.configs.topic(&topic.name).is_some() {
             self.configs.insert(ConfigResource::new(ResourceKind::Topic, &topic.name));
@@ -194,12 +194,6 @@ impl MetadataDelta {
             ..Self::default()
         };
         // Brokers read a mirror's status when they need it, and never react to it.
-        let without_status = |image: &MetadataImage, mirror: &str| {
-            let mut data =
-                image.mirrors.get(mirror).map(|data| (**data).clone()).unwrap_or_default();
-            (data.timeline, data.comparison) = Default::default();
-            data
-        };
         delta
             .mirrors
             .retain(|mirror| without_status(before, mirror) != without_status(after, mirror));
@@ -229,18 +223,18 @@ impl MetadataDelta {
         after: Option<&Arc<TopicImage>>,
     ) {
         // The topic may have been deleted and recreated under its id in between.
-        let gone = before.filter(|before| {
+        let deleted = before.filter(|before| {
             after.is_none_or(|after| {
                 after.first_incarnation() != before.first_incarnation()
                     || after.name != before.name
             })
         });
-        if let Some(gone) = gone {
-            self.removed_topics.insert(id, gone.name.clone());
-            self.removed_partitions.extend(partitions_of(gone));
-            self.mirrors.extend(gone.mirror.as_ref().map(|mirror| mirror.mirror.clone()));
+        if let Some(deleted) = deleted {
+            self.removed_topics.insert(id, deleted.name.clone());
+            self.removed_partitions.extend(partitions_of(deleted));
+            self.mirrors.extend(deleted.mirror.as_ref().map(|mirror| mirror.mirror.clone()));
         }
-        let before = before.filter(|_| gone.is_none());
+        let before = before.filter(|_| deleted.is_none());
         let Some(after) = after else { return };
         let same_mirror = before
             .is_some_and(|before| before.mirror == after.mirror && before.swap == after.swap);
@@ -256,6 +250,12 @@ impl MetadataDelta {
             }
         }
     }
+}
+
+/// A mirror's data without the status that brokers report.
+fn without_status(image: &MetadataImage, mirror: &str) -> MirrorImage {
+    let data = image.mirrors.get(mirror).map(|data| (**data).clone()).unwrap_or_default();
+    MirrorImage { timeline: Default::default(), comparison: None, ..data }
 }
 
 fn partitions_of(topic: &TopicImage) -> impl Iterator<Item = TopicIdPartition> + '_ {

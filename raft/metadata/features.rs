@@ -1,7 +1,7 @@
 //! Finalized features and the first records of a cluster. Never upgrades a level by itself.
 //!
-//! Only a level that changes what a cluster does can change. Clients also check those of Kafka's
-//! metadata and quorum, which stay where they are.
+//! Only features that affect Heliograph's behaviour can be updated. Clients also check
+//! `metadata.version` and `kraft.version`, whose levels are fixed.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -159,7 +159,8 @@ impl MetadataImage {
     }
 
     /// Whether replicas that leave an ISR below its minimum stay eligible (KIP-966). That minimum
-    /// then comes from the metadata alone. Otherwise only the last member of an ISR does.
+    /// then comes from the metadata alone. Without the feature, only the last member of an ISR
+    /// stays eligible.
     pub fn has_elr(&self) -> bool {
         self.feature_level(ELR_VERSION) > 0
     }
@@ -215,9 +216,10 @@ impl MetadataImage {
                 let reason = format!("Feature {feature} is named twice.");
                 return Err(Error::InvalidRequest { reason });
             }
-            let refused =
-                |reason| Error::FeatureUpdate { feature: feature.clone(), level: *level, reason };
-            if self.changes_feature(update).map_err(refused)? {
+            let is_change = self.changes_feature(update).map_err(|reason| {
+                Error::FeatureUpdate { feature: feature.clone(), level: *level, reason }
+            })?;
+            if is_change {
                 records.push(MetadataRecord::FeatureLevel(FeatureLevel {
                     name: feature.clone(),
                     level: *level,
@@ -299,9 +301,8 @@ impl MetadataImage {
             let mut features = broker.features.iter();
             !features.any(|known| known.name == name && known.max_level >= level)
         });
-        lacking.map_or(Ok(()), |broker| {
-            Err(format!("Broker {} does not support it: update that broker first.", broker.id))
-        })
+        let Some(broker) = lacking else { return Ok(()) };
+        Err(format!("Broker {} does not support it: update that broker first.", broker.id))
     }
 
     /// Checks that there are no mirrors, whose commands would no longer be served.

@@ -1,5 +1,6 @@
 //! The generations of a cluster: 0 when it is created, and a higher one after each rebuild of its
-//! quorum. Each has its own instance id, from which any two nodes can tell who is outdated.
+//! quorum. Each has its own instance id, from which any two nodes can tell which of them is
+//! outdated.
 //!
 //! ```text
 //! byte   generation 0 (UUID version 7)       later generations (UUID version 8)
@@ -31,14 +32,14 @@ pub fn new_instance_id(former: Uuid, generation: u8, random: Uuid) -> Uuid {
 }
 
 /// Whether two instance ids belong to the same cluster, in whichever generations.
-pub fn is_same_cluster(one: Uuid, other: Uuid) -> bool {
+pub fn is_same_cluster(id: Uuid, other: Uuid) -> bool {
     let origin = |id: Uuid| id.as_u64_pair().0 & !VERSION_BITS;
-    origin(one) == origin(other)
+    origin(id) == origin(other)
 }
 
-/// Whether `one` is a later generation of the cluster `other`.
-pub fn supersedes(one: Uuid, other: Uuid) -> bool {
-    is_same_cluster(one, other) && of(one) > of(other)
+/// Whether `id` is a later generation of the cluster `other`.
+pub fn supersedes(id: Uuid, other: Uuid) -> bool {
+    is_same_cluster(id, other) && of(id) > of(other)
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl MetadataImage {
     ) -> Result<MetadataDelta, ReplayError> {
         let mut delta = MetadataDelta::default();
         for record in records {
-            delta.note(self, record);
+            delta.add_record(self, record);
             self.replay(record)?;
         }
         Ok(delta)

@@ -38,8 +38,11 @@ impl MetadataImage {
         broker: NodeId,
         status: impl Fn(TopicIdPartition) -> BrokerStatus,
     ) -> Vec<MetadataRecord> {
-        let changes = self.topics.replicas_on(broker).filter_map(|(at, _)| {
-            self.settle(PartitionChange::new(at.topic_id, at.partition), Some(status(at)))
+        let changes = self.topics.replicas_on(broker).filter_map(|(partition_id, _)| {
+            self.settle(
+                PartitionChange::new(partition_id.topic_id, partition_id.partition),
+                Some(status(partition_id)),
+            )
         });
         changes.map(MetadataRecord::PartitionChange).collect()
     }
@@ -55,12 +58,14 @@ impl MetadataImage {
             .iter()
             .map(|report| {
                 let partition = PartitionIndex(report.partition_index);
-                let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
-                (at, report)
+                let partition_id =
+                    TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+                (partition_id, report)
             })
             .collect();
-        let changes = latest.into_iter().filter_map(|(at, report)| {
-            let image = self.topics.partition(at).filter(|image| image.is_replica(broker))?;
+        let changes = latest.into_iter().filter_map(|(partition_id, report)| {
+            let image =
+                self.topics.partition(partition_id).filter(|image| image.is_replica(broker))?;
             let mut eligibility = image.eligibility.clone();
             let fault = ReplicaFault::from_code(report.fault);
             if fault != image.fault_of(broker) {
@@ -78,7 +83,7 @@ impl MetadataImage {
                 eligibility.log_ends.retain(|(id, _)| *id != broker);
                 eligibility.log_ends.push((broker, end));
             }
-            let unchanged = PartitionChange::new(at.topic_id, at.partition);
+            let unchanged = PartitionChange::new(partition_id.topic_id, partition_id.partition);
             self.settle(PartitionChange { eligibility: Some(eligibility), ..unchanged }, None)
         });
         changes.map(MetadataRecord::PartitionChange).collect()
@@ -95,16 +100,18 @@ impl MetadataImage {
             .iter()
             .filter_map(|report| {
                 let partition = PartitionIndex(report.partition_index);
-                let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
-                let image = self.topics.partition(at)?;
+                let partition_id =
+                    TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+                let image = self.topics.partition(partition_id)?;
                 let is_current = image.leader_epoch.0 == report.leader_epoch
                     && image.leader != Some(broker)
                     && image.may_replace_leader(broker);
-                is_current.then_some(at)
+                is_current.then_some(partition_id)
             })
             .collect();
-        let changes =
-            current.into_iter().filter_map(|at| self.replace_incomplete_leader(at, broker));
+        let changes = current
+            .into_iter()
+            .filter_map(|partition_id| self.replace_incomplete_leader(partition_id, broker));
         changes.map(MetadataRecord::PartitionChange).collect()
     }
 
@@ -169,15 +176,15 @@ impl MetadataImage {
         // A leader has compared the logs of the replicas that it adds. It requests the same ISR
         // again once it has compared those of all members.
         let is_same = isr.len() == image.isr.len() && isr.iter().all(|id| image.is_in_sync(*id));
-        let matches = |id: &NodeId| isr.contains(id) && (is_same || !image.is_in_sync(*id));
+        let is_compared = |id: &NodeId| isr.contains(id) && (is_same || !image.is_in_sync(*id));
         let mut eligibility = image.eligibility.clone();
-        eligibility.may_truncate.retain(|(id, _)| !matches(id));
-        let wanted = PartitionChange {
+        eligibility.may_truncate.retain(|(id, _)| !is_compared(id));
+        let change = PartitionChange {
             isr: Some(isr),
             eligibility: Some(eligibility),
             ..PartitionChange::new(topic_id, partition)
         };
-        Ok((image, self.settle(wanted, None)))
+        Ok((image, self.settle(change, None)))
     }
 
     fn checked_isr(
@@ -262,13 +269,13 @@ fn alter_result(
     change: Option<&PartitionChange>,
 ) -> alter_partition_response::PartitionData {
     let isr = change.and_then(|change| change.isr.as_ref()).unwrap_or(&image.isr);
-    let moved = change.and_then(|change| change.leader);
+    let new_leader = change.and_then(|change| change.leader);
     let step = i32::from(change.is_some());
     alter_partition_response::PartitionData {
         partition_index,
         error_code: 0,
-        leader_id: moved.unwrap_or(image.leader).map_or(NodeId::NONE.0, |leader| leader.0),
-        leader_epoch: image.leader_epoch.0.saturating_add(i32::from(moved.is_some())),
+        leader_id: new_leader.unwrap_or(image.leader).map_or(NodeId::NONE.0, |leader| leader.0),
+        leader_epoch: image.leader_epoch.0.saturating_add(i32::from(new_leader.is_some())),
         isr: isr.iter().map(|id| id.0).collect(),
         leader_recovery_state: 0,
         partition_epoch: image.partition_epoch.0.saturating_add(step),

@@ -25,13 +25,11 @@ impl ReplicaPlacer {
     /// # Errors
     /// No broker is registered, or all are fenced.
     pub(crate) fn new(cluster: &ClusterImage, seed: u64) -> Result<Self, Error> {
-        let brokers = |fenced: bool| {
-            let chosen = cluster.brokers.values().filter(move |broker| broker.fenced == fenced);
-            chosen.cloned().collect::<Vec<_>>()
-        };
+        let (fenced, unfenced): (Brokers, Brokers) =
+            cluster.brokers.values().cloned().partition(|broker| broker.fenced);
         let mut random = SplitMix64::seed_from_u64(seed);
-        let unfenced = Stripe::new(brokers(false), &mut random);
-        let fenced = Stripe::new(brokers(true), &mut random);
+        let unfenced = Stripe::new(unfenced, &mut random);
+        let fenced = Stripe::new(fenced, &mut random);
         if unfenced.brokers.is_empty() {
             let reason = "All brokers are currently fenced.".to_owned();
             return Err(Error::InvalidReplicationFactor { reason });

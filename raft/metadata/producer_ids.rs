@@ -20,7 +20,8 @@ pub const PRODUCER_IDS_BLOCK: i32 = 1000;
 /// from 0, and clients in JavaScript lose precision at 2^53.
 const FIRST_IDS: Range<i64> = 1 << 40..1 << 52;
 
-/// Each rebuild of the quorum gets this many ids above those, and begins in their first half.
+/// Each rebuild of the quorum gets a range of this size above `FIRST_IDS`, and starts in its first
+/// half.
 const IDS_PER_GENERATION: i64 = 1 << 44;
 
 /// A cluster's first producer id, from the random bits of its instance id.

@@ -78,7 +78,7 @@ numbered!(EntityName {
     2 => Exact(name),
 });
 
-/// Whom a quota is set for: a user, a client id, both, or an address.
+/// The entity that a quota applies to: a user, a client id, both, or an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct QuotaEntity {
     /// A principal's name, without `User:`.
@@ -99,9 +99,9 @@ impl Eq for QuotaValue {}
 /// One quota of one entity was set or removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientQuota {
-    /// Whom it is for.
+    /// The entity that it applies to.
     pub entity: QuotaEntity,
-    /// What it limits.
+    /// What the quota limits.
     pub key: QuotaKey,
     /// `None` removes it.
     pub value: Option<QuotaValue>,
@@ -117,7 +117,7 @@ pub struct MirrorQuota {
 /// The quota that applies to a caller.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quota<'a> {
-    /// What it limits.
+    /// What the quota limits.
     pub key: QuotaKey,
     /// The limit, in the unit of the key.
     pub value: f64,
@@ -125,12 +125,12 @@ pub struct Quota<'a> {
     pub group: QuotaGroup<'a>,
 }
 
-/// The callers whose use counts together.
+/// The callers that share one quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QuotaGroup<'a> {
-    /// Those with this user and client id; `None` stands for any.
+    /// The callers with this user and client id; `None` stands for any.
     Clients { user: Option<&'a str>, client_id: Option<&'a str> },
-    /// Those at this address.
+    /// The callers at this address.
     Address(IpAddr),
 }
 
@@ -138,7 +138,7 @@ pub enum QuotaGroup<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotasImage {
     by_entity: OrdMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>,
-    /// The mirror of each quota that is a copy.
+    /// For each copied quota, the mirror that copied it.
     copiers: OrdMap<(QuotaEntity, QuotaKey), MirrorName>,
 }
 
@@ -148,8 +148,8 @@ impl QuotasImage {
         self.by_entity.is_empty()
     }
 
-    /// The most specific quota for a client. As in Kafka, the user counts before the client id,
-    /// and a name before the default.
+    /// The most specific quota for a client. As in Kafka, the user takes precedence over the
+    /// client id, and a name over the default.
     pub fn of_client<'a>(
         &self,
         key: QuotaKey,
@@ -201,7 +201,7 @@ impl QuotasImage {
         }
     }
 
-    /// The records that build it.
+    /// The records whose replay gives these quotas.
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.by_entity.iter().flat_map(move |(entity, values)| {
             values.iter().map(move |(&key, &value)| {

@@ -1,7 +1,7 @@
 //! The metadata with which a cluster continues from one controller, the *survivor*. Its image may
 //! be that of an old backup, so nothing in it proves that a replica is in sync.
 //!
-//! Every partition therefore loses its leader and its ISR. If brokers that did not vote have
+//! Every partition therefore loses its leader and its ISR. If brokers that were not voters have
 //! replicas, it waits for them, and the most complete log leads. Otherwise the survivor does.
 
 use std::collections::BTreeSet;
@@ -19,8 +19,9 @@ use crate::metadata::records::{
     MetadataRecord, PartitionChange, ReplicaFault, TruncationCause,
 };
 
-/// How far each generation raises leader epochs: past 50 failovers, or 50,000 elections, since the
-/// backup. A mirror of this cluster can follow 20 such steps (`mirror::epochs::JUMP_MAX`).
+/// How far each generation raises leader epochs: enough for 50 failovers, or 50,000 elections,
+/// since the backup. A mirror of this cluster can follow 20 such steps
+/// (`mirror::epochs::JUMP_MAX`).
 const EPOCH_STEP: i32 = 50_000;
 
 /// How far each generation raises the incarnations of mirror topics.
@@ -36,7 +37,7 @@ pub struct RebuildArgs {
     pub lost_voters: BTreeSet<NodeId>,
     /// The id of the new generation.
     pub instance_id: Uuid,
-    /// Above the epoch of every registration, also of those since a backup.
+    /// Higher than the epoch of every registration, including those made after the backup.
     pub broker_epoch: BrokerEpoch,
 }
 
@@ -47,9 +48,9 @@ pub enum Recovery {
     InSync,
     /// The survivor leads it, but may lack the newest records.
     Behind,
-    /// The survivor has a replica, but so have brokers that did not vote. It waits for them.
+    /// The survivor has a replica, but so have brokers that were not voters. It waits for them.
     Shared,
-    /// The survivor lacks it. It waits for brokers that did not vote, of which one was in sync.
+    /// The survivor lacks it. It waits for brokers that were not voters, one of which was in sync.
     OnBrokers,
     /// Only lost voters are known to have had its records.
     Lost,
@@ -61,7 +62,7 @@ impl MetadataImage {
     pub fn decide_rebuild(&self, args: &RebuildArgs) -> Decision<Vec<(TopicPartition, Recovery)>> {
         let steps = generation::of(args.instance_id)
             .saturating_sub(generation::of(self.cluster.instance_id));
-        let raised = |epoch: LeaderEpoch| {
+        let raise_epoch = |epoch: LeaderEpoch| {
             LeaderEpoch(epoch.0.saturating_add(EPOCH_STEP * i32::from(steps)))
         };
         let cluster_id = self.cluster.id().unwrap_or_default().to_owned();
@@ -71,15 +72,15 @@ impl MetadataImage {
         for topic in self.topics.iter_by_name() {
             records.extend(self.staging_removal(topic.id));
             for (&partition, image) in &topic.partitions {
-                let at = TopicIdPartition { topic_id: topic.id, partition };
-                let (eligibility, recovery) = self.plan_recovery(at, image, args);
+                let partition_id = TopicIdPartition { topic_id: topic.id, partition };
+                let (eligibility, recovery) = self.plan_recovery(partition_id, image, args);
                 recoveries
                     .push((TopicPartition { topic: topic.name.clone(), partition }, recovery));
                 records.push(MetadataRecord::PartitionChange(PartitionChange {
                     isr: Some(Vec::new()),
                     eligibility: Some(eligibility),
                     leader: Some(None),
-                    min_leader_epoch: Some(raised(image.leader_epoch)),
+                    min_leader_epoch: Some(raise_epoch(image.leader_epoch)),
                     ..PartitionChange::new(topic.id, partition)
                 }));
             }
@@ -97,7 +98,7 @@ impl MetadataImage {
         let last_incarnation = deleted.last_incarnation.0 + INCARNATION_STEP * i64::from(steps);
         records.push(MetadataRecord::DeletedMirrorTopics(DeletedMirrorTopics {
             last_incarnation: MirrorIncarnation(last_incarnation),
-            last_leader_epoch: raised(deleted.last_leader_epoch),
+            last_leader_epoch: raise_epoch(deleted.last_leader_epoch),
         }));
         records.extend(self.hold_mirrors());
         Decision::new(records, recoveries)
@@ -106,7 +107,7 @@ impl MetadataImage {
     /// Works out who may lead a partition.
     fn plan_recovery(
         &self,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
         image: &PartitionImage,
         args: &RebuildArgs,
     ) -> (Eligibility, Recovery) {
@@ -120,7 +121,7 @@ impl MetadataImage {
         let has_discarded = !was_complete(args.survivor)
             && image.truncation_cause(args.survivor) == Some(TruncationCause::Mirror);
         let has_log = image.is_replica(args.survivor)
-            && args.logs.contains(&at)
+            && args.logs.contains(&partition_id)
             && image.fault_of(args.survivor) != Some(ReplicaFault::Incomplete)
             && !has_discarded;
         let survivor = with_directory(&args.survivor).filter(|_| has_log);

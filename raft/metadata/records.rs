@@ -68,9 +68,9 @@ pub enum MetadataRecord {
     Acl(Acl),
     /// An ACL was deleted.
     RemoveAcl(Acl),
-    /// A mirror copied an ACL, or gave it up.
+    /// A mirror copied an ACL, or no longer owns it.
     MirrorAcl(MirrorAcl),
-    /// A new mirror topic began or ceased to wait for its ACLs.
+    /// A new mirror topic started or stopped waiting for its ACLs.
     TopicAwaitsAcls(TopicAwaitsAcls),
     /// A quota was set or removed.
     ClientQuota(ClientQuota),
@@ -82,7 +82,7 @@ pub enum MetadataRecord {
     MirrorSourceClusterId(MirrorSourceClusterId),
     /// The id that a mirror's source has for a topic.
     MirrorSourceTopicId(MirrorSourceTopicId),
-    /// Where a mirror's bootstrap port leads.
+    /// Which cluster a mirror's bootstrap port directs clients to.
     MirrorClientsRedirected(MirrorClientsRedirected),
     /// What brokers have seen of a mirror.
     MirrorStatus(MirrorStatus),
@@ -408,11 +408,11 @@ pub struct ProducerIds {
     pub next_producer_id: ProducerId,
 }
 
-/// An operator has turned a mirror's bootstrap port. At first it leads to the source.
+/// An operator has redirected a mirror's bootstrap port, which initially points to the source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorClientsRedirected {
     pub mirror: MirrorName,
-    /// Whether it leads to this cluster from now on.
+    /// Whether the port directs clients to this cluster from now on.
     pub leads_to_destination: bool,
 }
 

@@ -70,12 +70,13 @@ pub struct InternalTopic {
     pub partitions: i32,
     /// The replication factor, if that many brokers are registered, fenced ones included.
     pub replication_factor: i16,
-    /// With fewer registered brokers than this and than the replication factor, creation fails.
+    /// Creation fails while the number of registered brokers is below both this and the
+    /// replication factor.
     /// Clients retry, whereas a topic created too early would keep its few replicas.
     pub brokers_min: i16,
     /// Bytes after which its segments roll; `None` leaves it to the broker's default.
     pub segment_bytes: Option<u32>,
-    /// Its `min.insync.replicas`; `None` leaves it to the broker's default.
+    /// `min.insync.replicas`; `None` leaves it to the broker's default.
     pub min_isr: Option<i32>,
 }
 
@@ -98,12 +99,12 @@ impl InternalTopic {
             ],
             _ => &[("compression.type", "producer")],
         };
-        let rolls = self.segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
+        let segment_bytes = self.segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
         let min_isr = self.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
         own.iter()
             .chain((self.name != SHARE_GROUP_STATE).then_some(&("cleanup.policy", "compact")))
             .map(|(key, value)| (*key, (*value).to_owned()))
-            .chain(rolls)
+            .chain(segment_bytes)
             .chain(min_isr)
             .map(|(key, value)| (key.to_owned(), value))
             .collect()
@@ -203,9 +204,11 @@ impl MetadataImage {
             let outcome =
                 outcome.and_then(|new| allowance.spend(new.assignments.len()).map(|()| new));
             if let Ok(new) = &outcome {
-                let made = new.records();
-                scratch.replay_batch(&made).expect("a topic decided on the scratch image replays");
-                records.extend(made);
+                let topic_records = new.records();
+                scratch
+                    .replay_batch(&topic_records)
+                    .expect("a topic decided on the scratch image replays");
+                records.extend(topic_records);
             }
             response.topics.push(result(topic, outcome, request.validate_only));
         }

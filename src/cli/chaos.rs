@@ -144,10 +144,9 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
             let command = action.into_command();
             let report = with_spinner("waiting", processes.execute(command.clone())).await?;
             output.print(&report, &render::report(&command, &report));
-            report
-                .warnings
-                .iter()
-                .for_each(|warning| eprintln!("warning: {}", printable(warning)));
+            for warning in &report.warnings {
+                eprintln!("warning: {}", printable(warning));
+            }
         }
         Subcommand::Run(arguments) => return run::run(&processes, &arguments, output).await,
     }

@@ -113,14 +113,17 @@ pub fn read_file(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
 
 /// The variables that give a setting another value than it has.
 fn differing(variables: &Variables, settings: &Properties) -> Vec<String> {
-    let names_file =
-        |key: &str| STORE_FILES.iter().chain(&PASSWORD_FILES).any(|file| file.0 == key);
     let found = variables.iter().filter_map(|(name, value)| {
         let key = setting_name(name, variables).filter(|key| !names_file(key))?;
         let value = setting_value(name, value).ok().filter(|value| !value.is_empty())?;
         (!has_other_use(name, variables) && settings.get(&key) != Some(&value)).then_some(name)
     });
     found.cloned().collect()
+}
+
+/// Whether the value of this setting is the name of a file.
+fn names_file(key: &str) -> bool {
+    STORE_FILES.iter().chain(&PASSWORD_FILES).any(|file| file.0 == key)
 }
 
 /// Warns if a script's idea of the log directory may lose users or data.
@@ -182,12 +185,10 @@ fn settings(
     overrides: &Properties,
 ) -> Result<(Properties, Vec<String>)> {
     let mounted = root.join(MOUNTED_FILE);
-    let cannot_read = || format!("cannot read {}", mounted.display());
-    let mut settings = if mounted.try_exists().with_context(cannot_read)? {
-        tools::properties::read_unresolved(&mounted)?
-    } else {
-        Properties::new()
-    };
+    let exists =
+        mounted.try_exists().with_context(|| format!("cannot read {}", mounted.display()))?;
+    let mut settings =
+        if exists { tools::properties::read_unresolved(&mounted)? } else { Properties::new() };
     let mut ignored = Vec::new();
     for (name, value) in variables {
         if has_other_use(name, variables) {
@@ -396,12 +397,14 @@ fn port_of(listener: &str) -> Option<u16> {
 
 /// The same listeners without their hosts. Malformed entries stay, for validation to report.
 fn on_every_interface(listeners: &str) -> String {
-    let without_host = |entry: &str| {
-        let (name, address) = entry.split_once("://")?;
-        Some(format!("{name}://:{}", address.rsplit_once(':')?.1))
-    };
     let entries = split_list(listeners).into_iter();
     entries.map(|entry| without_host(&entry).unwrap_or(entry)).collect::<Vec<_>>().join(",")
+}
+
+/// Turns `NAME://host:port` into `NAME://:port`.
+fn without_host(entry: &str) -> Option<String> {
+    let (name, address) = entry.split_once("://")?;
+    Some(format!("{name}://:{}", address.rsplit_once(':')?.1))
 }
 
 /// A volume that was meant for the data must get the data.

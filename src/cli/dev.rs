@@ -247,7 +247,9 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     let mut spec = spec(arguments, nodes);
     let (directory, security, warnings) =
         file.prepare(&mut spec, (dir, "dev"), arguments.strict)?;
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in &warnings {
+        tracing::warn!("{warning}");
+    }
     if let Some(dir) = dir {
         slow_disk::adapt(dir, &mut spec.overrides);
     }
@@ -337,7 +339,9 @@ async fn serve(
         ready.warnings.push(warning);
     }
     let differences = with_notice("creating topics and records", cluster.fill(file)).await?;
-    differences.iter().for_each(|difference| tracing::warn!("{difference}"));
+    for difference in &differences {
+        tracing::warn!("{difference}");
+    }
     if !differences.is_empty() && mirror.is_none() {
         tracing::warn!("to start over as declared, run 'heliograph chaos reset --delete-data'");
     }
@@ -416,7 +420,9 @@ fn declaration(arguments: &Arguments) -> Result<ClusterFile> {
     for argument in &arguments.overrides {
         overrides::apply(argument, &mut file)?;
     }
-    arguments.new_topics.iter().for_each(|topic| file.add_topic(topic.clone()));
+    for topic in &arguments.new_topics {
+        file.add_topic(topic.clone());
+    }
     let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
     file.add_security(SecurityOptions { tls: arguments.tls, users, acls: arguments.acls });
     Ok(if arguments.without_contents { file.without_contents() } else { file })

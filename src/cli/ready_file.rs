@@ -95,9 +95,9 @@ impl Ready {
             Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
         };
         let brokers: Vec<_> =
-            hosts().filter_map(Host::client_address).map(|at| at.to_string()).collect();
+            hosts().filter_map(Host::client_address).map(|address| address.to_string()).collect();
         let admin: Vec<_> =
-            hosts().filter_map(Host::admin_address).map(|at| at.to_string()).collect();
+            hosts().filter_map(Host::admin_address).map(|address| address.to_string()).collect();
         let cluster_id = hosts().find_map(|host| host.image().cluster.id().map(str::to_owned));
         let console = hosts().filter(|host| host.config.console.enable).find_map(Host::http_url);
         Ready {
@@ -143,7 +143,7 @@ pub fn remove(file: Option<&Path>) -> Result<()> {
 
 /// Writes to a temporary name and renames it, so that readers never see half a file. The file is
 /// locked until the result is dropped, so that a second start by mistake does not remove it.
-/// That of a secured cluster is readable only by its owner.
+/// The file of a secured cluster is readable only by its owner.
 ///
 /// # Errors
 /// One sentence, when the file cannot be written.

@@ -37,8 +37,10 @@ pub fn devs() -> Result<Vec<Dev>> {
     let parent = env::temp_dir();
     let running = temporary::list(&parent, DirectoryOwner::Running)
         .with_context(|| format!("cannot search {} for a running dev", parent.display()))?;
-    let read = |path: &PathBuf| serde_json::from_slice(&fs::read(path.join(FILE)).ok()?).ok();
-    let mut devs: Vec<Dev> = running.iter().filter_map(read).collect();
+    let mut devs: Vec<Dev> = running
+        .iter()
+        .filter_map(|path| serde_json::from_slice(&fs::read(path.join(FILE)).ok()?).ok())
+        .collect();
     devs.sort_by(|a, b| a.bootstrap.cmp(&b.bootstrap));
     Ok(devs)
 }

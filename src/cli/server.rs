@@ -158,7 +158,7 @@ async fn serve(
         tracing::info!(version, %directory, "starting {}", describe(config));
         warn_of_open_listeners(config);
     }
-    let threads = crate::data_threads(configs.iter().filter(|one| one.roles.broker).count());
+    let threads = crate::data_threads(configs.iter().filter(|config| config.roles.broker).count());
     let console = console::new(None);
     let server = Server::start(&process, &configs, cluster_id, threads, console).await?;
     let outcome = tokio::select! {
@@ -178,7 +178,9 @@ async fn serve(
 }
 
 fn warn_of_open_listeners(config: &BrokerConfig) {
-    for listener in config.listeners.iter().filter(|at| !config.security.authenticates(at)) {
+    for listener in
+        config.listeners.iter().filter(|listener| !config.security.authenticates(listener))
+    {
         let name = &listener.name;
         let bind = &listener.bind;
         if !is_loopback(&bind.host) {
@@ -266,8 +268,8 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
         }
         let directory = directory::path_of(&config);
         if arguments.files.is_empty() && !arguments.check {
-            let failed = || format!("cannot format {}", directory.display());
-            container::adopt_format(directory).with_context(failed)?;
+            container::adopt_format(directory)
+                .with_context(|| format!("cannot format {}", directory.display()))?;
         }
         if arguments.container {
             container::warn_of_directories(directory);
@@ -332,14 +334,16 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     );
     let addresses = |config: &BrokerConfig| -> Vec<_> {
         let listeners = config.listeners.iter().map(|listener| listener.bind.clone());
-        listeners.chain(config.http_listener.clone()).filter(|at| at.port != 0).collect()
+        listeners.chain(config.http_listener.clone()).filter(|address| address.port != 0).collect()
     };
-    if let Some(shared) = addresses(one).iter().find(|at| addresses(other).contains(at)) {
+    if let Some(shared) = addresses(one).iter().find(|address| addresses(other).contains(address))
+    {
         bail!("both listen on {shared}: give each its own ports");
     }
     let mut advertised = one.listeners.iter().map(|listener| &listener.advertised);
-    let is_shared = |at| other.listeners.iter().any(|listener| &listener.advertised == at);
-    if let Some(shared) = advertised.find(|at| at.port != 0 && is_shared(*at)) {
+    let is_shared =
+        |address| other.listeners.iter().any(|listener| &listener.advertised == address);
+    if let Some(shared) = advertised.find(|address| address.port != 0 && is_shared(*address)) {
         bail!("both advertise {shared}: give each its own 'advertised.listeners'");
     }
     Ok(())

@@ -97,8 +97,11 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 fn format(arguments: &FormatArguments) -> Result<String> {
-    let parse = |text: &String| SaltedPassword::parse_user(text, net::scram_salt());
-    let users: Result<Vec<_>, _> = arguments.add_scram.iter().map(parse).collect();
+    let users: Result<Vec<_>, _> = arguments
+        .add_scram
+        .iter()
+        .map(|text| SaltedPassword::parse_user(text, net::scram_salt()))
+        .collect();
     let users = users.context("--add-scram")?;
     ensure!(
         arguments.feature.iter().all(|feature| feature == "kraft.version=1"),
@@ -138,13 +141,16 @@ fn format(arguments: &FormatArguments) -> Result<String> {
 
 fn initial_quorum(arguments: &FormatArguments, config: &BrokerConfig) -> Result<InitialQuorum> {
     let node_id = config.node_id;
-    let own = config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
+    let own = config.listeners.iter().find(|listener| listener.kind == ListenerKind::Controller);
     if arguments.standalone {
         let own = own.filter(|_| config.voters.len() <= 1).context(
             "--standalone is for the only controller of a cluster, but the file names others",
         )?;
-        let listening = || Voter { node_id, address: own.advertised.clone() };
-        let voter = config.discovery.sole_voter.clone().unwrap_or_else(listening);
+        let voter = config
+            .discovery
+            .sole_voter
+            .clone()
+            .unwrap_or_else(|| Voter { node_id, address: own.advertised.clone() });
         return Ok(InitialQuorum { voters: Some(vec![voter]), directory_id: None });
     }
     let Some(list) = &arguments.initial_controllers else {

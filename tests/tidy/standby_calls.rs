@@ -93,7 +93,8 @@ fn functions<'a>(source: &'a Source, code: &'a str, default: &'a str) -> Vec<Fun
     let mut functions = Vec::new();
     for head in heads.captures_iter(code) {
         let visibility = head.get(1).map_or(default, |found| found.as_str());
-        functions.push(Function { source, name: head.get(2).unwrap().as_str(), visibility });
+        let name = head.get(2).expect("the pattern needs a name").as_str();
+        functions.push(Function { source, name, visibility });
     }
     functions
 }

@@ -72,13 +72,16 @@ pub fn alter_log_dirs(
     for dir in &request.dirs {
         let is_own = own.as_deref() == Some(Path::new(&dir.path));
         for topic in &dir.topics {
-            let result = |index: &i32| AlterReplicaLogDirPartitionResult {
-                partition_index: *index,
-                error_code: code_of(is_own, &topic.name, PartitionIndex(*index)).code(),
-            };
             response.results.push(AlterReplicaLogDirTopicResult {
                 topic_name: topic.name.clone(),
-                partitions: topic.partitions.iter().map(result).collect(),
+                partitions: topic
+                    .partitions
+                    .iter()
+                    .map(|index: &i32| AlterReplicaLogDirPartitionResult {
+                        partition_index: *index,
+                        error_code: code_of(is_own, &topic.name, PartitionIndex(*index)).code(),
+                    })
+                    .collect(),
             });
         }
     }

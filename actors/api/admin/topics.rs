@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use config::Described;
+use config::SettingDescription;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
@@ -14,7 +14,7 @@ use protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use raft::acl::{Operation, ResourceType};
-use raft::{ExplicitSettings, MetadataImage, ResourceKind};
+use raft::{ExplicitSettings, ResourceKind};
 use tokio::time::Instant;
 
 use super::{deletion, forward, refuse, wait_until_seen};
@@ -80,7 +80,8 @@ pub async fn create_without_waiting(
 fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
     if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
-        (topic.num_partitions, topic.replication_factor) = (-1, -1);
+        topic.num_partitions = -1;
+        topic.replication_factor = -1;
         topic.configs = Some(Vec::new());
         return;
     }
@@ -97,7 +98,7 @@ fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
     topic.configs = Some(shown.map(shown_setting).collect());
 }
 
-fn shown_setting(described: Described) -> CreatableTopicConfigs {
+fn shown_setting(described: SettingDescription) -> CreatableTopicConfigs {
     CreatableTopicConfigs {
         name: described.name.into_owned(),
         value: described.value,
@@ -156,11 +157,10 @@ pub async fn create_partitions(
         let done: BTreeSet<&str> = done.map(|result| result.name.as_str()).collect();
         let grown: Vec<&(String, i32)> =
             requested.iter().filter(|(name, _)| done.contains(name.as_str())).collect();
-        let count = |image: &MetadataImage, name: &str| {
-            image.topics.by_name(name).map_or(i32::MAX, |topic| topic.partition_count())
-        };
         wait_until_seen(&context.broker.host, |image| {
-            grown.iter().all(|(name, target)| count(image, name) >= *target)
+            grown.iter().all(|(name, target)| {
+                image.topics.by_name(name).is_none_or(|topic| topic.partition_count() >= *target)
+            })
         })
         .await;
         let names: Vec<_> = done.into_iter().collect();

@@ -413,23 +413,24 @@ pub(crate) fn check_writes<'a>(
     })
 }
 
+/// The only text that a pattern matches, if it consists of plain characters and escaped dots.
+fn as_literal(pattern: &str) -> Option<String> {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_".contains(c);
+    pattern.replace("\\.", "").chars().all(is_plain).then(|| pattern.replace("\\.", "."))
+}
+
 /// Whether the caller could commit offsets for each group that the settings may include. A pattern
 /// counts as all groups unless it is a name, or a prefix and `.*`.
 fn may_commit_offsets(access: &CallerAccess<'_>, settings: &ExplicitSettings) -> bool {
     let operation = Operation::Read;
-    let of = ResourceType::Group;
-    let literal = |text: &str| {
-        let is_plain = |c: char| c.is_alphanumeric() || "-_".contains(c);
-        text.replace("\\.", "").chars().all(is_plain).then(|| text.replace("\\.", "."))
-    };
     let is_allowed = |pattern: &String| match pattern.strip_suffix(".*") {
-        Some(prefix) => {
-            literal(prefix).is_some_and(|text| access.allows_on_prefix(operation, of, &text))
-        }
-        None => literal(pattern).is_some_and(|name| access.allows(operation, of, &name)),
+        Some(prefix) => as_literal(prefix)
+            .is_some_and(|text| access.allows_on_prefix(operation, ResourceType::Group, &text)),
+        None => as_literal(pattern)
+            .is_some_and(|name| access.allows(operation, ResourceType::Group, &name)),
     };
     access.allows_on_cluster(Operation::Alter)
-        || access.allows_on_all(operation, of)
+        || access.allows_on_all(operation, ResourceType::Group)
         || list(settings, GROUPS_INCLUDE).iter().all(is_allowed)
 }
 
@@ -502,7 +503,9 @@ fn is_set(settings: &ExplicitSettings, name: &str) -> bool {
 
 /// The entries of a list, or those of its default.
 fn list(settings: &ExplicitSettings, name: &str) -> BTreeSet<String> {
-    let default = || config::mirror_keys().iter().find(|key| key.name == name)?.default;
-    let text = settings.get(name).map(String::as_str).or_else(default);
+    let text = settings
+        .get(name)
+        .map(String::as_str)
+        .or_else(|| config::mirror_keys().iter().find(|key| key.name == name)?.default);
     split_list(text.unwrap_or_default()).into_iter().collect()
 }

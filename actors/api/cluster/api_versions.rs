@@ -26,10 +26,6 @@ pub fn api_versions(
     request: &ApiVersionsRequest,
     served: &[ApiKey],
 ) -> ApiVersionsResponse {
-    let refused = |code: ErrorCode| ApiVersionsResponse {
-        error_code: code.code(),
-        ..ApiVersionsResponse::default()
-    };
     if context.version >= 3
         && !(is_software_name(&request.client_software_name)
             && is_software_name(&request.client_software_version))
@@ -74,30 +70,36 @@ pub fn api_versions(
     limited(response, context.kafka_release_for(is_heliograph))
 }
 
+fn refused(code: ErrorCode) -> ApiVersionsResponse {
+    ApiVersionsResponse { error_code: code.code(), ..ApiVersionsResponse::default() }
+}
+
 /// Removes from a response what the release, if any, does not have.
 fn limited(
     mut response: ApiVersionsResponse,
     release: Option<KafkaRelease>,
 ) -> ApiVersionsResponse {
     let Some(release) = release else { return response };
-    let lower = |own: &mut i16, limit: Option<i16>| {
-        *own = limit.unwrap_or(*own).min(*own);
-        limit.is_some()
-    };
     response.api_keys.retain_mut(|api| {
         let limit = ApiKey::from_i16(api.api_key).and_then(|key| release.max_version(key));
-        lower(&mut api.max_version, limit)
+        lower_to(&mut api.max_version, limit)
     });
     let supported = &mut response.supported_features;
     supported.retain_mut(|feature| {
-        lower(&mut feature.max_version, release.supported_level(&feature.name))
+        lower_to(&mut feature.max_version, release.supported_level(&feature.name))
     });
     response.finalized_features.retain_mut(|feature| {
         let limit = release.supported_level(&feature.name);
-        lower(&mut feature.min_version_level, limit)
-            && lower(&mut feature.max_version_level, limit)
+        lower_to(&mut feature.min_version_level, limit)
+            && lower_to(&mut feature.max_version_level, limit)
     });
     response
+}
+
+/// Lowers a version to a release's limit. Returns false if the release lacks the API or feature.
+fn lower_to(version: &mut i16, limit: Option<i16>) -> bool {
+    *version = limit.unwrap_or(*version).min(*version);
+    limit.is_some()
 }
 
 /// The response to an unknown ApiVersions version, always encoded as version 0: the error, and the
@@ -146,9 +148,9 @@ fn finalized_features(image: &MetadataImage) -> Vec<FinalizedFeatureKey> {
 
 /// Letters and digits; dots and dashes are allowed except at the ends.
 fn is_software_name(name: &str) -> bool {
-    let inner = |c: char| c.is_ascii_alphanumeric() || c == '.' || c == '-';
-    let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
-    name.chars().all(inner) && outer(name.chars().next()) && outer(name.chars().next_back())
+    name.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-')
+        && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.ends_with(|c: char| c.is_ascii_alphanumeric())
 }
 
 #[cfg(test)]

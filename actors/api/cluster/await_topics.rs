@@ -36,7 +36,10 @@ pub(crate) async fn wait_until_served(host: &Host, names: &[&str], timeout: Dura
     let topics: Vec<AwaitedTopic> = names
         .iter()
         .filter_map(|name| image.topics.by_name(name))
-        .map(|one| AwaitedTopic { topic_id: one.id.0, partition_count: one.partition_count() })
+        .map(|topic| AwaitedTopic {
+            topic_id: topic.id.0,
+            partition_count: topic.partition_count(),
+        })
         .collect();
     if topics.is_empty() {
         return;

@@ -25,29 +25,16 @@ pub fn describe_cluster(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    let refused = |code: ErrorCode, message: String| {
-        let is_known = context.version >= ENDPOINT_TYPES_FROM;
-        DescribeClusterResponse {
-            error_code: if is_known { code } else { ErrorCode::InvalidRequest }.code(),
-            error_message: Some(message),
-            ..DescribeClusterResponse::default()
-        }
-    };
-    let mismatch = |own, requested| {
-        let message =
-            format!("This endpoint is of type {own}, but the request asks for type {requested}.");
-        refused(ErrorCode::MismatchedEndpointType, message)
-    };
     let host = &context.broker.host;
     let is_controller = context.listener == ListenerPurpose::Controller;
     let mut response = match request.endpoint_type {
-        BROKERS if is_controller => return mismatch("CONTROLLER", "BROKER"),
+        BROKERS if is_controller => return mismatch(context, "CONTROLLER", "BROKER"),
         BROKERS => brokers(context, request.include_fenced_brokers),
         CONTROLLERS if is_controller => controllers(host),
-        CONTROLLERS => return mismatch("BROKER", "CONTROLLER"),
+        CONTROLLERS => return mismatch(context, "BROKER", "CONTROLLER"),
         other => {
             let message = format!("Unsupported endpoint type {other}.");
-            return refused(ErrorCode::UnsupportedEndpointType, message);
+            return refused(context, ErrorCode::UnsupportedEndpointType, message);
         }
     };
     response.cluster_id = host.image().cluster.id().unwrap_or_default().to_owned();
@@ -56,6 +43,22 @@ pub fn describe_cluster(
             context.access().authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
+}
+
+/// Versions without endpoint types get INVALID_REQUEST in place of `code`.
+fn refused(context: &RequestContext, code: ErrorCode, message: String) -> DescribeClusterResponse {
+    let is_known = context.version >= ENDPOINT_TYPES_FROM;
+    DescribeClusterResponse {
+        error_code: if is_known { code } else { ErrorCode::InvalidRequest }.code(),
+        error_message: Some(message),
+        ..DescribeClusterResponse::default()
+    }
+}
+
+fn mismatch(context: &RequestContext, own: &str, requested: &str) -> DescribeClusterResponse {
+    let message =
+        format!("This endpoint is of type {own}, but the request asks for type {requested}.");
+    refused(context, ErrorCode::MismatchedEndpointType, message)
 }
 
 fn brokers(context: &RequestContext, include_fenced: bool) -> DescribeClusterResponse {

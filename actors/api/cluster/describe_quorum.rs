@@ -130,7 +130,7 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     let metrics = consensus.metrics();
     let now = Instant::now();
     let wall_time = host.clock.wall_time().0;
-    let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
+    let timestamp = |time: Option<Instant>| time.map_or(-1, |time| wall_time - millis(now - time));
     let replica = |node: NodeId, directory: DirectoryId, last, contact, caught_up| ReplicaState {
         replica_id: node.0,
         replica_directory_id: directory.0,
@@ -142,7 +142,7 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     let is_static = !host.config.voters.is_empty() && metrics.members_index == Some(LogIndex(0));
     let voters = metrics.voting_members().map(|(id, voter)| {
         let (last, contact, caught_up) = match followers.get(&id) {
-            Some(one) => (one.matched, one.last_contact, one.last_caught_up),
+            Some(follower) => (follower.matched, follower.last_contact, follower.last_caught_up),
             None if id == consensus.raft_id() => (metrics.last, Some(now), Some(now)),
             None => (None, None, None),
         };
@@ -152,17 +152,17 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     let mut current_voters: Vec<ReplicaState> = voters.collect();
     current_voters.sort_by_key(|voter| voter.replica_id);
     // An observer that has become a voter has fetched not long ago.
-    let observers = observers.iter().filter(|one| {
-        let key = (one.node_id, one.directory_id);
+    let observers = observers.iter().filter(|observer| {
+        let key = (observer.node_id, observer.directory_id);
         metrics.voting_members().all(|(_, voter)| (voter.node_id, voter.directory_id) != key)
     });
-    let observers = observers.map(|one| {
+    let observers = observers.map(|observer| {
         replica(
-            one.node_id,
-            one.directory_id,
-            one.applied,
-            Some(one.last_fetch),
-            one.last_caught_up,
+            observer.node_id,
+            observer.directory_id,
+            observer.applied,
+            Some(observer.last_fetch),
+            observer.last_caught_up,
         )
     });
     PartitionData {
@@ -181,7 +181,8 @@ fn offset_after(entry: Option<LogIndex>) -> i64 {
 }
 
 fn nodes(host: &Host) -> Vec<Node> {
-    let own = host.config.listeners.iter().find(|one| one.kind == ListenerKind::Controller);
+    let own =
+        host.config.listeners.iter().find(|listener| listener.kind == ListenerKind::Controller);
     let nodes = controller_endpoints(host).filter_map(|(node, address)| {
         let listener =
             Listener { name: own?.name.clone(), host: address.host, port: address.port };

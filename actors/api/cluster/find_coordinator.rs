@@ -73,13 +73,13 @@ pub async fn find_coordinator(
     if many {
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }
-    let one = coordinators.pop().unwrap_or_default();
+    let coordinator = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
-        error_code: one.error_code,
-        error_message: one.error_message,
-        node_id: one.node_id,
-        host: one.host,
-        port: one.port,
+        error_code: coordinator.error_code,
+        error_message: coordinator.error_message,
+        node_id: coordinator.node_id,
+        host: coordinator.host,
+        port: coordinator.port,
         ..FindCoordinatorResponse::default()
     }
 }
@@ -146,8 +146,8 @@ fn find(
 fn mirror_partition(image: &MetadataImage, key: &str) -> Result<Option<PartitionIndex>, Error> {
     if let Some((mirror, topic_id, partition)) = parse_partition_key(key) {
         MirrorName::validate(mirror).map_err(invalid)?;
-        let at = TopicIdPartition { topic_id, partition };
-        return Ok(locate::mirror_partition(image, mirror, at));
+        let id = TopicIdPartition { topic_id, partition };
+        return Ok(locate::mirror_partition(image, mirror, id));
     }
     MirrorName::validate(key)
         .map_err(|why| invalid(format!("neither a mirror nor mirror:topicId:partition: {why}")))?;

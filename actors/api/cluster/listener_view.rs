@@ -85,8 +85,10 @@ impl<'a> ListenerView<'a> {
     /// broker, since any broker forwards admin requests; −1 if there is none.
     pub fn controller_id(self, quorum_leader: Option<NodeId>) -> i32 {
         let leader = quorum_leader.filter(|leader| self.reach(*leader).is_some());
-        let first = || self.brokers().map(|(broker, _)| broker.id).next();
-        leader.or_else(first).unwrap_or(NodeId::NONE).0
+        leader
+            .or_else(|| self.brokers().map(|(broker, _)| broker.id).next())
+            .unwrap_or(NodeId::NONE)
+            .0
     }
 
     /// The partition as seen through this listener.

@@ -251,20 +251,29 @@ fn partition_response(mut partition: VisiblePartition, version: i16) -> Metadata
 /// The unfenced brokers or, if there are none, this one. librdkafka forgets the brokers that are
 /// not listed and its bootstrap servers, so after an empty list it would have nobody to query.
 fn brokers(context: &RequestContext, view: ListenerView<'_>) -> Vec<MetadataResponseBroker> {
-    let entry = |node: NodeId, at: &AdvertisedListener, rack: &Option<String>| {
-        let host = at.host.clone();
-        let port = i32::from(at.port);
-        MetadataResponseBroker { node_id: node.0, host, port, rack: rack.clone() }
-    };
-    let mut brokers: Vec<_> =
-        view.brokers().map(|(broker, at)| entry(broker.id, at, &broker.rack)).collect();
+    let mut brokers: Vec<_> = view
+        .brokers()
+        .map(|(broker, listener)| broker_entry(broker.id, listener, broker.rack.clone()))
+        .collect();
     if brokers.is_empty() {
         let host = &context.broker.host;
         let advertised = context.broker.host.advertised();
-        let own = advertised.iter().find(|at| *at.name == *context.listener_name);
-        brokers.extend(own.map(|at| entry(host.node_id(), at, &host.config.rack)));
+        let own = advertised.iter().find(|listener| *listener.name == *context.listener_name);
+        brokers.extend(
+            own.map(|listener| broker_entry(host.node_id(), listener, host.config.rack.clone())),
+        );
     }
     brokers
+}
+
+fn broker_entry(
+    node: NodeId,
+    listener: &AdvertisedListener,
+    rack: Option<String>,
+) -> MetadataResponseBroker {
+    let host = listener.host.clone();
+    let port = i32::from(listener.port);
+    MetadataResponseBroker { node_id: node.0, host, port, rack }
 }
 
 /// Creates missing topics and waits briefly, so that the client finds them when it retries. Errors

@@ -11,6 +11,7 @@ use protocol::messages::{
 };
 use raft::{MetadataImage, ResourceKind};
 
+use super::checks::AlterMode;
 use super::{DELETE, SET, checks, loggers, refusals};
 use crate::api::{admin, merging};
 use crate::controller::requests::ForController;
@@ -24,7 +25,10 @@ pub async fn replace(
     let image = context.broker.host.image();
     let mut changes = Vec::new();
     let mut refused: Vec<alter_configs_response::AlterConfigsResourceResponse> = Vec::new();
-    let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone()));
+    let named = request
+        .resources
+        .iter()
+        .map(|resource| (resource.resource_type, resource.resource_name.clone()));
     let repeated = merging::repeated(named);
     for resource in std::mem::take(&mut request.resources) {
         // The controller refuses these, so the costly checks are not repeated for them.
@@ -36,7 +40,7 @@ pub async fn replace(
         let mut given = resource.clone();
         given.configs.retain(|config| config.value.is_some());
         let change = image.replacement_as_change(&given);
-        match checks::check(context, &change, true).await {
+        match checks::check(context, &change, AlterMode::Replace).await {
             Ok(()) => {
                 changes.push(change);
                 request.resources.push(resource);
@@ -79,7 +83,7 @@ pub async fn alter(
     local.extend(refusals::refuse_unreadable_stores(host, &image, &mut request.resources).await);
     let checked_from = local.len();
     for resource in std::mem::take(&mut request.resources) {
-        match checks::check(context, &resource, false).await {
+        match checks::check(context, &resource, AlterMode::Incremental).await {
             Ok(()) => request.resources.push(resource),
             Err((code, why)) => local.push(refusals::refused_change(&resource, code, why)),
         }

@@ -12,46 +12,56 @@ use super::DELETE;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 
-/// Checks a change before it goes to the controller. One that `replaces` all settings is judged by
-/// its own values alone.
+/// What a change does to the settings that it does not name.
+#[derive(Clone, Copy)]
+pub(super) enum AlterMode {
+    /// AlterConfigs removes them, so the change is judged by its own values alone.
+    Replace,
+    /// IncrementalAlterConfigs keeps them.
+    Incremental,
+}
+
+/// Checks a change before it goes to the controller.
 ///
 /// # Errors
 /// The code and the message for its result.
 pub(super) async fn check(
     context: &RequestContext,
     change: &AlterConfigsResource,
-    replaces: bool,
+    mode: AlterMode,
 ) -> Result<(), (ErrorCode, String)> {
     let (code, fault) = match ResourceKind::from_code(change.resource_type) {
         Some(ResourceKind::Broker) => {
             (ErrorCode::InvalidRequest, store_fault(context, change).await)
         }
         Some(ResourceKind::Group) => {
-            (ErrorCode::InvalidConfig, group_fault(context, change, replaces))
+            (ErrorCode::InvalidConfig, group_fault(context, change, mode))
         }
         Some(ResourceKind::Topic | ResourceKind::ClientMetrics | ResourceKind::Mirror) | None => {
             return Ok(());
         }
     };
-    fault.map_or(Ok(()), |why| Err((code, why)))
+    match fault {
+        Some(why) => Err((code, why)),
+        None => Ok(()),
+    }
 }
 
 /// Which of a group's settings would be out of bounds.
 fn group_fault(
     context: &RequestContext,
     change: &AlterConfigsResource,
-    replaces: bool,
+    mode: AlterMode,
 ) -> Option<String> {
     let host = &context.broker.host;
     let given = change
         .configs
         .iter()
         .filter_map(|config| Some((config.name.clone(), config.value.clone()?)));
-    let after: ExplicitSettings = if replaces {
-        given.collect()
-    } else {
+    let after: ExplicitSettings = match mode {
+        AlterMode::Replace => given.collect(),
         // The controller reports changes that are invalid by themselves.
-        host.image().settings_after(change).unwrap_or_default()
+        AlterMode::Incremental => host.image().settings_after(change).unwrap_or_default(),
     };
     let groups = &host.config.groups;
     let checked = groups.consumer.check_group(&after);

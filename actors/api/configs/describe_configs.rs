@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use config::{Described, DynamicConfig, SettingSource};
+use config::{DynamicConfig, SettingDescription, SettingSource};
 use mirror::names::name_fault;
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -47,11 +47,11 @@ pub fn describe_configs(
                     .map(|keys| keys.iter().map(String::as_str).collect::<BTreeSet<&str>>());
                 let configs: Vec<DescribeConfigsResourceResult> = described
                     .into_iter()
-                    .filter(|one| match &keys {
-                        Some(keys) => keys.contains(&*one.name),
-                        None => is_listed(resource.resource_type, one),
+                    .filter(|setting| match &keys {
+                        Some(keys) => keys.contains(&*setting.name),
+                        None => is_listed(resource.resource_type, setting),
                     })
-                    .map(|one| config_result(one, &request))
+                    .map(|setting| config_result(setting, &request))
                     .collect();
                 bytes += configs.iter().map(size_of_setting).sum::<usize>();
                 DescribeConfigsResult { configs, ..result }
@@ -67,7 +67,7 @@ pub fn describe_configs(
 }
 
 /// Whether a setting is shown to a client that has not requested it by name.
-pub fn is_listed(resource_type: i8, setting: &Described) -> bool {
+pub fn is_listed(resource_type: i8, setting: &SettingDescription) -> bool {
     match ResourceKind::from_code(resource_type) {
         // The tool of KIP-1279 loads these into Java's `Properties`, which cannot hold null.
         Some(ResourceKind::Mirror) => setting.value.is_some(),
@@ -85,7 +85,7 @@ fn describe(
     context: &RequestContext,
     image: &MetadataImage,
     resource: &DescribeConfigsResource,
-) -> Result<Vec<Described>, Error> {
+) -> Result<Vec<SettingDescription>, Error> {
     let name = resource.resource_name.as_str();
     match ResourceKind::from_code(resource.resource_type) {
         Some(ResourceKind::Topic) => {
@@ -143,14 +143,17 @@ fn describe(
 }
 
 /// Only the cluster-wide defaults that were set at run time.
-fn all_brokers(context: &RequestContext, image: &MetadataImage) -> Result<Vec<Described>, Error> {
+fn all_brokers(
+    context: &RequestContext,
+    image: &MetadataImage,
+) -> Result<Vec<SettingDescription>, Error> {
     let cluster = image.configs.settings(ResourceKind::Broker, "").clone();
     let config = &context.broker.host.config;
     let broker = DynamicConfig::with_changes(config, cluster, Default::default());
     let broker = broker
         .map_err(|error| Error::with_message(ErrorCode::InvalidConfig, error.to_string()))?;
     let described = config::describe_broker(&broker).into_iter();
-    Ok(described.filter(|one| one.source == SettingSource::DynamicDefaultBroker).collect())
+    Ok(described.filter(|setting| setting.source == SettingSource::DynamicDefaultBroker).collect())
 }
 
 /// Approximate size of a config entry in the response.
@@ -165,7 +168,7 @@ fn size_of_setting(setting: &DescribeConfigsResourceResult) -> usize {
 }
 
 fn config_result(
-    described: Described,
+    described: SettingDescription,
     request: &DescribeConfigsRequest,
 ) -> DescribeConfigsResourceResult {
     let synonyms = described.synonyms.into_iter().filter(|_| request.include_synonyms);

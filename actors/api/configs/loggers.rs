@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use config::schema::SettingKind;
-use config::{Described, SettingSource};
+use config::{SettingDescription, SettingSource};
 use protocol::error_code::ErrorCode;
 use protocol::messages::IncrementalAlterConfigsRequest;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -19,9 +19,12 @@ use crate::runtime::log_levels::{self, LogLevels};
 pub(crate) const BROKER_LOGGER: i8 = 8;
 
 /// Every logger of the node named `node`, with its effective level.
-pub(crate) fn describe(context: &RequestContext, node: &str) -> Result<Vec<Described>, Error> {
+pub(crate) fn describe(
+    context: &RequestContext,
+    node: &str,
+) -> Result<Vec<SettingDescription>, Error> {
     let loggers = levels_of(context, node)?.describe().into_iter();
-    let described = loggers.map(|(logger, level)| Described {
+    let described = loggers.map(|(logger, level)| SettingDescription {
         name: logger.into(),
         value: Some(level.to_owned()),
         source: SettingSource::DynamicBrokerLogger,

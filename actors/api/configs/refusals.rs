@@ -18,12 +18,13 @@ use crate::request::context::RequestContext;
 pub(crate) fn refuse_repeated(
     resources: &mut Vec<AlterConfigsResource>,
 ) -> Vec<AlterConfigsResourceResponse> {
-    let key = |one: &AlterConfigsResource| (one.resource_type, one.resource_name.clone());
+    let key =
+        |resource: &AlterConfigsResource| (resource.resource_type, resource.resource_name.clone());
     let repeated = merging::repeated(resources.iter().map(key));
     let code = ErrorCode::InvalidRequest;
     let why = "Each resource must appear at most once.";
-    let refused = resources.extract_if(.., |one| repeated.contains(&key(one)));
-    refused.map(|one| refused_change(&one, code, why.to_owned())).collect()
+    let refused = resources.extract_if(.., |resource| repeated.contains(&key(resource)));
+    refused.map(|resource| refused_change(&resource, code, why.to_owned())).collect()
 }
 
 /// Takes changes of mirrors out of a request over a listener where mirrors are not administered.
@@ -59,9 +60,10 @@ pub async fn refuse_unreadable_stores(
             refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));
         }
     }
-    let names: BTreeSet<_> = refused.iter().map(|one| &one.resource_name).collect();
-    resources.retain(|one| {
-        one.resource_type != ResourceKind::Mirror.code() || !names.contains(&one.resource_name)
+    let names: BTreeSet<_> = refused.iter().map(|resource| &resource.resource_name).collect();
+    resources.retain(|resource| {
+        resource.resource_type != ResourceKind::Mirror.code()
+            || !names.contains(&resource.resource_name)
     });
     refused
 }

@@ -304,7 +304,9 @@ async fn raise_to_log_starts(
         for committed in &mut topic.partitions {
             let partition = PartitionIndex(committed.partition_index);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            if let Some(start) = starts.get(&id).filter(|at| **at > committed.committed_offset) {
+            if let Some(start) =
+                starts.get(&id).filter(|start| **start > committed.committed_offset)
+            {
                 committed.committed_offset = *start;
                 committed.committed_leader_epoch = LeaderEpoch::NONE.0;
                 // The metadata may count records from the offset that was committed.

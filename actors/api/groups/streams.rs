@@ -118,10 +118,11 @@ async fn create_internal_topics(
     topics: Vec<CreatableTopic>,
 ) -> Result<(), CreationError> {
     let access = context.access();
-    let is_denied =
-        |name: &&str| access.check(Operation::Create, ResourceType::Topic, name).is_err();
     if !access.allows_on_cluster(Operation::Create)
-        && let Some(name) = topics.iter().map(|topic| topic.name.as_str()).find(is_denied)
+        && let Some(name) = topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .find(|name| access.check(Operation::Create, ResourceType::Topic, name).is_err())
     {
         return Err(CreationError::Unauthorized { topic: name.to_owned() });
     }

@@ -1,5 +1,5 @@
-//! The bootstrap ports in the description of a mirror. Every broker is queried, because only it
-//! knows whether its own port is open, and on which number.
+//! The bootstrap ports in the description of a mirror. Every broker is queried, because only the
+//! broker itself knows whether its port is open, and which number it has.
 
 use std::time::Duration;
 
@@ -17,19 +17,30 @@ use crate::request::broker::Broker;
 
 /// How long to wait for a port that has just been set, and how often to check.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-const OPEN_PAUSE: Duration = Duration::from_millis(10);
+const OPEN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Timeout for the response of a broker.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds where the mirrors' ports lead and, if requested, their addresses.
-pub(super) async fn add(host: &Host, mirrors: &mut [DescribedMirror], with_addresses: bool) {
+/// How much a description says about a bootstrap port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PortDetail {
+    Target,
+    TargetAndAddresses,
+}
+
+/// Adds each port's target and, if requested, its address on every broker.
+pub(super) async fn add_to_descriptions(
+    host: &Host,
+    mirrors: &mut [DescribedMirror],
+    detail: PortDetail,
+) {
     let image = &host.image();
     let additions = mirrors.iter_mut().map(|mirror| async move {
         let name = &mirror.mirror_name;
         let Some(target) = host.drains.bootstrap_target(image, name) else { return };
         mirror.bootstrap_target = target.code();
-        if with_addresses {
+        if detail == PortDetail::TargetAndAddresses {
             let queries = image.cluster.unfenced().map(|broker| query(host, broker.id, name));
             mirror.bootstrap_ports = join_all(queries.collect::<Vec<_>>()).await;
         }
@@ -51,16 +62,16 @@ async fn query(host: &Host, node: NodeId, mirror: &str) -> BrokerBootstrapPort {
 }
 
 /// Handles a DescribeBootstrapPort request.
-pub async fn here(
+pub async fn describe_bootstrap_port(
     broker: &Broker,
     request: &DescribeBootstrapPortRequest,
 ) -> DescribeBootstrapPortResponse {
-    let until = Instant::now() + OPEN_TIMEOUT;
+    let deadline = Instant::now() + OPEN_TIMEOUT;
     loop {
         let port = broker.bootstrap_ports.lock().get(request.mirror.as_str()).cloned();
-        if port.is_some() || Instant::now() >= until {
+        if port.is_some() || Instant::now() >= deadline {
             return DescribeBootstrapPortResponse { error_code: 0, port };
         }
-        sleep(OPEN_PAUSE).await;
+        sleep(OPEN_POLL_INTERVAL).await;
     }
 }

@@ -8,15 +8,15 @@ use crate::partition::mirror::MirrorReport;
 use crate::partition::mirror::preview::Blockage;
 use crate::request::broker::Broker;
 
-/// Whether the log of a partition led here is known to have only what the source has: until that
-/// is compared, and after a failover, it may have records of its own.
-pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
-    report_of_copy(broker, at).await.is_some()
+/// Whether the log of a partition led here is known to have only the source's records. Before the
+/// logs are compared, and after a failover, it may have records of its own.
+pub async fn is_copy(broker: &Broker, id: TopicIdPartition) -> bool {
+    report_of_copy(broker, id).await.is_some()
 }
 
-/// Why a partition led here that was mirroring has to discard records to go on, if it has to.
-pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage> {
-    let row = stored_state(broker, at).await?;
+/// Why a partition led here cannot continue mirroring without discarding records, if so.
+pub async fn blockage(broker: &Broker, id: TopicIdPartition) -> Option<Blockage> {
+    let row = stored_state(broker, id).await?;
     if row.is_outdated() {
         return Some(Blockage::Outdated);
     }
@@ -24,20 +24,21 @@ pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage>
 }
 
 /// The state of a partition led here, unless it is paused or stopped.
-pub async fn stored_state(broker: &Broker, at: TopicIdPartition) -> Option<StoredState> {
-    let report = leader_report(&broker.partitions.get(&at)?).await?;
+pub async fn stored_state(broker: &Broker, id: TopicIdPartition) -> Option<StoredState> {
+    let report = leader_report(&broker.partitions.get(&id)?).await?;
     report.row.filter(|row| should_copy(row.state))
 }
 
-/// The report of a copy, but `None` after a permanent failure: the source's log may be another.
-pub async fn report_if_following(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {
-    report_of_copy(broker, at).await.filter(|report| {
+/// The report of a partition whose log is a copy. Returns `None` after a permanent failure,
+/// because the source may then have a different log.
+pub async fn report_if_following(broker: &Broker, id: TopicIdPartition) -> Option<MirrorReport> {
+    report_of_copy(broker, id).await.filter(|report| {
         report.state != MirroringState::Failed
             || report.row.as_ref().is_some_and(|row| row.attempt >= 0)
     })
 }
 
-async fn report_of_copy(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {
-    let report = leader_report(&broker.partitions.get(&at)?).await?;
+async fn report_of_copy(broker: &Broker, id: TopicIdPartition) -> Option<MirrorReport> {
+    let report = leader_report(&broker.partitions.get(&id)?).await?;
     (should_copy(report.state) && holds_copy(&report)).then_some(report)
 }

@@ -27,7 +27,8 @@ use raft::{MetadataImage, MirrorRole};
 use tokio::sync::oneshot;
 
 use self::rows::{DescribedRows, row_of, stored_row};
-use super::{source_ends, topic_notes, write_gaps};
+use super::source_ends::{self, RefreshScope};
+use super::{topic_notes, write_gaps};
 use crate::api::standby;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::reachability::lost_quorum;
@@ -77,7 +78,7 @@ pub async fn describe(
     let host = &broker.host;
     let names = request.mirror_names.clone();
     if request.led_here && request.only_certificates {
-        return Box::pin(standby::certificates::here(host, names)).await;
+        return Box::pin(standby::certificates::expiring_on_this_broker(host, names)).await;
     }
     if request.led_here {
         return Box::pin(describe_partitions(broker, request)).await;
@@ -86,7 +87,8 @@ pub async fn describe(
     let describing =
         Box::pin(standby::descriptions::with_transactions(host, names.clone(), partitions));
     let (mut response, expiring) =
-        join(describing, Box::pin(standby::certificates::everywhere(host, names))).await;
+        join(describing, Box::pin(standby::certificates::expiring_on_all_brokers(host, names)))
+            .await;
     for mirror in &mut response.mirrors {
         let own = expiring.iter().filter(|found| found.mirror_name == mirror.mirror_name);
         mirror.certificates = own.flat_map(|found| found.certificates.clone()).collect();
@@ -103,11 +105,10 @@ async fn describe_partitions(
     let (known, unknown): (Vec<String>, Vec<String>) =
         named.into_iter().partition(|name| image.mirror_exists(name));
     let (mut rows, overviews) = if request.led_here {
-        let coordinates = |mirror: &&String| {
+        let coordinated = known.iter().filter(|mirror| {
             locate::mirror_coordinator(&image, mirror) == Some(broker.host.node_id())
-        };
-        let coordinated = known.iter().filter(coordinates);
-        source_ends::refresh(broker, &image, &known, request.only_protection).await;
+        });
+        source_ends::refresh(broker, &image, &known, refresh_scope(&request)).await;
         (led_here(broker, &image, &known).await, overviews_here(broker, &image, coordinated))
     } else {
         let (rows, mut overviews) = query_brokers(broker, &image, &known, &request).await;
@@ -136,6 +137,11 @@ async fn describe_partitions(
     DescribeMirrorDetailsResponse { mirrors, ..DescribeMirrorDetailsResponse::default() }
 }
 
+/// Paused and stopped topics do not matter to a caller that only wants the mirror's protection.
+fn refresh_scope(request: &DescribeMirrorDetailsRequest) -> RefreshScope {
+    if request.only_protection { RefreshScope::ActiveTopics } else { RefreshScope::AllTopics }
+}
+
 /// This node's overviews of mirrors. Mirrors that it knows nothing about are left out.
 fn overviews_here<'a>(
     broker: &Broker,
@@ -148,11 +154,11 @@ fn overviews_here<'a>(
         let steps = handle.shared().syncs.steps().into_iter();
         let syncs = steps.map(|(step, status)| MirrorSync {
             name: step.name().to_owned(),
-            last_success_ms: status.last_success.map_or(-1, |at| at.0),
+            last_success_ms: status.last_success.map_or(-1, |time| time.0),
             last_error: status.error.as_ref().map(Problem::encode),
             errors: status.errors,
         });
-        let topics = topic_notes::here(&broker.host, image, handle.shared());
+        let topics = topic_notes::local_notes(&broker.host, image, handle.shared());
         let problems = handle.problems(image).iter().map(Problem::encode).collect();
         let overview = Overview { problems, syncs: syncs.collect(), topics };
         (!overview.is_empty()).then(|| (mirror.clone(), overview))
@@ -174,16 +180,17 @@ pub async fn led_here(
             let is_offset_topic = offset_topics.matches(&topic.name);
             let source_id = image.mirrors.source_topic_id(topic.id);
             let has_own_topic_id = source_id != topic.id;
-            for (at, partition) in topic.led_by(me) {
-                let key = (mirror.clone(), topic.name.to_string(), at.partition);
+            for (id, partition) in topic.led_by(me) {
+                let key = (mirror.clone(), topic.name.to_string(), id.partition);
                 let role = topic.mirror_role(partition);
                 reports.push(async move {
-                    let mut row = report(broker, at, role).await?;
+                    let mut row = report(broker, id, role).await?;
                     row.is_offset_topic = is_offset_topic;
-                    let frozen = standby::descriptions::frozen_phase(image, at);
+                    let frozen = standby::descriptions::frozen_phase(image, id);
                     row.backfill_phase = frozen.unwrap_or(row.backfill_phase);
                     if has_own_topic_id {
-                        (row.has_own_topic_id, row.source_topic_id) = (true, source_id.0);
+                        row.has_own_topic_id = true;
+                        row.source_topic_id = source_id.0;
                     }
                     Some((key, row))
                 });
@@ -196,12 +203,12 @@ pub async fn led_here(
 
 async fn report(
     broker: &Arc<Broker>,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<DescribedMirrorPartition> {
     let partition = broker
         .partitions
-        .get(&at)
+        .get(&id)
         .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let mirror = match &role {
         MirrorRole::Mirroring { mirror, .. } | MirrorRole::Stopped { mirror, .. } => {
@@ -215,9 +222,9 @@ async fn report(
             leader_report(&partition).await?
         }
     };
-    let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
+    let lag = lag_of(broker, mirror.as_ref(), id, &role, &report);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
-    let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
+    let mut described = row_of(id.partition, &role, state, row.as_ref(), lag);
     described.backfill_phase = report.standby.backfill_phase.map_or(0, |phase| phase.code());
     described.forwarding = report.standby.forwarding;
     described.high_watermark = high_watermark.0;
@@ -228,30 +235,30 @@ async fn report(
         described.reason = Some(Problem::FailedBeforeFailover { cause: failure.into() }.encode());
         described.attempt = -1;
     }
-    let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));
+    let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(id));
     described.round_trip_ms = round_trip.unwrap_or(-1);
     let outage = mirror
         .as_ref()
-        .and_then(|mirror| crate::mirrors::standby::problems::outage(mirror.shared(), at));
+        .and_then(|mirror| crate::mirrors::standby::problems::outage(mirror.shared(), id));
     described.outage = outage.filter(|_| should_copy(state)).unwrap_or_default();
     let clock = &broker.host.clock;
-    let contact = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_contact(at));
+    let contact = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_contact(id));
     described.source_heard_ms =
-        contact.map_or(-1, |at| clock.wall_time().0 - clock.now().0 + at.0);
+        contact.map_or(-1, |time| clock.wall_time().0 - clock.now().0 + time.0);
     if state == MirroringState::Mirroring
         && lag.lag != 0
         && described.reason.is_none()
         && let Some(mirror) = &mirror
     {
         let topic = partition.shared().topic.clone();
-        let copied = SourcePartition::new(topic, at.topic_id, at.partition);
-        described.reason = lack_of_space(&broker.host.image(), at)
+        let copied = SourcePartition::new(topic, id.topic_id, id.partition);
+        described.reason = lack_of_space(&broker.host.image(), id)
             .or_else(|| throttle(&broker.host, mirror, &copied))
             .map(|problem| problem.encode());
     }
     // Say why the leader at the source cannot be reached, unless the partition waits for an
     // operator or copies nothing on purpose.
-    let obstacle = mirror.and_then(|mirror| mirror.obstacle(at));
+    let obstacle = mirror.and_then(|mirror| mirror.obstacle(id));
     if let Some(obstacle) = obstacle.filter(|_| should_copy(state) && described.attempt >= 0) {
         described.reason = Some(obstacle.encode());
     }
@@ -262,7 +269,7 @@ async fn report(
 fn lag_of(
     broker: &Broker,
     mirror: Option<&MirrorHandle>,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     role: &MirrorRole,
     report: &MirrorReport,
 ) -> Lag {
@@ -272,13 +279,13 @@ fn lag_of(
     let unknown = Lag { destination_offset, ..LagTracker::unknown() };
     let Some(mirror) = mirror else { return unknown };
     match report.state {
-        MirroringState::Mirroring => mirror.lag(at, log_end).while_copying(),
+        MirroringState::Mirroring => mirror.lag(id, log_end).while_copying(),
         MirroringState::Stopping | MirroringState::Stopped => match last_copied(role, report) {
             // Nothing is known to be a copy, so nothing is missing.
             Some(NEVER_COMPARED) => Lag { lag: 0, lag_ms: 0, ..unknown },
             // Records written here since the stop do not reduce the lag.
-            Some(last) => Lag { destination_offset, ..mirror.lag(at, Offset(last.0 + 1)) },
-            None => mirror.lag(at, log_end),
+            Some(last) => Lag { destination_offset, ..mirror.lag(id, Offset(last.0 + 1)) },
+            None => mirror.lag(id, log_end),
         },
         MirroringState::Preparing
         | MirroringState::EpochFencing
@@ -287,13 +294,13 @@ fn lag_of(
         | MirroringState::Failed
         | MirroringState::Unknown => {
             let down_since = mirror.shared().unreachable_since();
-            let lag = holds_copy(report).then(|| mirror.lag(at, log_end));
+            let lag = holds_copy(report).then(|| mirror.lag(id, log_end));
             lag.map_or(unknown, |lag| lag.while_idle(now, down_since))
         }
     }
 }
 
-/// The last offset of the source that was here at a stop, once that is final.
+/// The last offset that had been copied when the partition stopped, once that is final.
 fn last_copied(role: &MirrorRole, report: &MirrorReport) -> Option<Offset> {
     match role {
         MirrorRole::Stopped { stop, .. } if !stop.was_mirrored() => {
@@ -307,8 +314,8 @@ fn last_copied(role: &MirrorRole, report: &MirrorReport) -> Option<Offset> {
     }
 }
 
-fn lack_of_space(image: &MetadataImage, at: TopicIdPartition) -> Option<Problem> {
-    let partition = image.topics.partition(at).filter(|_| image.lacks_space(at))?;
+fn lack_of_space(image: &MetadataImage, id: TopicIdPartition) -> Option<Problem> {
+    let partition = image.topics.partition(id).filter(|_| image.lacks_space(id))?;
     Some(Problem::disks_full(&image.full_replicas(partition).collect()))
 }
 
@@ -328,7 +335,8 @@ pub async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> 
     tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()
 }
 
-/// Like [`leader_report`], for a partition that has failed over. It rarely needs a message.
+/// Like [`leader_report`], for a partition that has failed over. It uses the published report if
+/// there is one, which saves a message to the partition.
 pub(super) async fn stopped_report(partition: &PartitionHandle) -> Option<MirrorReport> {
     match partition.shared().published_report() {
         Some(report) => Some(report),
@@ -338,19 +346,22 @@ pub(super) async fn stopped_report(partition: &PartitionHandle) -> Option<Mirror
 
 /// Whether a log that is not stopped was compared with the source's.
 pub(super) fn holds_copy(report: &MirrorReport) -> bool {
-    let compared = |state| {
-        matches!(
-            state,
-            MirroringState::EpochFencing
-                | MirroringState::Mirroring
-                | MirroringState::Pausing
-                | MirroringState::Paused
-        )
-    };
     match report.state {
-        MirroringState::Failed => report.row.as_ref().is_some_and(|row| compared(row.previous)),
-        state => compared(state),
+        MirroringState::Failed => {
+            report.row.as_ref().is_some_and(|row| comes_after_comparison(row.previous))
+        }
+        state => comes_after_comparison(state),
     }
+}
+
+fn comes_after_comparison(state: MirroringState) -> bool {
+    matches!(
+        state,
+        MirroringState::EpochFencing
+            | MirroringState::Mirroring
+            | MirroringState::Pausing
+            | MirroringState::Paused
+    )
 }
 
 /// Whether a partition in this state copies, or would if nothing were wrong.
@@ -370,12 +381,15 @@ pub fn should_copy(state: MirroringState) -> bool {
 
 /// The partitions that this broker leads. The lowest live broker adds those without a leader.
 /// As in KIP-1279, an unknown mirror is described like an empty one.
-pub(super) async fn own_share(broker: &Arc<Broker>, names: Vec<String>) -> Vec<DescribedMirror> {
+pub(super) async fn describe_own_partitions(
+    broker: &Arc<Broker>,
+    names: Vec<String>,
+) -> Vec<DescribedMirror> {
     let image = broker.host.image();
     let me = broker.host.node_id();
     let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
     let known: Vec<_> = names.iter().filter(|name| image.mirror_exists(name)).cloned().collect();
-    source_ends::refresh(broker, &image, &known, false).await;
+    source_ends::refresh(broker, &image, &known, RefreshScope::AllTopics).await;
     let rows = led_here(broker, &image, &known).await;
     let rows =
         complete(broker, &image, &known, rows, |leader| leader.or(lowest) == Some(me)).await;
@@ -416,7 +430,7 @@ async fn query_broker(
     node: NodeId,
 ) -> (DescribedRows, Overviews) {
     if node == broker.host.node_id() {
-        source_ends::refresh(broker, image, mirrors, options.only_protection).await;
+        source_ends::refresh(broker, image, mirrors, refresh_scope(options)).await;
         // The caller adds this node's overviews of mirrors that have none.
         return (led_here(broker, image, mirrors).await, Overviews::new());
     }
@@ -435,7 +449,7 @@ async fn query_broker(
     };
     let request = Request::from(request);
     match leader_client::call(&broker.host, node, request, LEADER_TIMEOUT, leads).await {
-        Ok(Response::DescribeMirrorDetails(response)) => flat(response),
+        Ok(Response::DescribeMirrorDetails(response)) => flatten_response(response),
         Ok(other) => {
             tracing::error!(%node, key = ?other.api_key(), "an unexpected response type");
             (DescribedRows::new(), Overviews::new())
@@ -447,8 +461,8 @@ async fn query_broker(
     }
 }
 
-/// Adds the partitions that no leader reported, and the coordinators' rows where a leader does not
-/// know them, for the partitions whose leader `includes` accepts.
+/// Fills in rows from the coordinators' stored states, for partitions that no leader reported or
+/// whose leader does not know its state. Keeps only partitions whose leader `includes` accepts.
 async fn complete(
     broker: &Arc<Broker>,
     image: &MetadataImage,
@@ -459,44 +473,44 @@ async fn complete(
     // Another broker's image may have partitions that this one lacks.
     rows.retain(|(mirror, topic, index), _| {
         let Some(topic) = image.topics.by_name(topic) else { return false };
-        topic.mirror.as_ref().is_some_and(|held| *held.mirror == *mirror.as_str())
+        topic.mirror.as_ref().is_some_and(|membership| *membership.mirror == *mirror.as_str())
             && topic.partitions.get(index).is_some_and(|partition| includes(partition.leader))
     });
     for mirror in mirrors {
         let mut unreported = Vec::new();
         for topic in image.mirror_topics(mirror) {
-            for (at, partition) in
+            for (id, partition) in
                 topic.partitions_by_id().filter(|(_, partition)| includes(partition.leader))
             {
-                let key = (mirror.clone(), topic.name.to_string(), at.partition);
+                let key = (mirror.clone(), topic.name.to_string(), id.partition);
                 if rows.get(&key).is_none_or(|row| !knows_its_row(row)) {
-                    unreported.push((key, at, topic.mirror_role(partition)));
+                    unreported.push((key, id, topic.mirror_role(partition)));
                 }
             }
         }
         if unreported.is_empty() {
             continue;
         }
-        let requested: Vec<TopicIdPartition> = unreported.iter().map(|(_, at, _)| *at).collect();
+        let requested: Vec<TopicIdPartition> = unreported.iter().map(|(_, id, _)| *id).collect();
         let stored = mirror_states::read(&broker.shards, mirror, requested, STATES_TIMEOUT).await;
-        for (key, at, role) in unreported {
+        for (key, id, role) in unreported {
             let reported = rows.get(&key);
-            let mut row = stored_row(at, &role, stored.get(&at), reported);
+            let mut row = stored_row(id, &role, stored.get(&id), reported);
             row.log_start_offset = reported.map_or(-1, |row| row.log_start_offset);
             row.gaps = reported.map(|row| row.gaps.clone()).unwrap_or_default();
             if let Some(reported) = reported {
                 row.has_own_topic_id = reported.has_own_topic_id;
                 row.source_topic_id = reported.source_topic_id;
             }
-            let frozen = standby::descriptions::frozen_phase(image, at);
+            let frozen = standby::descriptions::frozen_phase(image, id);
             row.backfill_phase = reported.map(|row| row.backfill_phase).or(frozen).unwrap_or(0);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {
                 let failed = reported.filter(|row| row.attempt < 0);
                 row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);
-                row.reason = lack_of_space(image, at)
-                    .or_else(|| missing_replicas(&broker.host, image, at))
+                row.reason = lack_of_space(image, id)
+                    .or_else(|| missing_replicas(&broker.host, image, id))
                     .map(|problem| problem.encode())
                     .or_else(|| failed?.reason.clone());
             }
@@ -507,9 +521,9 @@ async fn complete(
 }
 
 /// Why a partition that failed over is not fully writable, if too few replicas are in sync.
-fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) -> Option<Problem> {
-    let in_sync = image.topics.partition(at)?.isr.len();
-    let required = MinIsr::of(host, image, at).replicas;
+fn missing_replicas(host: &Host, image: &MetadataImage, id: TopicIdPartition) -> Option<Problem> {
+    let in_sync = image.topics.partition(id)?.isr.len();
+    let required = MinIsr::of(host, image, id).replicas;
     (in_sync < required).then_some(Problem::BelowMinIsr { replicas: in_sync, required })
 }
 
@@ -518,7 +532,8 @@ fn knows_its_row(row: &DescribedMirrorPartition) -> bool {
     row.state != MirroringState::Unknown.name() && row.state != MirroringState::Stopped.name()
 }
 
-fn flat(response: DescribeMirrorDetailsResponse) -> (DescribedRows, Overviews) {
+/// Splits a response into its rows and its overviews.
+fn flatten_response(response: DescribeMirrorDetailsResponse) -> (DescribedRows, Overviews) {
     let mut rows = DescribedRows::new();
     let mut overviews = Overviews::new();
     for DescribedMirror { mirror_name, problems, syncs, mut topics, .. } in response.mirrors {
@@ -537,6 +552,7 @@ fn flat(response: DescribeMirrorDetailsResponse) -> (DescribedRows, Overviews) {
     (rows, overviews)
 }
 
+/// Groups rows by mirror and topic, as a response has them.
 fn nested(
     mirrors: &[String],
     rows: DescribedRows,
@@ -561,11 +577,17 @@ fn nested(
             continue;
         };
         let topics = &mut described.topics;
-        let at = topics.binary_search_by(|one| one.topic_name.cmp(&topic)).unwrap_or_else(|at| {
-            topics.insert(at, DescribedMirrorTopic { topic_name: topic, ..Default::default() });
-            at
-        });
-        topics[at].partitions.push(row);
+        let index = match topics.binary_search_by(|other| other.topic_name.cmp(&topic)) {
+            Ok(index) => index,
+            Err(index) => {
+                topics.insert(
+                    index,
+                    DescribedMirrorTopic { topic_name: topic, ..Default::default() },
+                );
+                index
+            }
+        };
+        topics[index].partitions.push(row);
     }
     nested.into_values().collect()
 }

@@ -1,5 +1,5 @@
-//! DescribeMirrors and DescribeMirrorDetails: which mirrors a caller may see, and what each
-//! response has of them. `describe.rs` collects the rows.
+//! DescribeMirrors and DescribeMirrorDetails: which mirrors a caller may see, and which of their
+//! fields each response includes. `describe.rs` collects the rows.
 
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, MirrorDesired};
 
+use super::bootstrap_ports::PortDetail;
 use super::visible_names::is_allowed;
 use super::{bootstrap_ports, describe};
 use crate::api::{merging, standby};
@@ -50,13 +51,13 @@ impl RequestedMirrors {
 
 /// Handles a DescribeMirrors request. Its sender queries every broker, and gets each partition
 /// from exactly one.
-pub async fn standard(
+pub async fn describe_mirrors(
     context: &RequestContext,
     request: DescribeMirrorsRequest,
 ) -> DescribeMirrorsResponse {
     let RequestedMirrors { allowed, denied } =
         RequestedMirrors::new(context, request.mirror_names.unwrap_or_default());
-    let described = describe::own_share(&context.broker, allowed).await;
+    let described = describe::describe_own_partitions(&context.broker, allowed).await;
     let mut mirrors: Vec<_> = described.into_iter().map(without_details).collect();
     if request.include_authorized_operations {
         let access = context.access();
@@ -82,7 +83,7 @@ pub async fn details(
     } else {
         describe_cluster(context, request).await
     };
-    // Another broker hides the names for its own caller.
+    // If the request is from another broker, that broker hides the names from its own caller.
     if !context.is_from_node() {
         for mirror in &mut response.mirrors {
             hide_names(context, mirror);
@@ -113,7 +114,8 @@ async fn describe_cluster(
     request: DescribeMirrorDetailsRequest,
 ) -> DescribeMirrorDetailsResponse {
     let host = &context.broker.host;
-    if let Ok(wait_ms @ 1..) = u64::try_from(request.await_stops_ms)
+    if let Ok(wait_ms) = u64::try_from(request.await_stops_ms)
+        && wait_ms > 0
         && let [mirror] = &request.mirror_names[..]
     {
         let wait = Duration::from_millis(wait_ms).min(AWAIT_STOPS_MAX);
@@ -131,7 +133,9 @@ async fn describe_cluster(
             mirror.topics.clear();
         }
     }
-    bootstrap_ports::add(host, &mut response.mirrors, include_bootstrap_ports).await;
+    let detail =
+        if include_bootstrap_ports { PortDetail::TargetAndAddresses } else { PortDetail::Target };
+    bootstrap_ports::add_to_descriptions(host, &mut response.mirrors, detail).await;
     response
 }
 
@@ -149,14 +153,6 @@ fn denial(mirror_name: String) -> detailed::DescribedMirror {
 
 /// Keeps only the fields that KIP-1279 defines.
 fn without_details(mirror: detailed::DescribedMirror) -> DescribedMirror {
-    let standard_row = |row: detailed::DescribedMirrorPartition| DescribedMirrorPartition {
-        partition_index: row.partition_index,
-        source_offset: row.source_offset,
-        destination_offset: row.destination_offset,
-        lag: row.lag,
-        state: row.state,
-        last_mirror_epoch: row.last_mirror_epoch,
-    };
     let topics = mirror.topics.into_iter().map(|topic| DescribedMirrorTopic {
         topic_name: topic.topic_name,
         partitions: topic.partitions.into_iter().map(standard_row).collect(),
@@ -166,5 +162,16 @@ fn without_details(mirror: detailed::DescribedMirror) -> DescribedMirror {
         mirror_name: mirror.mirror_name,
         topics: topics.collect(),
         ..DescribedMirror::default()
+    }
+}
+
+fn standard_row(row: detailed::DescribedMirrorPartition) -> DescribedMirrorPartition {
+    DescribedMirrorPartition {
+        partition_index: row.partition_index,
+        source_offset: row.source_offset,
+        destination_offset: row.destination_offset,
+        lag: row.lag,
+        state: row.state,
+        last_mirror_epoch: row.last_mirror_epoch,
     }
 }

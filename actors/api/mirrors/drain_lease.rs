@@ -50,7 +50,7 @@ fn is_granted(response: &LeaseMirrorDrainResponse) -> bool {
 }
 
 /// Handles a LeaseMirrorDrain request.
-pub async fn everywhere(
+pub async fn lease_mirror_drain(
     host: &Host,
     request: &LeaseMirrorDrainRequest,
 ) -> LeaseMirrorDrainResponse {
@@ -80,7 +80,10 @@ pub async fn everywhere(
 }
 
 /// Handles an ApplyDrainLease request.
-pub async fn here(host: &Host, request: &ApplyDrainLeaseRequest) -> ApplyDrainLeaseResponse {
+pub async fn apply_drain_lease(
+    host: &Host,
+    request: &ApplyDrainLeaseRequest,
+) -> ApplyDrainLeaseResponse {
     let duration = Duration::from_millis(u64::try_from(request.lease_ms).unwrap_or(0));
     let has_caught_up =
         |_: &MetadataImage| host.image_version().cast_signed() >= request.image_version;

@@ -24,7 +24,7 @@ pub(crate) struct EarlyWrites {
 }
 
 impl EarlyWrites {
-    /// The error for a write that a partition has refused with `refusal`, being read-only.
+    /// The error for a write that a partition has refused with `refusal` because it is read-only.
     pub(crate) async fn error(
         &mut self,
         context: &RequestContext,
@@ -72,16 +72,17 @@ impl EarlyWrites {
             self.sources.insert(name.clone(), responds);
             let port = config::bootstrap_port(image.configs.settings(ResourceKind::Mirror, name));
             if responds && port.is_some() {
-                let is_to_stop =
+                let is_stopping =
                     |image: &MetadataImage| is_mirrored(image, id.topic_id) != Some(true);
-                broker.host.wait_for_image(METADATA_LAG, is_to_stop).await;
+                broker.host.wait_for_image(METADATA_LAG, is_stopping).await;
             }
         }
         self.sources[name]
     }
 }
 
-/// The code and the reason, if this cluster alone knows why the producer should retry.
+/// The code and the reason, if the producer should retry for a reason that is known without
+/// contacting the source.
 fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'static str)> {
     let host = &context.broker.host;
     if is_mirrored(&host.image(), topic) != Some(true) {

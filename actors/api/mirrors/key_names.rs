@@ -6,19 +6,28 @@ use raft::ResourceKind;
 
 /// Renames the settings of mirrors in a request.
 pub fn normalize(request: &mut Request) {
-    let rename = |name: &mut String| *name = config::mirror_key_name(name).to_owned();
     let mirror_type = ResourceKind::Mirror.code();
     if let Request::CreateMirror(request) = request {
-        request.config.iter_mut().for_each(|entry| rename(&mut entry.name));
+        for entry in &mut request.config {
+            rename(&mut entry.name);
+        }
     } else if let Request::IncrementalAlterConfigs(request) = request {
         let resources = request.resources.iter_mut();
         for resource in resources.filter(|resource| resource.resource_type == mirror_type) {
-            resource.configs.iter_mut().for_each(|entry| rename(&mut entry.name));
+            for entry in &mut resource.configs {
+                rename(&mut entry.name);
+            }
         }
     } else if let Request::DescribeConfigs(request) = request {
         let resources = request.resources.iter_mut();
         for resource in resources.filter(|resource| resource.resource_type == mirror_type) {
-            resource.configuration_keys.iter_mut().flatten().for_each(rename);
+            for key in resource.configuration_keys.iter_mut().flatten() {
+                rename(key);
+            }
         }
     }
+}
+
+fn rename(name: &mut String) {
+    *name = config::mirror_key_name(name).to_owned();
 }

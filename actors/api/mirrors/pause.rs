@@ -24,7 +24,7 @@ const START_WAIT: Duration = Duration::from_secs(15);
 /// The interval at which it reads their states.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Handles a PauseMirrorTopics request. Only what is being copied can be paused.
+/// Handles a PauseMirrorTopics request. Only topics that are being copied can be paused.
 pub async fn pause(
     context: &RequestContext,
     mut request: PauseMirrorTopicsRequest,
@@ -72,8 +72,8 @@ fn accepts_pause(state: MirroringState) -> bool {
     matches!(state, MirroringState::Mirroring | MirroringState::Pausing | MirroringState::Paused)
 }
 
-/// Handles a ResumeMirrorTopics request. A paused topic resumes whatever its partitions do: one
-/// that has failed retries at once, also if its topic was not paused.
+/// Handles a ResumeMirrorTopics request. A paused topic resumes whatever the states of its
+/// partitions. A FAILED partition retries at once, even if its topic was not paused.
 pub async fn resume(
     context: &RequestContext,
     request: ResumeMirrorTopicsRequest,
@@ -82,7 +82,7 @@ pub async fn resume(
     let requested = request.topics.iter().map(|topic| &topic.topic_name);
     let to_retry = retry::already_active(context, &mirror_name, requested);
     let decided: ResumeMirrorTopicsResponse = admin::forward(context, request).await;
-    retry::everywhere(context, to_retry, false).await;
+    retry::retry_on_all_leaders(context, to_retry, retry::LocalRecords::Keep).await;
     let response = ResumeMirrorTopicsResponse { mirror_name, ..decided };
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
     let resumed: Vec<&str> = done.map(|topic| topic.name.as_str()).collect();

@@ -18,6 +18,15 @@ use crate::request::context::RequestContext;
 /// Timeout for notifying another leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// What a retry does with records that keep a partition from following its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LocalRecords {
+    /// The records stay, and so the partition remains FAILED.
+    Keep,
+    /// The partition may truncate them.
+    Discard,
+}
+
 /// The names of the requested topics that are already active in this mirror.
 pub(super) fn already_active<'a>(
     context: &RequestContext,
@@ -25,16 +34,18 @@ pub(super) fn already_active<'a>(
     topics: impl Iterator<Item = &'a String>,
 ) -> Vec<String> {
     let image = context.broker.host.image();
-    let is_active = |topic: &&String| {
-        let found = image.topics.by_name(topic);
-        found.is_some_and(|found| found.is_active_in(mirror))
-    };
-    topics.filter(is_active).cloned().collect()
+    topics
+        .filter(|name| image.topics.by_name(name).is_some_and(|topic| topic.is_active_in(mirror)))
+        .cloned()
+        .collect()
 }
 
-/// Makes the leaders of all the topics' partitions retry. With `discard`, those that cannot
-/// follow their source may drop the records in the way.
-pub async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: bool) {
+/// Makes the leaders of all the topics' partitions retry.
+pub async fn retry_on_all_leaders(
+    context: &RequestContext,
+    topics: Vec<String>,
+    records: LocalRecords,
+) {
     if topics.is_empty() {
         return;
     }
@@ -47,6 +58,7 @@ pub async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: 
         .filter_map(|partition| partition.leader)
         .collect();
     let topics = &topics;
+    let discard = records == LocalRecords::Discard;
     let notifications = leaders.into_iter().map(|leader| {
         let request = Request::from(RetryMirrorTopicsRequest { topics: topics.clone(), discard });
         async move {
@@ -61,7 +73,7 @@ pub async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: 
 }
 
 /// Handles a RetryMirrorTopics request: makes the partitions that this node leads retry.
-pub fn here(
+pub fn retry_mirror_topics(
     context: &RequestContext,
     request: &RetryMirrorTopicsRequest,
 ) -> RetryMirrorTopicsResponse {
@@ -69,9 +81,9 @@ pub fn here(
     let me = context.broker.host.node_id();
     let image = broker.host.image();
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
-    for found in names.into_iter().filter_map(|name| image.topics.by_name_with_staging(name)) {
-        for (at, _) in found.led_by(me) {
-            if let Some(partition) = broker.partitions.get(&at) {
+    for topic in names.into_iter().filter_map(|name| image.topics.by_name_with_staging(name)) {
+        for (id, _) in topic.led_by(me) {
+            if let Some(partition) = broker.partitions.get(&id) {
                 if request.discard {
                     partition.mirror(MirrorInput::Discard);
                 }

@@ -107,20 +107,21 @@ async fn try_check(
     let host = &context.broker.host;
     let name = &request.mirror_name;
     let check = &request.source_check;
-    // As part of a start or a stop, it shows what else the mirror's login sees.
+    // The checks of a start or a stop need ALTER, because they reveal what else the mirror's user
+    // can see at the source.
     let only_describes = (check.only_below_min_isr || check.except_mirrored_back)
         && check.patterns.is_empty()
         && !check.include_groups;
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };
     context.access().check(operation, ResourceType::ClusterMirror, name)?;
-    let until = Instant::now() + timeout(check);
+    let deadline = Instant::now() + timeout(check);
     let coordinator = mirror_coordinator(&host.image(), name);
     if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.is_relayed) {
         let relayed = CheckMirrorSourceRequest { is_relayed: true, ..request.clone() };
         let response = relay(host, node, name, relayed.into(), timeout(check)).await?;
         return Ok(CheckMirrorSourceResponse::try_from(response)?);
     }
-    let source = query_source(context, name, check, until, UncopiedOffsets::default()).await?;
+    let source = query_source(context, name, check, deadline, UncopiedOffsets::default()).await?;
     Ok(CheckMirrorSourceResponse { source, ..Default::default() })
 }
 
@@ -132,7 +133,7 @@ async fn try_copy(
     let host = &context.broker.host;
     let name = &request.mirror_name;
     let check = &request.source_check;
-    let until = Instant::now() + timeout(check);
+    let deadline = Instant::now() + timeout(check);
     let coordinator = mirror_coordinator(&host.image(), name);
     if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.is_relayed) {
         let relayed = CopyMirrorOffsetsRequest { is_relayed: true, ..request.clone() };
@@ -148,7 +149,7 @@ async fn try_copy(
     let copied = mirror.copy_offsets(purpose, timeout(check)).await;
     let uncopied =
         copied.map_err(|error| Problem::OffsetCopyFailed { cause: error.problem().into() })?;
-    let source = query_source(context, name, check, until, uncopied).await?;
+    let source = query_source(context, name, check, deadline, uncopied).await?;
     Ok(CopyMirrorOffsetsResponse { source, ..Default::default() })
 }
 
@@ -178,17 +179,17 @@ async fn query_source(
     context: &RequestContext,
     name: &str,
     check: &SourceCheck,
-    until: Instant,
+    deadline: Instant,
     uncopied: UncopiedOffsets,
 ) -> Result<SourceStatus, Error> {
     let host = &context.broker.host;
     let not_running = || Problem::NotRunningOn { broker: host.node_id().0 };
     let mirror = context.broker.mirrors.get(name).ok_or_else(not_running)?;
     let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
-    let checker = SourceChecker { host, shared: mirror.shared(), client, until };
+    let checker = SourceChecker { host, shared: mirror.shared(), client, until: deadline };
     let mut status = checker.run(check, &uncopied).await;
-    if status.heard_ms < 0 && Instant::now() < until {
-        let refusal = timeout_at(until, mirror.source_refuses_connections());
+    if status.heard_ms < 0 && Instant::now() < deadline {
+        let refusal = timeout_at(deadline, mirror.source_refuses_connections());
         status.refuses_connections = refusal.await.unwrap_or(false);
     }
     Ok(status)

@@ -16,21 +16,30 @@ use crate::request::broker::Broker;
 /// margin is added to that wait, in milliseconds.
 const SLACK_MS: i64 = 1_000;
 
-/// The lag counts as unknown soon after this age, however long the fetches wait.
+/// An end offset of this age is always queried, however long the fetches wait, because its lag
+/// would soon count as unknown.
 const AGE_MAX_MS: i64 = 4_000;
 
+/// Which topics of a mirror are refreshed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RefreshScope {
+    AllTopics,
+    /// Leaves out paused and stopped topics.
+    ActiveTopics,
+}
+
 /// Refreshes the source end offsets of these mirrors. Does not wait for a source that is down.
-/// `only_active` leaves out paused and stopped topics.
 pub async fn refresh(
     broker: &Broker,
     image: &MetadataImage,
     mirrors: &[String],
-    only_active: bool,
+    scope: RefreshScope,
 ) {
     let queries = mirrors.iter().filter_map(|name| {
         let mirror = broker.mirrors.get(name.as_str())?;
-        let topics =
-            image.mirror_topics(name).filter(|topic| !only_active || topic.is_active_in(name));
+        let topics = image
+            .mirror_topics(name)
+            .filter(|topic| scope == RefreshScope::AllTopics || topic.is_active_in(name));
         let partitions: Vec<UnfetchedPartition> =
             topics.flat_map(|topic| unfetched(broker, &mirror, topic)).collect();
         (!partitions.is_empty()).then_some(async move { mirror.refresh_ends(partitions).await })
@@ -47,7 +56,7 @@ fn unfetched(
     let me = broker.host.node_id();
     let now = broker.host.clock.now();
     let partitions = topic.led_by(me).filter_map(|(id, _)| {
-        if !is_unknown(broker, mirror, topic, id, now) {
+        if !needs_query(broker, mirror, topic, id, now) {
             return None;
         }
         let log_end = broker.partitions.get(&id)?.shared().view()?.log_end();
@@ -57,7 +66,7 @@ fn unfetched(
     partitions.collect()
 }
 
-fn is_unknown(
+fn needs_query(
     broker: &Broker,
     mirror: &MirrorHandle,
     topic: &TopicImage,

@@ -29,7 +29,7 @@ use protocol::messages::{
 use raft::{MetadataImage, MirrorDesired};
 use tokio::time::Instant;
 
-use self::position::StartRanges;
+use self::position::{Sizes, StartRanges};
 use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
@@ -44,12 +44,12 @@ use crate::request::context::RequestContext;
 /// Timeout for each of the two requests to the source.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same for topics that exist here, which can start while the source is down.
+/// The shorter timeout for topics that exist here, which can start while the source is down.
 const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the mirror's actor, and how often to check.
 const HANDLE_TIMEOUT: Duration = Duration::from_secs(5);
-const HANDLE_PAUSE: Duration = Duration::from_millis(10);
+const HANDLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why the whole request or one topic is refused.
 #[derive(Debug, Clone)]
@@ -87,7 +87,7 @@ impl From<Error> for StartError {
     }
 }
 
-/// The request for the controller, and the topics refused before.
+/// The request for the controller, and the topics that this broker has already refused.
 #[derive(Debug)]
 struct Prepared {
     request: StartMirroringRequest,
@@ -103,7 +103,7 @@ enum Purpose {
 }
 
 /// Handles a StartMirrorTopics request.
-pub async fn standard(
+pub async fn start_mirror_topics(
     context: &RequestContext,
     request: StartMirrorTopicsRequest,
 ) -> StartMirrorTopicsResponse {
@@ -148,10 +148,14 @@ async fn try_start(
     request: StartMirroringRequest,
 ) -> Result<Vec<MirrorTopicResult>, StartError> {
     let mirror = request.mirror_name.clone();
-    let discard = request.discard_local_records && !request.keep_local_records;
+    let local_records = if request.discard_local_records && !request.keep_local_records {
+        retry::LocalRecords::Discard
+    } else {
+        retry::LocalRecords::Keep
+    };
     let Prepared { mut request, settings, refused } = prepare(context, request).await?;
     let ranges =
-        Box::pin(StartRanges::find(context, &request, &settings.compacted, false)).await?;
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, Sizes::Skip)).await?;
     request.copy_starts = ranges.copy_starts();
     let requested = request.topics.iter().map(|topic| &topic.topic_name);
     let mut to_retry = retry::already_active(context, &mirror, requested);
@@ -160,9 +164,9 @@ async fn try_start(
     ranges.add_notes(&mut results);
     let done = results.iter().filter(|topic| topic.error_code == 0);
     let started: BTreeSet<String> = done.map(|topic| topic.name.clone()).collect();
-    let turns_port = redirects && !started.is_empty() && all_succeeded(&results);
+    let redirects_port = redirects && !started.is_empty() && all_succeeded(&results);
     admin::wait_until_seen(&context.broker.host, |image| {
-        !(turns_port && image.mirrors.port_leads_to_destination(&mirror))
+        !(redirects_port && image.mirrors.port_leads_to_destination(&mirror))
             && started.iter().all(|name| {
                 image.topics.by_name(name).is_some_and(|topic| topic.is_active_in(&mirror))
             })
@@ -170,7 +174,7 @@ async fn try_start(
     .await;
     // The controller may have refused some, for lack of a permission.
     to_retry.retain(|name| started.contains(name));
-    retry::everywhere(context, to_retry, discard).await;
+    retry::retry_on_all_leaders(context, to_retry, local_records).await;
     results.extend(refused);
     Ok(results)
 }
@@ -180,9 +184,9 @@ async fn try_preview(
     preview: &PreviewMirrorStartRequest,
 ) -> Result<Vec<StartPreview>, StartError> {
     let Prepared { mut request, settings, refused } = prepare(context, preview.to_start()).await?;
-    let with_sizes = preview.estimate_sizes;
+    let sizes = if preview.estimate_sizes { Sizes::Estimate } else { Sizes::Skip };
     let ranges =
-        Box::pin(StartRanges::find(context, &request, &settings.compacted, with_sizes)).await?;
+        Box::pin(StartRanges::find(context, &request, &settings.compacted, sizes)).await?;
     request.copy_starts = ranges.copy_starts();
     let mut results = submit(context, request, settings, Purpose::Preview).await?;
     ranges.add_notes(&mut results);
@@ -194,7 +198,7 @@ async fn try_preview(
     Ok(topics)
 }
 
-/// Has the controller decide on the topics, in parts of a limited size.
+/// Sends the topics to the controller, split into requests of a limited size.
 async fn submit(
     context: &RequestContext,
     request: StartMirroringRequest,
@@ -275,7 +279,7 @@ async fn prepare(
         }
     }
     let mut settings = StartSettings::read(context, &request).await?;
-    let unreadable: BTreeSet<&str> = settings.refused.iter().map(|one| &*one.name).collect();
+    let unreadable: BTreeSet<&str> = settings.refused.iter().map(|result| &*result.name).collect();
     request.topics.retain(|topic| !unreadable.contains(&*topic.topic_name));
     refused.append(&mut settings.refused);
     let mut prepared = Prepared { request, settings, refused };
@@ -320,16 +324,16 @@ fn is_resolved(topic: &StartMirrorTopic) -> bool {
 
 /// The mirror on this broker. Waits for one that was just created or is restarting.
 async fn handle(context: &RequestContext, mirror: &str) -> Result<MirrorHandle, StartError> {
-    let end = Instant::now() + HANDLE_TIMEOUT;
+    let deadline = Instant::now() + HANDLE_TIMEOUT;
     loop {
         if let Some(handle) = context.broker.mirrors.get(mirror) {
             return Ok(handle);
         }
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             let message = format!("mirror '{mirror}' is starting on this broker; try again");
             return Err(StartError::new(ErrorCode::CoordinatorNotAvailable, message));
         }
-        tokio::time::sleep(HANDLE_PAUSE).await;
+        tokio::time::sleep(HANDLE_POLL_INTERVAL).await;
     }
 }
 
@@ -426,7 +430,7 @@ fn refusal_of(error: &SourceError) -> StartError {
                  command again",
             );
         }
-        // Here it means that the mirror's actor is gone.
+        // On this path, it means that the mirror's actor is gone.
         SourceError::NotLeader => {
             return StartError::new(
                 ErrorCode::CoordinatorNotAvailable,
@@ -447,9 +451,9 @@ fn refusal_of(error: &SourceError) -> StartError {
 }
 
 impl Prepared {
-    /// Refuses stopped topics of this mirror with a partition in a state that does not allow a
-    /// start, and names both. Active topics succeed unchanged, and the controller refuses what a
-    /// race lets through.
+    /// Refuses stopped topics of this mirror that have a partition whose state does not allow a
+    /// start. The error names the partition and its state. Active topics succeed unchanged, and
+    /// the controller refuses what a race lets through.
     async fn refuse_invalid_states(&mut self, context: &RequestContext) {
         let mirror = self.request.mirror_name.clone();
         let names = self.request.topics.iter().map(|topic| topic.topic_name.as_str());
@@ -475,7 +479,10 @@ impl Prepared {
         // Another cluster can only copy what exists here. A topic that is active was checked.
         let inactive = names.filter(|name| {
             image.topics.by_name(name).is_some_and(|topic| {
-                topic.mirror.as_ref().is_none_or(|held| held.desired != MirrorDesired::Active)
+                topic
+                    .mirror
+                    .as_ref()
+                    .is_none_or(|membership| membership.desired != MirrorDesired::Active)
             })
         });
         let inactive: BTreeSet<String> = inactive.cloned().collect();

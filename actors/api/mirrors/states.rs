@@ -14,8 +14,9 @@ use crate::request::context::RequestContext;
 /// Timeout for reading the states.
 const STATES_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The named topics of the mirror with this desired state that have a partition in a state which
-/// `accepts` refuses: that partition and its state.
+/// Finds the topics that have a partition whose state `accepts` rejects, and returns that
+/// partition and its state for each. Checks only the named topics that are in this mirror and have
+/// the desired state `desired`.
 pub(super) async fn unfit(
     context: &RequestContext,
     mirror: &str,
@@ -27,22 +28,23 @@ pub(super) async fn unfit(
     let candidates: BTreeMap<TopicId, _> = names
         .filter_map(|name| {
             let topic = image.topics.by_name(name)?;
-            let held = topic.mirror.as_ref()?;
-            (*held.mirror == *mirror && held.desired == desired).then_some((topic.id, topic))
+            let membership = topic.mirror.as_ref()?;
+            (*membership.mirror == *mirror && membership.desired == desired)
+                .then_some((topic.id, topic))
         })
         .collect();
     let partitions = candidates.values().flat_map(|topic| topic.partitions_by_id());
-    let partitions: Vec<TopicIdPartition> = partitions.map(|(at, _)| at).collect();
+    let partitions: Vec<TopicIdPartition> = partitions.map(|(id, _)| id).collect();
     if partitions.is_empty() {
         return BTreeMap::new();
     }
     let shards = &context.broker.shards;
     let states = mirror_states::read(shards, mirror, partitions, STATES_TIMEOUT).await;
-    let states = states.iter().filter_map(|(at, state)| Some((at, state.as_ref().ok()?.state)));
+    let states = states.iter().filter_map(|(id, state)| Some((id, state.as_ref().ok()?.state)));
     let unfit = states.filter(|(_, state)| !accepts(*state));
     unfit
-        .filter_map(|(at, state)| {
-            Some((candidates.get(&at.topic_id)?.name.to_string(), (at.partition, state)))
+        .filter_map(|(id, state)| {
+            Some((candidates.get(&id.topic_id)?.name.to_string(), (id.partition, state)))
         })
         .collect()
 }

@@ -14,7 +14,7 @@ use crate::api::admin;
 use crate::request::context::RequestContext;
 
 /// Handles a StopMirrorTopics request.
-pub async fn standard(
+pub async fn stop_mirror_topics(
     context: &RequestContext,
     request: StopMirrorTopicsRequest,
 ) -> StopMirrorTopicsResponse {

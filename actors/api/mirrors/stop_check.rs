@@ -1,6 +1,6 @@
-//! CountStopRemovals: what a stop removes here, or has removed. The leaders count that. If they
-//! find aborted transactions, they then search their logs for commits of the same ones. Changes
-//! nothing, and never contacts the source.
+//! CountStopRemovals: the partitions' leaders count the records that a stop removes, or has
+//! removed. If they find aborted transactions, they then search their logs for commits of the same
+//! ones. Changes nothing, and never contacts the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +46,8 @@ pub async fn count(
     let topics = merging::names(topic_names);
     let count = ScanMirrorLogsRequest { mirror: mirror.clone(), topics, transactions: Vec::new() };
     let mut removals = query_leaders(broker, count).await;
-    let transactions: Vec<_> = removals.partitions.iter().flat_map(sought).collect();
+    let transactions: Vec<_> =
+        removals.partitions.iter().flat_map(transactions_to_search_for).collect();
     if !transactions.is_empty() {
         // A transaction may also be committed in a topic that is not stopped with these.
         let image = broker.host.image();
@@ -63,10 +64,15 @@ pub async fn count(
 
 /// Handles a ScanMirrorLogs request.
 pub async fn scan(broker: &Broker, request: ScanMirrorLogsRequest) -> ScanMirrorLogsResponse {
-    ScanMirrorLogsResponse { error_code: 0, removals: Box::pin(here(broker, request)).await }
+    ScanMirrorLogsResponse {
+        error_code: 0,
+        removals: Box::pin(scan_local_logs(broker, request)).await,
+    }
 }
 
-fn sought(partition: &PartitionRemoval) -> impl Iterator<Item = SoughtTransaction> {
+fn transactions_to_search_for(
+    partition: &PartitionRemoval,
+) -> impl Iterator<Item = SoughtTransaction> {
     let counted =
         partition.aborted_transactions.iter().filter(|transaction| transaction.records > 0);
     counted.map(|transaction| SoughtTransaction {
@@ -117,23 +123,23 @@ struct LedPartition {
     topic: String,
     index: i32,
     log: MirrorLog,
-    /// The log start at the stop, or now if that is still to come. Only the leader of that time
-    /// knows it.
+    /// The log start at the stop, or the current one if the partition has not stopped yet. It is
+    /// `None` if another broker was the leader at the stop.
     start: Option<Offset>,
     /// The log end at the same time.
     end: Offset,
 }
 
-async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
+async fn scan_local_logs(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
     let image = broker.host.image();
-    let until = Instant::now() + READ_TIME;
+    let deadline = Instant::now() + READ_TIME;
     let names: BTreeSet<&str> = scan.topics.iter().map(String::as_str).collect();
     let mut led = Vec::new();
     for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
         let partitions = topic.led_by(broker.host.node_id());
         led.extend(
             partitions
-                .map(|(at, partition)| led_partition(broker, at, topic.mirror_role(partition))),
+                .map(|(id, partition)| led_partition(broker, id, topic.mirror_role(partition))),
         );
     }
     let led = join_many(led).await;
@@ -147,9 +153,9 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
         for partition in led {
             let result = match (partition, oldest) {
                 (None, _) => Err(Problem::CountLeaderNotReady),
-                (Some(partition), None) => partition.count(until, &mut removals),
+                (Some(partition), None) => partition.count(deadline, &mut removals),
                 (Some(partition), Some(oldest)) => {
-                    partition.search(&sought, oldest, until, &mut removals)
+                    partition.search(&sought, oldest, deadline, &mut removals)
                 }
             };
             removals.errors.extend(result.err().as_ref().map(Problem::encode));
@@ -171,12 +177,12 @@ async fn here(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRemovals {
 
 async fn led_partition(
     broker: &Broker,
-    at: TopicIdPartition,
+    id: TopicIdPartition,
     role: MirrorRole,
 ) -> Option<LedPartition> {
     let partition = broker
         .partitions
-        .get(&at)
+        .get(&id)
         .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let view = partition.shared().view()?;
     let (start, end) = match role {
@@ -191,7 +197,7 @@ async fn led_partition(
         }
     };
     let topic = partition.shared().topic.to_string();
-    let index = at.partition.0;
+    let index = id.partition.0;
     let log = MirrorLog::new(&broker.host, view);
     Some(LedPartition { topic, index, log, start, end })
 }
@@ -200,9 +206,9 @@ async fn led_partition(
 type Sought<'a> = BTreeMap<ProducerId, Vec<&'a SoughtTransaction>>;
 
 impl LedPartition {
-    fn count(self, until: Instant, removals: &mut StopRemovals) -> Result<(), Problem> {
+    fn count(self, deadline: Instant, removals: &mut StopRemovals) -> Result<(), Problem> {
         let removal =
-            self.log.stop_removal(self.start, self.end, until).map_err(Problem::other)?;
+            self.log.stop_removal(self.start, self.end, deadline).map_err(Problem::other)?;
         let aborted = removal.aborted.into_iter().map(|(producer, (epoch, records))| {
             let (first, last) = records.times.unwrap_or((TimestampMs::NONE, TimestampMs::NONE));
             AbortedMirrorTransaction {
@@ -228,25 +234,26 @@ impl LedPartition {
         self,
         sought: &Sought<'_>,
         oldest: i64,
-        until: Instant,
+        deadline: Instant,
         removals: &mut StopRemovals,
     ) -> Result<(), Problem> {
         let name = format!("{}-{}", self.topic, self.index);
         let mut torn: BTreeMap<ProducerId, (Certainty, BTreeSet<&String>)> = BTreeMap::new();
         let bounds = (TimestampMs(oldest.saturating_sub(SEARCH_MARGIN_MS).max(0)), self.end);
         let is_sought = |producer| sought.contains_key(&producer);
-        let searched = (Instant::now() < until).then(|| {
-            self.log.each_commit(bounds, until, is_sought, |producer, commit| {
-                for it in sought[&producer].iter().filter(|other| other.partition != name) {
+        let searched = (Instant::now() < deadline).then(|| {
+            self.log.each_commit(bounds, deadline, is_sought, |producer, commit| {
+                let elsewhere = sought[&producer].iter().filter(|other| other.partition != name);
+                for transaction in elsewhere {
                     let part = AbortedPart {
-                        epoch: ProducerEpoch(it.producer_epoch),
-                        first: TimestampMs(it.first_timestamp),
-                        last: TimestampMs(it.last_timestamp),
+                        epoch: ProducerEpoch(transaction.producer_epoch),
+                        first: TimestampMs(transaction.first_timestamp),
+                        last: TimestampMs(transaction.last_timestamp),
                     };
                     if let Some(certainty) = commit.ends(&part) {
                         let found = torn.entry(producer).or_insert((certainty, BTreeSet::new()));
                         found.0 = found.0.max(certainty);
-                        found.1.insert(&it.partition);
+                        found.1.insert(&transaction.partition);
                     }
                 }
             })

@@ -1,5 +1,5 @@
-//! The top-level error of a command on several topics. The admin client of KIP-1279 reads no
-//! other, and would report success when every topic was refused.
+//! The top-level error of a command on several topics. The admin client of KIP-1279 reads only
+//! that error, and otherwise would report success when every topic was refused.
 
 use protocol::messages::{
     LeaseMirrorDrainResponse, PauseMirrorTopicsResponse, PreviewMirrorStartResponse,

@@ -10,7 +10,7 @@ use raft::{ExplicitSettings, MetadataImage, ReplicaFault, TopicImage};
 
 use crate::api::standby;
 use crate::host::Host;
-use crate::mirrors::settings::{differences, effective};
+use crate::mirrors::settings::{Retention, differences, effective};
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::sync_status::TopicStatus;
 
@@ -19,7 +19,7 @@ const FETCH_AGE_MAX_MS: i64 = 5_000;
 
 /// What this node knows: topics without their partitions, in order of their names. Only a mirror's
 /// coordinator knows about settings and offsets.
-pub(super) fn here(
+pub(super) fn local_notes(
     host: &Host,
     image: &MetadataImage,
     mirror: &MirrorShared,
@@ -40,7 +40,8 @@ pub(super) fn here(
                     .entry(explicit)
                     .or_insert_with(|| effective(explicit, settings.broker()));
                 let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
-                let found = List::complete(differences(ours, theirs, is_copy)).non_empty();
+                let retention = if is_copy { Retention::Suspended } else { Retention::InForce };
+                let found = List::complete(differences(ours, theirs, retention)).non_empty();
                 problems.extend(found.map(|settings| Problem::SettingsNotCopied { settings }));
             }
             Some(Err(error)) => {
@@ -63,7 +64,7 @@ pub(super) fn here(
         notes.push(DescribedMirrorTopic {
             topic_name: topic.name.to_string(),
             partitions: Vec::new(),
-            offsets_copied_ms: status.offsets_copied_at.map_or(-1, |at| at.0),
+            offsets_copied_ms: status.offsets_copied_at.map_or(-1, |time| time.0),
             problems: problems.iter().map(Problem::encode).collect(),
         });
     }
@@ -86,17 +87,17 @@ fn group_problems(status: &TopicStatus) -> Vec<Problem> {
         .iter()
         .map(|(group, records)| Item::GroupBehind { group: group.clone(), records: *records });
     let problems = [
-        some_of(&status.groups_in_use).map(|groups| Problem::GroupsInUse { groups }),
-        some_of(ahead).map(|groups| Problem::GroupsAhead { groups }),
-        some_of(&status.groups_vanished).map(|groups| Problem::GroupsVanished { groups }),
-        some_of(&status.standby.groups_at_log_start)
+        abbreviated(&status.groups_in_use).map(|groups| Problem::GroupsInUse { groups }),
+        abbreviated(ahead).map(|groups| Problem::GroupsAhead { groups }),
+        abbreviated(&status.groups_vanished).map(|groups| Problem::GroupsVanished { groups }),
+        abbreviated(&status.standby.groups_at_log_start)
             .map(|groups| Problem::GroupsAtLogStart { groups }),
         List::abbreviated(behind).non_empty().map(|groups| Problem::GroupsBehindStart { groups }),
     ];
     problems.into_iter().flatten().collect()
 }
 
-fn some_of<'a>(groups: impl IntoIterator<Item = &'a String>) -> Option<List<String>> {
+fn abbreviated<'a>(groups: impl IntoIterator<Item = &'a String>) -> Option<List<String>> {
     List::abbreviated(groups.into_iter().cloned()).non_empty()
 }
 
@@ -115,8 +116,8 @@ fn missing_after_election(
     Some(Problem::SurvivorLeads { partitions: List::abbreviated(places).non_empty()? })
 }
 
-/// Names the partitions whose leader is damaged, or has lost records and not copied them again.
-/// One that has a healthy replica in sync hands over.
+/// Names the partitions whose leader is damaged, or has lost records and not copied them again. A
+/// damaged leader that has a healthy in-sync replica gives up its leadership instead.
 fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
     let damaged = topic.partitions.iter().filter(|(_, partition)| {
         let fault = partition.leader.and_then(|leader| partition.fault_of(leader));
@@ -126,7 +127,8 @@ fn unrepaired_damage(topic: &TopicImage) -> Option<Problem> {
     Some(Problem::CopyDamaged { partitions })
 }
 
-/// For how long some partition of a compacted topic has not been fetched, until now or its stop.
+/// The longest time for which a partition of a compacted topic has not been fetched, measured
+/// until now or until its stop.
 fn interruption_ms(topic: &TopicImage, now: TimestampMs) -> i64 {
     let interruptions = topic.partitions.values().filter_map(|partition| {
         let fetched_at = partition.history.fetched_at;

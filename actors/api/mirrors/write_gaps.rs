@@ -13,16 +13,19 @@ use tokio::time::Instant;
 use super::describe::rows::DescribedRows;
 use crate::request::broker::Broker;
 
-/// These count however old they are: few enough to forget how a busy topic once began.
+/// This many of the latest batches are measured, however old they are. The number is small, so
+/// that the slow beginning of a topic that is busy now does not count.
 const LATEST_BATCHES: usize = 32;
 
 /// One burst may have any number of batches, so this much time before the last is sampled too.
 const WINDOW_MS: i64 = 120_000;
 
-/// The least time between two samples. It limits their number, and a gap seems longer by less.
+/// The minimum time between two samples, which limits their number. A gap is overestimated by less
+/// than this.
 const STEP_MS: i64 = 250;
 
-/// Well within the timeout of a description. The caller requests the rest again.
+/// The time limit for reading logs, well within the timeout of a describe request. The caller
+/// requests the remaining partitions again.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Sets the longest gap in the rows of `topics` that this broker leads, if their logs can be read.
@@ -33,7 +36,7 @@ pub async fn add(
     rows: &mut DescribedRows,
 ) {
     let topics: BTreeSet<&String> = topics.iter().collect();
-    let until = Instant::now() + TIME_MAX;
+    let deadline = Instant::now() + TIME_MAX;
     for ((_, topic, partition), row) in rows {
         if !topics.contains(topic) {
             continue;
@@ -53,7 +56,7 @@ pub async fn add(
             .mirror_permits
             .record_counts
             .run(net::BudgetOwner::Process, move || latest(&view, end));
-        match tokio::time::timeout_at(until, reading).await {
+        match tokio::time::timeout_at(deadline, reading).await {
             Ok(Some(Ok(batches))) => row.write_gap_ms = longest_gap_ms(&batches),
             Ok(Some(Err(error))) => tracing::debug!(topic, %error, "a log could not be read"),
             Ok(None) | Err(_) => return,

@@ -77,7 +77,9 @@ fn sorted_by_topic(requested: Vec<DescribableLogDirTopic>) -> BTreeMap<String, V
     for topic in requested {
         topics.entry(topic.topic).or_default().extend(topic.partitions);
     }
-    topics.values_mut().for_each(|partitions| partitions.sort_unstable());
+    for partitions in topics.values_mut() {
+        partitions.sort_unstable();
+    }
     topics
 }
 

@@ -78,9 +78,9 @@ fn find(
             });
             // A retry, or a new leader, records the same truncation again. Consumers stop before a
             // swap, so afterwards they have read the new log's records.
-            let spares = |one: &&Truncation| {
-                one.swap.is_some()
-                    || stop.is_some_and(|partition| was_skipped(partition, one, epoch))
+            let spares = |truncation: &&Truncation| {
+                truncation.swap.is_some()
+                    || stop.is_some_and(|partition| was_skipped(partition, truncation, epoch))
             };
             &recent[recent.iter().take_while(spares).count()..]
         }
@@ -115,10 +115,14 @@ fn was_skipped(stop: &MirrorStop, truncation: &Truncation, epoch: LeaderEpoch) -
 /// The offset from which a mirror discarded the records of an epoch. The log does not show it: the
 /// source's records that replace them may have lower epochs.
 fn discarded_at(truncations: &[Truncation], epoch: LeaderEpoch) -> Option<Offset> {
-    let discards = |one: &&Truncation| {
-        epoch.0 >= 0 && (one.first_discarded_epoch..=one.last_discarded_epoch).contains(&epoch)
-    };
-    truncations.iter().filter(discards).map(|one| one.offset).min()
+    truncations
+        .iter()
+        .filter(|truncation| {
+            let discarded = truncation.first_discarded_epoch..=truncation.last_discarded_epoch;
+            epoch.0 >= 0 && discarded.contains(&epoch)
+        })
+        .map(|truncation| truncation.offset)
+        .min()
 }
 
 /// The log's largest epoch not above `requested`, and where it ends. On a mirror partition the

@@ -84,14 +84,16 @@ impl Reads {
 
     /// Fetches that wait for more records leave half of their account to others.
     fn are_enough(&self, context: &RequestContext, min_bytes: usize) -> bool {
-        let is_short = |account: net::Account| {
-            account.room() < account.capacity() / 2 || account.is_contended()
-        };
         self.records_len >= min_bytes
             || self.lacks_room
             || self.urgent > 0
-            || self.records_len > 0 && is_short(response_account(context))
+            || self.records_len > 0 && is_short_of_memory(&response_account(context))
     }
+}
+
+/// Whether more than half of an account is in use, or others wait for it.
+fn is_short_of_memory(account: &net::Account) -> bool {
+    account.room() < account.capacity() / 2 || account.is_contended()
 }
 
 fn response_account(context: &RequestContext) -> net::Account {
@@ -435,11 +437,13 @@ fn resolve(
         }
         TopicRef::Name(name) => (image.topics.id_of(name), name),
     };
-    let checked = consumer.map_or(Ok(()), |access| match topic_id {
-        Some(_) => access.check_cached(Operation::Read, name),
-        None => access.check(Operation::Read, ResourceType::Topic, name),
-    });
-    checked.map_err(Denial::code)?;
+    if let Some(access) = consumer {
+        let checked = match topic_id {
+            Some(_) => access.check_cached(Operation::Read, name),
+            None => access.check(Operation::Read, ResourceType::Topic, name),
+        };
+        checked.map_err(Denial::code)?;
+    }
     let topic_id = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if consumer.is_some() {
         standby::reads::check_unsealed(image, topic_id)?;
@@ -518,10 +522,12 @@ fn respond(
         SessionKind::Incremental(id) => id,
         SessionKind::New => {
             let broker = &context.broker;
-            let random = || broker.host.entropy.next_u64();
             let now = broker.host.clock.now();
             let owner = context.session.owner();
-            broker.fetch_sessions.open(random, owner, follower, now, session).unwrap_or(0)
+            broker
+                .fetch_sessions
+                .open(|| broker.host.entropy.next_u64(), owner, follower, now, session)
+                .unwrap_or(0)
         }
     };
     add_endpoints(context, &mut response);
@@ -530,8 +536,7 @@ fn respond(
 
 fn push(response: &mut FetchResponse, topic: &TopicRef, data: PartitionData) {
     let (name, id) = name_and_id(topic);
-    let same = |topic: &FetchableTopicResponse| topic.topic_id == id.0 && topic.topic == name;
-    if !response.responses.last().is_some_and(same) {
+    if !response.responses.last().is_some_and(|last| last.topic_id == id.0 && last.topic == name) {
         response.responses.push(FetchableTopicResponse {
             topic: name.to_owned(),
             topic_id: id.0,

@@ -51,13 +51,20 @@ pub(super) enum FetchStart {
     OutOfRange,
 }
 
+/// Who fetches from a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FetcherKind {
+    Replica,
+    Consumer,
+}
+
 /// Compares a fetcher's position with the log. Nothing is compared below the log start: what the
 /// fetcher has is gone here, so it restarts at the log start.
 pub(super) fn start_of(
     view: &ReadView,
     offset: Offset,
     last_epoch: LeaderEpoch,
-    is_replica: bool,
+    fetcher: FetcherKind,
 ) -> FetchStart {
     let log_start = view.log_start();
     if offset < log_start {
@@ -73,7 +80,9 @@ pub(super) fn start_of(
             // The log is empty from its start on: nothing can diverge.
             None if offset == log_start => {}
             // A replica must truncate what the leader does not have.
-            None if is_replica => return FetchStart::Diverging(LeaderEpoch::NONE, log_start),
+            None if fetcher == FetcherKind::Replica => {
+                return FetchStart::Diverging(LeaderEpoch::NONE, log_start);
+            }
             None => return FetchStart::OutOfRange,
         }
     }
@@ -86,8 +95,8 @@ pub(super) fn history_from(
     from: Offset,
 ) -> (Vec<EpochStart>, Vec<CompactionReach>) {
     let epochs = view.epochs_from(from).into_iter();
-    let epochs =
-        epochs.map(|one| EpochStart { leader_epoch: one.epoch.0, start_offset: one.start.0 });
+    let epochs = epochs
+        .map(|entry| EpochStart { leader_epoch: entry.epoch.0, start_offset: entry.start.0 });
     let reaches = view.compaction_above(from).into_iter().map(|reach| CompactionReach {
         end_offset: reach.end.0,
         leader_epoch: reach.epoch.0,

@@ -183,14 +183,11 @@ async fn lookup(
     timestamp: i64,
     up_to: ReadUpTo,
 ) -> Result<Found, LogError> {
-    let place = |offset: Offset, leader_epoch: LeaderEpoch| {
-        Some(TimestampedOffset { timestamp: TimestampMs(-1), offset, leader_epoch })
-    };
     match timestamp {
-        LATEST => Ok(place(view.bound(up_to), view.serving().leader_epoch)),
+        LATEST => Ok(Some(without_timestamp(view.bound(up_to), view.serving().leader_epoch))),
         EARLIEST | EARLIEST_LOCAL => {
             let start = view.log_start();
-            Ok(place(start, view.epoch_at(start).unwrap_or(LeaderEpoch::NONE)))
+            Ok(Some(without_timestamp(start, view.epoch_at(start).unwrap_or(LeaderEpoch::NONE))))
         }
         // There is no tiered storage.
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
@@ -204,6 +201,10 @@ async fn lookup(
                 .await
         }
     }
+}
+
+fn without_timestamp(offset: Offset, leader_epoch: LeaderEpoch) -> TimestampedOffset {
+    TimestampedOffset { timestamp: TimestampMs(-1), offset, leader_epoch }
 }
 
 /// Searches the page cache, or on a blocking thread if the data is not cached or takes long to

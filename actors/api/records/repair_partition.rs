@@ -135,10 +135,11 @@ fn check_leadership(
     partition: &PartitionImage,
 ) -> Result<(), Error> {
     let me = host.node_id();
-    let is_active = |broker| image.cluster.is_active(broker);
     let mut others = partition.isr.iter().filter(|member| **member != me);
     let hands_over = partition.fault_of(me) == Some(ReplicaFault::Damaged)
-        && others.any(|other| partition.can_take_over(*other, is_active));
+        && others.any(|other| {
+            partition.can_take_over(*other, |broker| image.cluster.is_active(broker))
+        });
     if hands_over || partition.leader.is_some_and(|leader| leader != me) {
         return Err(ActorRefusal::NotLeader.into());
     }

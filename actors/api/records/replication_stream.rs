@@ -162,10 +162,14 @@ impl LeaderStream {
         self.on_timer()?;
         loop {
             self.check_follower()?;
-            moved.take().into_iter().for_each(|number| self.check(number));
+            for number in moved.take() {
+                self.check(number);
+            }
             self.send_ready().await;
             self.output.write(&mut writing).await?;
-            let due = self.commit_at.map_or(self.heartbeat_at, |at| at.min(self.heartbeat_at));
+            let due = self
+                .commit_at
+                .map_or(self.heartbeat_at, |commit_at| commit_at.min(self.heartbeat_at));
             if due != timer.deadline() {
                 timer.as_mut().reset(due);
             }
@@ -199,7 +203,7 @@ impl LeaderStream {
 
     fn on_timer(&mut self) -> Result<(), Ended> {
         let now = Instant::now();
-        if self.commit_at.take_if(|at| *at <= now).is_some() {
+        if self.commit_at.take_if(|commit_at| *commit_at <= now).is_some() {
             self.ready.extend(std::mem::take(&mut self.awaiting_high_watermark));
         }
         if now < self.heartbeat_at {
@@ -214,16 +218,15 @@ impl LeaderStream {
         }
         let interval = Duration::from_millis(u64::try_from(hello.heartbeat_ms).unwrap_or(0));
         let interval = interval.clamp(HEARTBEAT_MIN, HEARTBEAT_MAX);
-        (self.heartbeat_at, self.silence) = (now + interval, self.silence + interval);
+        self.heartbeat_at = now + interval;
+        self.silence += interval;
         ToFollower::encode_heartbeat(&mut self.output.headers);
         // Partitions with an append in flight are not subscribed to their logs, so check here
         // whether they must end.
-        self.in_flight
-            .keys()
-            .copied()
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|id| self.check(id));
+        let in_flight: Vec<_> = self.in_flight.keys().copied().collect();
+        for id in in_flight {
+            self.check(id);
+        }
         Ok(())
     }
 

@@ -124,15 +124,15 @@ pub(super) async fn run(
 }
 
 fn limits_of(context: &RequestContext, request: &ShareFetchRequest) -> ReadLimits {
-    let size = |bytes| usize::try_from(bytes).unwrap_or(0);
     ReadLimits {
         demand: Demand {
             records: request.max_records.into(),
             is_strict: request.share_acquire_mode == RECORD_LIMIT,
             range_size: request.batch_size.into(),
         },
-        bytes_min: size(request.min_bytes),
-        bytes_max: size(request.max_bytes)
+        bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
+        bytes_max: usize::try_from(request.max_bytes)
+            .unwrap_or(0)
             .clamp(1, context.broker.host.config.network.fetch_max_bytes),
         is_first: true,
         account: context.broker.budgets.response_bytes.account(context.session.owner()),

@@ -18,7 +18,7 @@ use crate::mirrors::certificates;
 const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For each broker and mirror, a description that has only the certificates that need renewal.
-pub async fn everywhere(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirror> {
+pub async fn expiring_on_all_brokers(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirror> {
     // Brokers have the same listeners, so a cluster without TLS needs no request.
     if mirrors.is_empty() || certificates::of_node(host).await.is_empty() {
         return Vec::new();
@@ -30,7 +30,7 @@ pub async fn everywhere(host: &Host, mirrors: Vec<String>) -> Vec<DescribedMirro
 
 async fn query(host: &Host, node: NodeId, mirror_names: Vec<String>) -> Vec<DescribedMirror> {
     if node == host.node_id() {
-        return here(host, mirror_names).await.mirrors;
+        return expiring_on_this_broker(host, mirror_names).await.mirrors;
     }
     let request = DescribeMirrorDetailsRequest {
         mirror_names,
@@ -45,7 +45,10 @@ async fn query(host: &Host, node: NodeId, mirror_names: Vec<String>) -> Vec<Desc
 }
 
 /// This broker's certificates that need renewal.
-pub async fn here(host: &Host, mirrors: Vec<String>) -> DescribeMirrorDetailsResponse {
+pub async fn expiring_on_this_broker(
+    host: &Host,
+    mirrors: Vec<String>,
+) -> DescribeMirrorDetailsResponse {
     let now_seconds = host.clock.wall_time().0 / 1_000;
     let mut expiring = certificates::of_node(host).await;
     expiring.retain(|certificate| certificate.validity.needs_renewal(now_seconds));

@@ -47,8 +47,11 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
     if request.stopping.is_empty() && !response.is_drained {
         return response;
     }
-    let stopping: Vec<_> =
-        request.stopping.iter().map(|at| TopicPartition::new(&at.topic, at.partition)).collect();
+    let stopping: Vec<_> = request
+        .stopping
+        .iter()
+        .map(|stopping| TopicPartition::new(&stopping.topic, stopping.partition))
+        .collect();
     let all = Arc::new(stopping.iter().cloned().collect::<BTreeSet<_>>());
     let calls = request.coordinators.clone().into_iter();
     let calls = calls.map(|index| {
@@ -67,9 +70,9 @@ pub(crate) async fn check_here(shards: &Shards, request: CheckRequest) -> CheckR
             Some(_) | None => (true, None),
         };
         response.is_drained &= !has_any;
-        for (at, awaited) in stopping.iter().zip(&mut response.awaited_coordinators) {
-            let is_needed = || image.needs_all_coordinators(&at.topic);
-            if blocked.map_or_else(is_needed, |blocked| blocked.contains(at)) {
+        for (partition, awaited) in stopping.iter().zip(&mut response.awaited_coordinators) {
+            let is_needed = || image.needs_all_coordinators(&partition.topic);
+            if blocked.map_or_else(is_needed, |blocked| blocked.contains(partition)) {
                 *awaited = *coordinator;
             }
         }

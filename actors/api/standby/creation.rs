@@ -120,8 +120,8 @@ pub fn topic_routes(image: &MetadataImage, request: &CreateTopicsRequest) -> Rou
     routes
 }
 
-/// The same for new partitions. A paused topic cannot follow its source, and neither can the copy
-/// of a deleted one. The controller gets those, and refuses.
+/// Routes requests for new partitions. A paused topic cannot follow its source, and neither can
+/// the copy of a deleted one. The controller gets those, and refuses.
 pub fn partition_routes(image: &MetadataImage, request: &CreatePartitionsRequest) -> Routes {
     let mut routes = Routes::new();
     for requested in &request.topics {

@@ -53,8 +53,7 @@ async fn resolve_part(
         let first_offset = part.locate().unwrap_or(Offset::NONE).0;
         return Ok(ResolvedPart { first_offset, ..ResolvedPart::default() });
     }
-    let waiting =
-        part.final_state(Offset(requested.first_offset), action == ResolveAction::Commit);
+    let waiting = part.final_state(Offset(requested.first_offset), action);
     let state = timeout(WAIT_MAX, waiting).await.map_err(|_| ErrorCode::RequestTimedOut)?;
     let state = state.ok_or(ErrorCode::NotLeaderOrFollower)?;
     Ok(ResolvedPart { state: state as i8, ..ResolvedPart::default() })

@@ -14,6 +14,7 @@ use protocol::messages::{StageMirrorTopicsRequest, StageMirrorTopicsResponse};
 use raft::MetadataImage;
 
 use crate::api::admin;
+use crate::api::mirrors::retry::{self, LocalRecords};
 use crate::request::context::RequestContext;
 
 /// How long a broker waits for an image that it knows to exist.
@@ -36,7 +37,7 @@ pub async fn stage(
     let mut response: StageMirrorTopicsResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
         // The partitions of an earlier run may have failed, and the operator has seen to that.
-        Box::pin(crate::api::mirrors::retry::everywhere(context, reused, false)).await;
+        Box::pin(retry::retry_on_all_leaders(context, reused, LocalRecords::Keep)).await;
     }
     if response.error_code != 0 || !seals {
         return response;

@@ -93,5 +93,7 @@ pub async fn forward(context: &RequestContext, offsets: ForwardedOffsets, codes:
         None => ErrorCode::CoordinatorLoadInProgress,
         Some(Err(code)) => code,
     };
-    codes.into_iter().filter(|code| **code == 0).for_each(|code| *code = result.code());
+    for code in codes.into_iter().filter(|code| **code == 0) {
+        *code = result.code();
+    }
 }

@@ -114,7 +114,8 @@ fn joining(
             !raft::is_internal(name)
                 && access.check(Operation::Write, ResourceType::Topic, name).is_ok()
         };
-        let (image, id) = (&image, image.topics.id_of(name));
+        let id = image.topics.id_of(name);
+        let image = &image;
         move |index| {
             let code = match id.and_then(|id| image.mirror_of(id, PartitionIndex(index))) {
                 _ if !may_write => ErrorCode::TopicAuthorizationFailed,

@@ -37,7 +37,7 @@ pub(super) async fn error_code(host: &Host, request: &EndTxnRequest) -> ErrorCod
     if parts.is_empty() {
         return ErrorCode::InvalidProducerIdMapping;
     }
-    let Some(topic) = doubtful_topic(&image, &parts) else {
+    let Some(topic) = possibly_incomplete_topic(&image, &parts) else {
         return ErrorCode::ProducerFenced;
     };
     host.log_limits.copied_commits.admit(topic, host.clock.now(), || {
@@ -51,25 +51,37 @@ pub(super) async fn error_code(host: &Host, request: &EndTxnRequest) -> ErrorCod
 }
 
 /// Finds a topic that may lack records of the transaction with these parts, or its commit marker.
-fn doubtful_topic<'a>(
+fn possibly_incomplete_topic<'a>(
     image: &'a MetadataImage,
     parts: &[TransactionPart],
 ) -> Option<&'a TopicName> {
     let mut sources = BTreeSet::new();
     for part in parts {
         let partition = image.topics.partition(partition_id(part.topic_id, part.partition));
-        match partition.and_then(|partition| stop_of(partition)) {
-            Some(stop) if stop.is_complete && part.is_committed => {
-                sources.insert(stop.source_cluster_id.as_deref())
-            }
-            Some(_) | None => return image.topics.name_of(TopicId(part.topic_id)),
+        let stop = partition.and_then(|partition| stop_of(partition));
+        let Some(stop) = stop.filter(|stop| stop.is_complete && part.is_committed) else {
+            return image.topics.name_of(TopicId(part.topic_id));
         };
+        sources.insert(stop.source_cluster_id.as_deref());
     }
     // Other topics from the same source may lack a whole part. Two kinds of topic do not count:
     // those that the operator stopped before the commit, and those that are still being copied.
     let committed_at = TimestampMs(parts.iter().map(|part| part.time_ms).min()?);
-    let may_lack_a_part = |topic: &TopicImage, partition: &PartitionImage| match stop_of(partition)
-    {
+    image
+        .topics
+        .iter()
+        .find(|topic| may_lack_a_part(image, topic, &sources, committed_at))
+        .map(|topic| &topic.name)
+}
+
+/// Whether a topic may lack a whole part of a transaction that one of `sources` has committed.
+fn may_lack_a_part(
+    image: &MetadataImage,
+    topic: &TopicImage,
+    sources: &BTreeSet<Option<&str>>,
+    committed_at: TimestampMs,
+) -> bool {
+    topic.partitions.values().any(|partition| match stop_of(partition) {
         Some(stop) => {
             sources.contains(&stop.source_cluster_id.as_deref())
                 && !stop.is_complete
@@ -79,12 +91,7 @@ fn doubtful_topic<'a>(
             mirrored.desired != MirrorDesired::Active
                 && sources.contains(&image.mirrors.source_cluster_id(&mirrored.mirror))
         }),
-    };
-    image
-        .topics
-        .iter()
-        .find(|topic| topic.partitions.values().any(|partition| may_lack_a_part(topic, partition)))
-        .map(|topic| &topic.name)
+    })
 }
 
 /// The partitions to search, by leader and topic.

@@ -24,7 +24,11 @@ pub fn describe_producers(
         requested.entry(topic.name).or_default().extend(topic.partition_indexes);
     }
     let topics = requested.into_iter().map(|(name, partitions)| {
-        let checked = name_fault(&name).map_or(Ok(()), |_| Err(ErrorCode::InvalidTopicException));
+        let checked = if name_fault(&name).is_some() {
+            Err(ErrorCode::InvalidTopicException)
+        } else {
+            Ok(())
+        };
         let partitions = partitions.into_iter().map(|partition_index| {
             let mut response = PartitionResponse { partition_index, ..Default::default() };
             match checked.and_then(|()| producers(broker, &name, PartitionIndex(partition_index)))

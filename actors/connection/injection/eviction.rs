@@ -59,7 +59,9 @@ pub(super) async fn cause(
 fn find_members<'a>(part: &'a dyn Inspect, mut group: &'a str, found: &mut Vec<(String, String)>) {
     match part.inspect() {
         Value::List(length, entry) => {
-            (0..length).for_each(|at| find_members(entry(at), group, found))
+            for index in 0..length {
+                find_members(entry(index), group, found);
+            }
         }
         Value::Struct(fields) => {
             for (name, field) in fields {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use net::BudgetOwner;
 use protocol::api::Request;
 
-use super::{Faults, candidates, has_filter};
+use super::{Faults, Selection, candidates, has_filter};
 use crate::connection::cost::FrameGrant;
 use crate::connection::observation::ObservedRequest;
 use crate::host::faults::rules::ActiveRule;
@@ -52,7 +52,8 @@ fn awaited_hold(context: &RequestContext, request: &Request) -> Option<Arc<Activ
     let matches = |rule: &Arc<ActiveRule>| {
         let faults = || Faults::new(context.clone(), request.clone(), None);
         rule.hold.is_some()
-            && (!has_filter(&rule.spec) || faults().select(&rule.spec, true).is_some())
+            && (!has_filter(&rule.spec)
+                || faults().select(&rule.spec, Selection::Matching).is_some())
     };
     context.held_requests.hold().or_else(|| candidates(context, request).into_iter().find(matches))
 }

@@ -14,6 +14,7 @@ use coordinator::standby::{Call, CallResult};
 use coordinator::transactions::Producer;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset, TopicPartition};
 use protocol::messages::resolve_transaction_request::RequestedPart;
@@ -68,11 +69,11 @@ impl Forwarder {
     }
 
     async fn run(self, call: ForwardingCall) -> ForwardingResult {
-        let ForwardingCall { mirror, transactional_id: id, step } = call;
+        let ForwardingCall { mirror, transactional_id, step } = call;
         match step {
             ForwardingStep::Init { timeout_ms, current } => {
                 let request = InitProducerIdRequest {
-                    transactional_id: Some(id),
+                    transactional_id: Some(transactional_id),
                     transaction_timeout_ms: timeout_ms,
                     producer_id: current.map_or(-1, |producer| producer.id.0),
                     producer_epoch: current.map_or(-1, |producer| producer.epoch.0),
@@ -83,13 +84,14 @@ impl Forwarder {
                 ForwardingResult::Initialized(answer.ok().flatten().unwrap_or(retry))
             }
             ForwardingStep::Locate(producer, partitions) => {
-                let unknown = partitions.into_iter().map(|at| (at, Offset::NONE)).collect();
-                let first_offset = |part: &ResolvedPart| Some(Offset(part.first_offset));
-                let located = self.resolve(producer, ResolveAction::Locate, unknown, first_offset);
+                let unknown = partitions.into_iter().map(|id| (id, Offset::NONE)).collect();
+                let located =
+                    self.resolve(producer, ResolveAction::Locate, unknown, first_offset_of);
                 ForwardingResult::Located(timeout(CLIENT_TIMEOUT, located).await.ok())
             }
             ForwardingStep::Ask(producer, offsets) => {
-                let answer = self.end(&mirror, id, producer, true).await;
+                let answer =
+                    self.end(&mirror, transactional_id, producer, TransactionEnd::Commit).await;
                 let parts = self.resolve(producer, ResolveAction::Await, offsets, state_of).await;
                 if answer.proves_commit(&parts) {
                     report_losses(producer, &parts);
@@ -97,7 +99,9 @@ impl Forwarder {
                 ForwardingResult::Asked(answer, parts)
             }
             ForwardingStep::Abort(producer) => {
-                ForwardingResult::Aborted(self.end(&mirror, id, producer, false).await)
+                let answer =
+                    self.end(&mirror, transactional_id, producer, TransactionEnd::Abort).await;
+                ForwardingResult::Aborted(answer)
             }
             ForwardingStep::WriteCommits(producer, offsets) => {
                 let parts = self.resolve(producer, ResolveAction::Commit, offsets, state_of).await;
@@ -112,11 +116,14 @@ impl Forwarder {
         mirror: &str,
         transactional_id: String,
         producer: Producer,
-        committed: bool,
+        end: TransactionEnd,
     ) -> SourceAnswer {
-        let producer_id = producer.id.0;
-        let producer_epoch = producer.epoch.0;
-        let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
+        let request = EndTxnRequest {
+            transactional_id,
+            producer_id: producer.id.0,
+            producer_epoch: producer.epoch.0,
+            committed: end == TransactionEnd::Commit,
+        };
         match self.sources.end(mirror, request).await {
             Some(Ok(next)) => SourceAnswer::Accepted(next),
             Some(Err(_)) => SourceAnswer::Refused,
@@ -124,7 +131,8 @@ impl Forwarder {
         }
     }
 
-    /// Repeats an action until every partition has a result, or was deleted.
+    /// Repeats an action until every partition has a result, or was deleted. It never gives up; a
+    /// caller that cannot wait sets its own timeout.
     async fn resolve<T>(
         &self,
         producer: Producer,
@@ -137,24 +145,31 @@ impl Forwarder {
         loop {
             let image = self.host.image();
             let mut by_leader: BTreeMap<NodeId, FirstOffsets> = BTreeMap::new();
-            awaited.retain(|at, first_offset| {
-                let Some(partition) = partition_of(&image, at) else { return false };
+            awaited.retain(|id, first_offset| {
+                let Some(partition) = partition_of(&image, id) else { return false };
                 if let Some(leader) = partition.leader {
-                    by_leader.entry(leader).or_default().insert(at.clone(), *first_offset);
+                    by_leader.entry(leader).or_default().insert(id.clone(), *first_offset);
                 }
                 true
             });
             let calls = by_leader.into_iter();
             let calls = calls.map(|(leader, parts)| self.call(leader, producer, action, parts));
-            for (at, part) in join_all(calls).await.into_iter().flatten() {
-                if let Some(result) = read(&part).filter(|_| part.error_code == 0) {
-                    awaited.remove(&at);
-                    results.insert(at, result);
+            for (id, part) in join_all(calls).await.into_iter().flatten() {
+                if part.error_code != 0 {
+                    let code = ErrorCode::from_code(part.error_code);
+                    tracing::trace!(partition = %id, ?action, ?code, "the leader refused");
+                } else if let Some(result) = read(&part) {
+                    awaited.remove(&id);
+                    results.insert(id, result);
                 }
             }
             if awaited.is_empty() {
                 return results;
             }
+            tracing::trace!(
+                producer_id = %producer.id, ?action, partitions = awaited.len(),
+                "a forwarded transaction is not resolved yet; retrying"
+            );
             retries.wait().await;
         }
     }
@@ -173,21 +188,22 @@ impl Forwarder {
             action: action as i8,
             parts: parts
                 .iter()
-                .map(|(at, first_offset)| RequestedPart {
-                    topic: at.topic.to_string(),
-                    partition: at.partition.0,
+                .map(|(id, first_offset)| RequestedPart {
+                    topic: id.topic.to_string(),
+                    partition: id.partition.0,
                     first_offset: first_offset.0,
                 })
                 .collect(),
         };
         let leads = |image: &MetadataImage| {
-            parts.keys().any(|at| {
-                partition_of(image, at).and_then(|partition| partition.leader) == Some(leader)
+            parts.keys().any(|id| {
+                partition_of(image, id).and_then(|partition| partition.leader) == Some(leader)
             })
         };
         let call = leader_client::call(&self.host, leader, request.into(), LEADER_TIMEOUT, leads);
         let response = call
             .await
+            .inspect_err(|error| tracing::trace!(%leader, %error, "the leader did not respond"))
             .ok()
             .and_then(|response| ResolveTransactionResponse::try_from(response).ok());
         parts.into_keys().zip(response.unwrap_or_default().results).collect()
@@ -204,13 +220,17 @@ fn report_losses(producer: Producer, parts: &BTreeMap<TopicPartition, PartState>
     }
 }
 
+fn first_offset_of(part: &ResolvedPart) -> Option<Offset> {
+    Some(Offset(part.first_offset))
+}
+
 fn state_of(part: &ResolvedPart) -> Option<PartState> {
     PartState::from_code(part.state)
 }
 
 fn partition_of<'a>(
     image: &'a MetadataImage,
-    at: &TopicPartition,
+    id: &TopicPartition,
 ) -> Option<&'a Arc<PartitionImage>> {
-    image.topics.by_name(&at.topic)?.partitions.get(&at.partition)
+    image.topics.by_name(&id.topic)?.partitions.get(&id.partition)
 }

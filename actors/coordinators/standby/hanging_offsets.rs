@@ -107,7 +107,8 @@ fn log_of(source: &LoadSource) -> Option<Arc<ReadView>> {
 /// The producers whose open transactions began before `end`, with their current epochs.
 fn open_before(source: &LoadSource, end: Offset) -> BTreeMap<ProducerId, ProducerEpoch> {
     let producers = log_of(source).into_iter().flat_map(|log| log.producers());
-    let open = producers.filter(|(_, entry)| entry.transaction_start.is_some_and(|at| at < end));
+    let open =
+        producers.filter(|(_, entry)| entry.transaction_start.is_some_and(|start| start < end));
     open.map(|(id, entry)| (id, entry.epoch)).collect()
 }
 

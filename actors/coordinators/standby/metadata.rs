@@ -62,8 +62,8 @@ impl transactions::standby::StandbyMetadata for CurrentImage {
         self.0.standby.forwarded_ids.is_running(&self.0.image(), mirror)
     }
 
-    fn is_forwarded(&self, mirror: &str, at: &TopicPartition) -> bool {
-        self.0.image().is_forwarded_by(mirror, &at.topic)
+    fn is_forwarded(&self, mirror: &str, partition: &TopicPartition) -> bool {
+        self.0.image().is_forwarded_by(mirror, &partition.topic)
     }
 
     fn is_draining(&self, mirror: &str) -> bool {

@@ -22,12 +22,12 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn check_everywhere(host: &Host, stopping: &[TopicPartition]) -> CheckResponse {
     let stopping = stopping
         .iter()
-        .map(|at| StoppingPartition { topic: at.topic.to_string(), partition: at.partition.0 });
+        .map(|id| StoppingPartition { topic: id.topic.to_string(), partition: id.partition.0 });
     send_everywhere(host, CheckRequest { stopping: stopping.collect(), ..Default::default() })
         .await
 }
 
-/// Those of `producers` whose transactions may still get a marker in a partition of
+/// The `producers` whose transactions may still get a marker in a partition of
 /// `__consumer_offsets`. That is all of them if a coordinator does not respond.
 pub(super) async fn unfinished_producers(
     host: &Host,
@@ -64,7 +64,11 @@ async fn send_everywhere(host: &Host, request: CheckRequest) -> CheckResponse {
         merged.forwarded_groups.extend(response.forwarded_groups);
         merged.unfinished_producers.extend(response.unfinished_producers);
         let pairs = merged.awaited_coordinators.iter_mut().zip(response.awaited_coordinators);
-        pairs.filter(|(first, _)| **first < 0).for_each(|(first, awaited)| *first = awaited);
+        for (first, awaited) in pairs {
+            if *first < 0 {
+                *first = awaited;
+            }
+        }
     }
     for names in [&mut merged.refused_ids, &mut merged.forwarded_groups] {
         names.sort_unstable();
@@ -81,9 +85,9 @@ pub(crate) fn awaiting_none(partitions: usize) -> CheckResponse {
 /// The response that stands for a broker that could not check its coordinators.
 pub(crate) fn unanswered(image: &MetadataImage, request: &CheckRequest) -> CheckResponse {
     let first = request.coordinators.first().copied();
-    let awaited =
-        |at: &StoppingPartition| first.filter(|_| image.needs_all_coordinators(&at.topic));
-    let awaited = request.stopping.iter().map(|at| awaited(at).unwrap_or(-1));
+    let awaited = request.stopping.iter().map(|stopping| {
+        first.filter(|_| image.needs_all_coordinators(&stopping.topic)).unwrap_or(-1)
+    });
     CheckResponse {
         awaited_coordinators: awaited.collect(),
         unfinished_producers: request.producers.clone(),

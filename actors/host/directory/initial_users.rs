@@ -57,7 +57,9 @@ pub(crate) fn read(disk: &Disk, config: &BrokerConfig) -> Result<ScramImage, Err
                     why: error.to_string(),
                 },
             )?;
-        records.iter().for_each(|record| users.replay(record));
+        for record in &records {
+            users.replay(record);
+        }
     }
     Ok(users)
 }

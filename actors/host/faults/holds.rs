@@ -58,7 +58,7 @@ struct State {
 
 impl State {
     fn end(&self) -> Option<HoldEnd> {
-        let is_expired = self.expires_at.is_some_and(|at| at <= Instant::now());
+        let is_expired = self.expires_at.is_some_and(|expiry| expiry <= Instant::now());
         self.end.or(is_expired.then_some(HoldEnd::Expired))
     }
 }

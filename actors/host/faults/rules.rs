@@ -124,7 +124,8 @@ impl ActiveRule {
     fn warning(&self) -> Option<String> {
         let name = &self.name;
         let api = self.api.name();
-        if let count @ 1.. = self.overflows.load(Ordering::Relaxed) {
+        let count = self.overflows.load(Ordering::Relaxed);
+        if count > 0 {
             return Some(format!(
                 "the hold '{name}' was full, so it has dropped {count} of its requests and closed \
                  their connections: end it sooner, or narrow its rule"
@@ -184,8 +185,9 @@ impl FaultRules {
             return Err(ErrorKind::Failed.because(why));
         }
         let is_taken = |name: &String| list.iter().any(|rule| rule.name == *name);
-        let next = || format!("rule-{}", self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
-        let mut unused = std::iter::repeat_with(next).filter(|name| !is_taken(name));
+        let next_name =
+            || format!("rule-{}", self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
+        let mut unused = std::iter::repeat_with(next_name).filter(|name| !is_taken(name));
         let name = spec.name.take().or_else(|| unused.next()).unwrap_or_default();
         if is_taken(&name) {
             let why = format!("rule '{name}' exists already: remove it, or use another name");
@@ -220,7 +222,9 @@ impl FaultRules {
         let removed: Vec<_> = list.extract_if(.., |rule| selected(&rule.name)).collect();
         for rule in &removed {
             rule.removed.cancel();
-            rule.hold.iter().for_each(|hold| drop(hold.end(HoldEnd::Released)));
+            if let Some(hold) = &rule.hold {
+                drop(hold.end(HoldEnd::Released));
+            }
         }
         self.recount(&list);
         removed.iter().map(|rule| rule.name.clone()).collect()
@@ -235,7 +239,7 @@ impl FaultRules {
     pub fn list(&self) -> Vec<RuleInfo> {
         let list = self.list.lock();
         list.iter()
-            .map(|one| RuleInfo { rule: one.spec.clone(), hits: *one.hits.borrow() })
+            .map(|active| RuleInfo { rule: active.spec.clone(), hits: *active.hits.borrow() })
             .collect()
     }
 

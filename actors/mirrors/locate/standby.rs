@@ -8,7 +8,7 @@ use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::locate_offsets_request::LocatePartition;
 use raft::TopicImage;
 
-use super::{Located, START, call_leaders, ids, locate_offsets};
+use super::{Located, START, call_leaders, locate_offsets, partition_ids};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::source;
 use crate::mirrors::source::scan::MetadataScan;
@@ -20,7 +20,9 @@ pub const END: i64 = i64::MAX;
 impl Located {
     /// Whether all partitions of a topic are MIRRORING.
     pub(in crate::mirrors) fn is_mirroring(&self, topic: &Arc<TopicImage>) -> bool {
-        ids(topic).iter().all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
+        partition_ids(topic)
+            .iter()
+            .all(|id| self.copies.get(id).is_some_and(|copy| copy.is_mirroring))
     }
 
     /// The high watermark of a copy, in the result of [`log_bounds`].
@@ -42,7 +44,7 @@ pub(in crate::mirrors) async fn are_copies(
 /// Locates [`START`] and [`END`] in all partitions of the active topics.
 pub(in crate::mirrors) async fn log_bounds(context: &MirrorContext) -> Located {
     let image = context.host.image();
-    let wanted = image.active_topics(context.mirror()).flat_map(ids);
+    let wanted = image.active_topics(context.mirror()).flat_map(partition_ids);
     let wanted = wanted.map(|id| (id, vec![START, END])).collect();
     locate_offsets(context, wanted).await
 }

@@ -54,6 +54,15 @@ struct FetchedPartition {
     notified_unreachable: bool,
 }
 
+/// What a reassignment does with a partition whose leader at the source has not changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum IfUnchanged {
+    /// Fetching starts over at the log end.
+    Restart,
+    /// Fetching goes on undisturbed.
+    Continue,
+}
+
 impl Fetching {
     /// The topics being fetched.
     pub(super) fn topics(&self) -> impl Iterator<Item = TopicName> + '_ {
@@ -62,7 +71,9 @@ impl Fetching {
 
     /// An outage of the source is over: all partitions are notified of the next one.
     pub(super) fn end_outage(&mut self) {
-        self.partitions.values_mut().for_each(|fetched| fetched.notified_unreachable = false);
+        for fetched in self.partitions.values_mut() {
+            fetched.notified_unreachable = false;
+        }
     }
 
     fn ids(&self) -> Vec<TopicIdPartition> {
@@ -78,7 +89,7 @@ impl Fetching {
         Some((self.fetcher_of(id)?.broker, self.partitions.get(&id)?.partition.source_id))
     }
 
-    fn note_recipient(&mut self, id: TopicIdPartition, fetcher: FetcherId) {
+    fn add_recipient(&mut self, id: TopicIdPartition, fetcher: FetcherId) {
         let of_topic = self.recipients.entry(id.topic_id).or_default();
         let recipients = of_topic.entry(id.partition).or_default();
         if !recipients.contains(&fetcher) {
@@ -127,7 +138,7 @@ impl MirrorState {
                 .is_some_and(|fetched| scan.leader(&fetched.partition).is_ok())
         });
         if known {
-            self.reassign(id, true);
+            self.reassign(id, IfUnchanged::Restart);
         } else {
             self.unassign(id);
             self.request_scan();
@@ -136,13 +147,13 @@ impl MirrorState {
 
     /// Stops fetching partitions that this node no longer leads. Usually their state machines do
     /// that, but deleted and reassigned partitions have none left.
-    pub(super) fn release_departed(&mut self) {
+    pub(super) fn release_partitions_not_led(&mut self) {
         let image = self.host.image();
         let me = self.host.node_id();
         let is_led = |id: TopicIdPartition| {
             let topic = image.topics.by_id(id.topic_id);
             let topic = topic.filter(|topic| {
-                topic.mirror.as_ref().is_some_and(|held| held.mirror == self.shared.name)
+                topic.mirror.as_ref().is_some_and(|member| member.mirror == self.shared.name)
             });
             let partition = topic.and_then(|topic| topic.partitions.get(&id.partition));
             partition.is_some_and(|partition| partition.leader == Some(me))
@@ -170,11 +181,15 @@ impl MirrorState {
         self.shared.offsets.end(id);
         let Fetching { recipients, fetchers, .. } = &self.fetching;
         let recipients = recipients.get(&id.topic_id).and_then(|topic| topic.get(&id.partition));
-        recipients.into_iter().flatten().filter_map(|at| fetchers.get(at)?.release(id)).collect()
+        recipients
+            .into_iter()
+            .flatten()
+            .filter_map(|fetcher_id| fetchers.get(fetcher_id)?.release(id))
+            .collect()
     }
 
     pub(super) fn on_stop_fetching(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
-        if !self.reports_ends(id) || self.shared.offsets.awaits_first_response(id) {
+        if !self.is_end_reported_promptly(id) || self.shared.offsets.awaits_first_response(id) {
             self.shared.offsets.outdate(id, self.host.clock.now());
         }
         let released = self.release(id);
@@ -185,16 +200,19 @@ impl MirrorState {
         self.spawn(async move {
             // A dead fetcher appends nothing.
             let _ = join_all(released).await;
-            // One may have recorded a response in the meantime.
+            // A fetcher may have recorded a response in the meantime.
             shared.offsets.end(id);
             respond(reply, ());
         });
     }
 
-    /// Whether fetches report a partition's source end offset promptly. Throttled ones do not.
-    fn reports_ends(&self, id: TopicIdPartition) -> bool {
+    /// Whether fetches report a partition's end offset at the source promptly. Throttled fetches
+    /// do not.
+    fn is_end_reported_promptly(&self, id: TopicIdPartition) -> bool {
         let fetched = self.fetching.partitions.get(&id);
-        fetched.is_some_and(|fetched| fetched.placement.is_none_or(|(at, _)| !at.throttled))
+        fetched.is_some_and(|fetched| {
+            fetched.placement.is_none_or(|(fetcher_id, _)| !fetcher_id.throttled)
+        })
     }
 
     /// Reassigns all partitions according to the last scan.
@@ -205,7 +223,7 @@ impl MirrorState {
                 _ => false,
             };
             if covered {
-                self.reassign(id, false);
+                self.reassign(id, IfUnchanged::Continue);
             } else {
                 self.request_scan();
             }
@@ -213,9 +231,8 @@ impl MirrorState {
         self.report_down_brokers();
     }
 
-    /// Assigns a partition to the fetcher of its leader. `restart` starts over at the log end even
-    /// if nothing changed.
-    fn reassign(&mut self, id: TopicIdPartition, restart: bool) {
+    /// Assigns a partition to the fetcher of its leader at the source, according to the last scan.
+    fn reassign(&mut self, id: TopicIdPartition, if_unchanged: IfUnchanged) {
         let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
             return;
         };
@@ -227,7 +244,7 @@ impl MirrorState {
             // A partition that has a fetcher stays with it.
             Err(TopicFault::Failed(error @ SourceError::Temporary { .. })) => {
                 if fetched.placement.is_none() {
-                    self.note_delay(id, &error);
+                    self.record_temporary_error(id, &error);
                 }
                 return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
             }
@@ -238,15 +255,18 @@ impl MirrorState {
             Err(TopicFault::Missing) => return self.recheck_missing_topics(),
         };
         fetched.partition.source_id = scan.source_id(&fetched.partition);
+        let restart = if_unchanged == IfUnchanged::Restart;
         match fetched.placement {
             // A fetcher has seen a newer leader than this scan.
-            Some((at, epoch)) if leader.epoch < epoch => {
+            Some((fetcher_id, epoch)) if leader.epoch < epoch => {
                 if restart {
-                    self.assign(id, SourceLeader { broker: Some(at.broker), epoch });
+                    self.assign(id, SourceLeader { broker: Some(fetcher_id.broker), epoch });
                 }
             }
-            Some((at, epoch))
-                if !restart && leader.broker == Some(at.broker) && leader.epoch == epoch => {}
+            Some((fetcher_id, epoch))
+                if !restart
+                    && leader.broker == Some(fetcher_id.broker)
+                    && leader.epoch == epoch => {}
             Some(_) | None => self.assign(id, leader),
         }
     }
@@ -268,10 +288,10 @@ impl MirrorState {
     pub(super) fn reassign_misplaced(&mut self) {
         let partitions = self.fetching.partitions.iter();
         let misplaced = partitions.filter_map(|(id, fetched)| {
-            let (at, epoch) = fetched.placement?;
+            let (fetcher_id, epoch) = fetched.placement?;
             let throttled = is_throttled(&self.host, &self.shared.name, &fetched.partition);
-            (at.throttled != throttled)
-                .then_some((*id, SourceLeader { broker: Some(at.broker), epoch }))
+            (fetcher_id.throttled != throttled)
+                .then_some((*id, SourceLeader { broker: Some(fetcher_id.broker), epoch }))
         });
         for (id, leader) in misplaced.collect::<Vec<_>>() {
             self.assign(id, leader);
@@ -305,7 +325,7 @@ impl MirrorState {
         let Some(fetched) = self.fetching.partitions.get(&id) else {
             return;
         };
-        let Some((at, source_epoch)) = fetched.placement else {
+        let Some((fetcher_id, source_epoch)) = fetched.placement else {
             return;
         };
         let assignment = Assignment {
@@ -313,10 +333,10 @@ impl MirrorState {
             leader_epoch: fetched.leader_epoch,
             source_epoch,
         };
-        self.fetching.note_recipient(id, at);
-        match self.fetching.fetchers.get(&at) {
+        self.fetching.add_recipient(id, fetcher_id);
+        match self.fetching.fetchers.get(&fetcher_id) {
             Some(fetcher) => fetcher.assign(assignment),
-            None if !self.children.contains(&at) => self.spawn_fetcher(at),
+            None if !self.children.contains(&fetcher_id) => self.spawn_fetcher(fetcher_id),
             // It is starting, and gets all its partitions then.
             None => {}
         }
@@ -325,8 +345,8 @@ impl MirrorState {
     /// Releases a partition from its fetcher until its leader is known.
     fn unassign(&mut self, id: TopicIdPartition) {
         if let Some(fetched) = self.fetching.partitions.get_mut(&id)
-            && let Some((at, _)) = fetched.placement.take()
-            && let Some(fetcher) = self.fetching.fetchers.get(&at)
+            && let Some((fetcher_id, _)) = fetched.placement.take()
+            && let Some(fetcher) = self.fetching.fetchers.get(&fetcher_id)
         {
             drop(fetcher.release(id));
         }
@@ -351,11 +371,11 @@ impl MirrorState {
         }
     }
 
-    /// Fails the partitions that no fetcher has, without a log line for each. Others may still
-    /// have a connection.
+    /// Fails the partitions that no fetcher has, without a log line for each. The other partitions
+    /// continue, because their fetchers may still have a connection.
     pub(super) fn fail_unassigned(&mut self, error: &SourceError) {
         let partitions = self.fetching.partitions.iter();
-        let unassigned = partitions.filter(|(_, f)| f.placement.is_none());
+        let unassigned = partitions.filter(|(_, fetched)| fetched.placement.is_none());
         for id in unassigned.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end_fetching(id, error.clone());
         }
@@ -418,14 +438,14 @@ impl MirrorState {
         self.request_scan_in(super::MOVED_PAUSE);
     }
 
-    /// Notifies the partitions of brokers that have been down for long, if others still respond
-    /// and name them as leaders.
+    /// Notifies the partitions of brokers that have been down for long, if other brokers still
+    /// respond and name them as the leaders.
     fn report_down_brokers(&mut self) {
         self.fetching.forget_unused_brokers();
         let now = self.host.clock.now();
         for id in self.fetching.ids() {
-            if let Some(at) = self.fetching.fetcher_of(id)
-                && let Some(since) = self.fetching.down.get(&at).copied()
+            if let Some(fetcher_id) = self.fetching.fetcher_of(id)
+                && let Some(since) = self.fetching.down.get(&fetcher_id).copied()
                 && now.0 - since.0 >= BROKER_DOWN_AFTER_MS
             {
                 self.notify_unreachable(id, since);

@@ -28,11 +28,11 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
 const SCAN_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long a topic must be missing before it counts as deleted.
-const MISSING_PAUSE: Duration = Duration::from_secs(1);
+const DELETION_DELAY: Duration = Duration::from_secs(1);
 
-/// The same if only one broker of the source can be queried, or none knows any of the topics: they
-/// may have restarted and be outdated.
-const MISSING_UNCONFIRMED: Duration = Duration::from_secs(30);
+/// The longer delay that applies if only one broker of the source can be queried, or no broker
+/// knows any of the topics. Such brokers may have just restarted, and have outdated metadata.
+const UNCONFIRMED_DELETION_DELAY: Duration = Duration::from_secs(30);
 
 /// While an operator watches, at most this many failures lengthen the next pause, which keeps it
 /// at a few seconds.
@@ -87,7 +87,7 @@ struct Absence {
 impl Absence {
     /// Whether the topic counts as deleted, for good.
     fn is_final(self, now: Instant) -> bool {
-        let pause = if self.is_confirmed { MISSING_PAUSE } else { MISSING_UNCONFIRMED };
+        let pause = if self.is_confirmed { DELETION_DELAY } else { UNCONFIRMED_DELETION_DELAY };
         now.saturating_duration_since(self.since) >= pause
     }
 }
@@ -148,7 +148,8 @@ impl Scans {
 
     /// Ends the running scan. Its queries wait for the next one.
     pub(super) fn abandon(&mut self) {
-        // A scan that was scheduled behind it has no timer, and would block all later ones.
+        // A scan that was scheduled while another ran has no timer, and would block all later
+        // ones.
         self.next_at = None;
         self.number += 1;
         if let Some(running) = self.running.take() {
@@ -166,15 +167,16 @@ impl MirrorState {
     /// Scans the source as soon as possible.
     pub(super) fn request_scan(&mut self) {
         let began = self.scans.last_began;
-        let at = began.map_or_else(Instant::now, |began| began + SCAN_PAUSE);
-        self.schedule_scan(at);
+        let due_at = began.map_or_else(Instant::now, |began| began + SCAN_PAUSE);
+        self.schedule_scan(due_at);
     }
 
     /// An operator is watching a mirror whose source does not respond: retries, and keeps the
     /// following backoff short.
     pub(super) fn on_probe_soon(&mut self) {
         let began = self.scans.last_began;
-        if self.scans.running.is_none() && began.is_none_or(|at| at.elapsed() >= REFRESH_MIN) {
+        if self.scans.running.is_none() && began.is_none_or(|began| began.elapsed() >= REFRESH_MIN)
+        {
             self.scans.failures = self.scans.failures.min(WATCHED_FAILURES);
             self.request_scan();
         }
@@ -185,15 +187,15 @@ impl MirrorState {
         self.schedule_scan(Instant::now() + self.host.entropy.jitter(pause));
     }
 
-    fn schedule_scan(&mut self, at: Instant) {
-        if self.scans.next_at.is_some_and(|next| next <= at) {
+    fn schedule_scan(&mut self, due_at: Instant) {
+        if self.scans.next_at.is_some_and(|next| next <= due_at) {
             return;
         }
-        self.scans.next_at = Some(at);
+        self.scans.next_at = Some(due_at);
         if self.scans.running.is_some() {
             return;
         }
-        let pause = at.saturating_duration_since(Instant::now());
+        let pause = due_at.saturating_duration_since(Instant::now());
         if pause.is_zero() {
             self.begin_scan();
         } else {
@@ -202,7 +204,7 @@ impl MirrorState {
     }
 
     pub(super) fn on_scan_timeout(&mut self) {
-        let due = self.scans.next_at.is_some_and(|at| at <= Instant::now());
+        let due = self.scans.next_at.is_some_and(|due_at| due_at <= Instant::now());
         if due && self.scans.running.is_none() {
             self.begin_scan();
         }
@@ -216,14 +218,14 @@ impl MirrorState {
     pub(super) fn on_refresh_timeout(&mut self) {
         self.shared.standby.offset_lanes.close_unused(&self.client);
         self.recorded_cluster_id = None;
-        self.release_departed();
+        self.release_partitions_not_led();
         self.refresh();
         self.schedule_refresh();
     }
 
     fn begin_scan(&mut self) {
         let queries = std::mem::take(&mut self.scans.waiting);
-        let needs_mirrors = queries.iter().any(|q| matches!(q, ScanQuery::Facts { .. }));
+        let needs_mirrors = queries.iter().any(|query| matches!(query, ScanQuery::Facts { .. }));
         let image = self.host.image();
         let topics = self.topics_to_scan(&queries);
         let ours = image.cluster.id().filter(|_| needs_mirrors).map(str::to_owned);
@@ -250,7 +252,7 @@ impl MirrorState {
         let active = image.active_topics(&self.shared.name);
         let active = active.filter(|topic| topic.led_by(me).next().is_some());
         let mut topics: BTreeSet<TopicName> = active.map(|topic| topic.name.clone()).collect();
-        topics.extend(queries.iter().filter_map(|q| Some(q.partition()?.topic.clone())));
+        topics.extend(queries.iter().filter_map(|query| Some(query.partition()?.topic.clone())));
         topics.extend(self.fetching.topics());
         topics.into_iter().collect()
     }
@@ -267,8 +269,8 @@ impl MirrorState {
             Err(CallError::Link(why)) => self.on_source_unreachable(&why, began, queries),
             Err(CallError::Source(error)) => self.on_source_refused(&error, queries),
         }
-        if let Some(at) = self.scans.next_at.take() {
-            self.schedule_scan(at);
+        if let Some(due_at) = self.scans.next_at.take() {
+            self.schedule_scan(due_at);
         } else if !self.scans.waiting.is_empty() {
             self.request_scan();
         }
@@ -276,16 +278,18 @@ impl MirrorState {
 
     fn on_source_responded(&mut self, scan: MetadataScan, queries: Vec<ScanQuery>) {
         self.scans.failures = 0;
-        self.shared.offsets.clear(std::mem::take(&mut self.scans.delayed).into_iter());
+        self.shared.offsets.clear_obstacles(std::mem::take(&mut self.scans.delayed).into_iter());
         // Partitions that failed under the previous settings try again at once.
         let was_refused = self.shared.set_refusal(None) || self.scans.latest.is_none();
         if was_refused && self.shared.unreachable_since().is_none() {
             self.announce_reached();
         }
         self.on_source_reached();
-        if let Err(error) = self.check_and_record(&scan) {
+        if let Err(error) = self.check_and_record_cluster_id(&scan) {
             self.scans.latest = None;
-            queries.into_iter().for_each(|query| query.refuse(error.clone()));
+            for query in queries {
+                query.refuse(error.clone());
+            }
             self.fail_all(&error);
             return;
         }
@@ -295,9 +299,9 @@ impl MirrorState {
         }
         let image = self.host.image();
         // A topic that exists here may be scanned only now and then, when it is queried.
-        let matters =
-            |topic: &TopicName| scan.covers(topic) || image.topics.id_of(topic).is_some();
-        self.scans.missing.retain(|topic, _| matters(topic));
+        self.scans
+            .missing
+            .retain(|topic, _| scan.covers(topic) || image.topics.id_of(topic).is_some());
         self.scans.latest = Some(scan.with_local_ids(&image));
         for query in queries {
             self.respond_to(query);
@@ -309,7 +313,9 @@ impl MirrorState {
     fn on_source_refused(&mut self, error: &SourceError, queries: Vec<ScanQuery>) {
         self.scans.failures = 0;
         self.on_source_reached();
-        queries.into_iter().for_each(|query| self.refuse(query, error.clone()));
+        for query in queries {
+            self.refuse(query, error.clone());
+        }
         if matches!(error, SourceError::Temporary { .. }) {
             return self.request_scan_in(super::TEMPORARY_ERROR_PAUSE);
         }
@@ -331,7 +337,9 @@ impl MirrorState {
             tracing::warn!(mirror = %self.shared.name, why, "the source does not answer");
         }
         let error = SourceError::Unreachable { since };
-        queries.into_iter().for_each(|query| query.refuse(error.clone()));
+        for query in queries {
+            query.refuse(error.clone());
+        }
         self.notify_all_unreachable(since);
         let seed = u64::from(self.host.node_id().0.unsigned_abs());
         self.request_scan_in(PROBE_BACKOFF.delay(self.scans.failures, seed));
@@ -401,21 +409,21 @@ impl MirrorState {
 
     fn refuse(&mut self, query: ScanQuery, error: SourceError) {
         if let (Some(partition), SourceError::Temporary { .. }) = (query.partition(), &error) {
-            self.note_delay(partition.id(), &error);
+            self.record_temporary_error(partition.id(), &error);
         }
         query.refuse(error);
     }
 
-    /// Shows a temporary error in the description of a partition that has to wait for its end.
-    pub(super) fn note_delay(&mut self, id: TopicIdPartition, error: &SourceError) {
+    /// Shows a temporary error in the description of a partition, until the next successful scan.
+    pub(super) fn record_temporary_error(&mut self, id: TopicIdPartition, error: &SourceError) {
         self.scans.delayed.insert(id);
-        self.shared.offsets.obstruct([id].into_iter(), error.problem());
+        self.shared.offsets.set_obstacle([id].into_iter(), error.problem());
     }
 
     /// Schedules another scan for missing topics.
     pub(super) fn recheck_missing_topics(&mut self) {
-        // Without jitter, because it must not come before the pause is over.
-        self.schedule_scan(Instant::now() + MISSING_PAUSE);
+        // Without jitter, because the scan must not come before the delay is over.
+        self.schedule_scan(Instant::now() + DELETION_DELAY);
     }
 
     fn query_epoch_end(&mut self, source: SourcePartitionLog, query: EpochQuery) {
@@ -432,7 +440,7 @@ impl MirrorState {
                 CallError::Link(why) if shared.unreachable_since().is_none() => {
                     let reason = source::unreachable_leader(&why);
                     let error = SourceError::LeaderUnreachable { reason };
-                    shared.offsets.obstruct([id].into_iter(), error.problem());
+                    shared.offsets.set_obstacle([id].into_iter(), error.problem());
                     error
                 }
                 failure => source_error(&host, &shared, failure),

@@ -37,10 +37,10 @@ impl MirrorState {
         let context = self.context();
         let myself = self.myself.clone();
         self.spawn(async move {
-            if let Err(error) = refresh(&context, partitions).await {
+            if let Err(error) = refresh_end_offsets(&context, partitions).await {
                 let MirrorContext { host, shared, .. } = &context;
                 tracing::debug!(mirror = %shared.name, ?error, "some ends are not known");
-                shared.offsets.note_silence(host.clock.now());
+                shared.offsets.record_timeout(host.clock.now());
                 // If the source is down, the next caller need not wait.
                 if myself.cast(MirrorMsg::ProbeSoon).is_err() {
                     tracing::trace!("the mirror is gone");
@@ -52,36 +52,37 @@ impl MirrorState {
 }
 
 /// Queries all partitions and records their end offsets. Returns an error if one is missing.
-async fn refresh(
+async fn refresh_end_offsets(
     context: &MirrorContext,
     partitions: Vec<UnfetchedPartition>,
 ) -> Result<(), CallError> {
     let MirrorContext { host, shared, client } = context;
     let until = Instant::now() + TIMEOUT;
     let names: BTreeSet<TopicName> =
-        partitions.iter().map(|one| one.partition.topic.clone()).collect();
+        partitions.iter().map(|unfetched| unfetched.partition.topic.clone()).collect();
     let names: Vec<TopicName> = names.into_iter().collect();
     let metadata = client.call_any(metadata_request(Some(&names)), TIMEOUT).await?;
     let scan =
         MetadataScan::new(MetadataResponse::try_from(metadata)?).with_local_ids(&host.image());
     check_cluster(host, &shared.name, scan.cluster_id.as_deref()).map_err(CallError::Source)?;
     let mut led: BTreeMap<i32, Vec<UnfetchedPartition>> = BTreeMap::new();
-    for one in partitions {
+    for unfetched in partitions {
         // Without a leader, or if it was deleted there, its end stays unknown.
-        if let Some(broker) = scan.leader(&one.partition).ok().and_then(|found| found.broker) {
-            led.entry(broker).or_default().push(one);
+        if let Some(broker) = scan.leader(&unfetched.partition).ok().and_then(|found| found.broker)
+        {
+            led.entry(broker).or_default().push(unfetched);
         }
     }
     let queries = led.into_iter().map(|(broker, partitions)| async move {
         let requested: Vec<&SourcePartition> =
-            partitions.iter().map(|one| &one.partition).collect();
-        let left = until.saturating_duration_since(Instant::now());
-        let ends = source::log_ends(client, &requested, broker, left).await?;
+            partitions.iter().map(|unfetched| &unfetched.partition).collect();
+        let time_left = until.saturating_duration_since(Instant::now());
+        let ends = source::log_ends(client, &requested, broker, time_left).await?;
         let now = host.clock.now();
-        for one in &partitions {
-            let id = one.partition.id();
+        for unfetched in &partitions {
+            let id = unfetched.partition.id();
             if let Some(end) = ends.get(&id) {
-                shared.offsets.record_queried_end(id, *end, one.log_end, now);
+                shared.offsets.record_queried_end(id, *end, unfetched.log_end, now);
             }
         }
         Ok(())

@@ -104,10 +104,9 @@ fn restart_probes(mirror: &mut MirrorState) {
 
 /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
 fn on_forward(mirror: &mut MirrorState, mut batch: ForwardedBatch) {
-    let not_written = |fault| Err(ForwardError::NotWritten(fault));
     if mirror.shared.unreachable_since().is_some() {
         mirror.on_probe_soon();
-        return batch.finish(not_written(Problem::SourceUnreachable));
+        return batch.finish(Err(ForwardError::NotWritten(Problem::SourceUnreachable)));
     }
     let fetched_from = mirror.fetching.origin_of(batch.partition.id());
     let scanned = || {
@@ -115,7 +114,7 @@ fn on_forward(mirror: &mut MirrorState, mut batch: ForwardedBatch) {
         Some((scan.leader(&batch.partition).ok()?.broker?, scan.source_id(&batch.partition)))
     };
     let Some((broker, source_id)) = fetched_from.or_else(scanned) else {
-        return batch.finish(not_written(Problem::WriteLeaderUnknown));
+        return batch.finish(Err(ForwardError::NotWritten(Problem::WriteLeaderUnknown)));
     };
     announce(mirror, batch.partition.id(), batch.header);
     batch.partition.source_id = source_id;
@@ -134,7 +133,9 @@ fn on_forward(mirror: &mut MirrorState, mut batch: ForwardedBatch) {
 /// Notifies a partition's fetcher of a batch that is being forwarded.
 fn announce(mirror: &MirrorState, id: TopicIdPartition, batch: BatchHeader) {
     let fetching = &mirror.fetching;
-    if let Some(fetcher) = fetching.fetcher_of(id).and_then(|at| fetching.fetchers.get(&at)) {
+    if let Some(fetcher) =
+        fetching.fetcher_of(id).and_then(|fetcher_id| fetching.fetchers.get(&fetcher_id))
+    {
         fetcher.announce(id, batch);
     }
 }
@@ -148,7 +149,7 @@ pub(super) fn claim_source_topic(mirror: &mut MirrorState, partition: &SourcePar
         return false;
     }
     if mirror.standby.staging_ids.get(&topic_id).is_some_and(|id| Some(*id) != staging_id) {
-        mirror.release_departed();
+        mirror.release_partitions_not_led();
     }
     mirror.standby.staging_ids.extend(staging_id.map(|id| (topic_id, id)));
     true

@@ -13,7 +13,9 @@ use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
 use tokio::time::Instant;
 
-use super::{HiddenSettings, MirrorMsg, MirrorState, desired_states, hidden, new_client, standby};
+use super::{
+    HiddenSettings, MirrorMsg, MirrorState, desired_states, hide_secrets, new_client, standby,
+};
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::mirrors::context::MirrorContext;
@@ -37,7 +39,7 @@ impl MirrorState {
     /// Handles a change of this mirror in the image.
     pub(super) fn on_image_changed(&mut self) {
         self.shared.standby.changed.notify_one();
-        self.release_departed();
+        self.release_partitions_not_led();
         self.reassign_misplaced();
         let image = self.host.image();
         let topics = desired_states(&image, &self.shared.name);
@@ -54,7 +56,7 @@ impl MirrorState {
         let Some(settings) = image.configs.mirror(&self.shared.name) else {
             return;
         };
-        let settings = hidden(settings);
+        let settings = hide_secrets(settings);
         let requires_topic_names = image.requires_topic_names(&self.shared.name);
         let cluster_id = image.mirrors.source_cluster_id(&self.shared.name).map(str::to_owned);
         let is_rebound = self.cluster_id.is_some() && self.cluster_id != cluster_id;
@@ -75,7 +77,7 @@ impl MirrorState {
         self.settings = settings;
         self.schedule_offset_copy();
         if let Some(sync) = self.sync.take() {
-            // It works with the old settings.
+            // The running sync uses the old settings.
             sync.abort();
         }
         if reconnect {
@@ -138,8 +140,11 @@ impl MirrorState {
         });
     }
 
-    /// Checks the source's cluster id, and has the controller record it at first contact.
-    pub(super) fn check_and_record(&mut self, scan: &MetadataScan) -> Result<(), SourceError> {
+    /// Checks the source's cluster id, and sends it to the controller at the first contact.
+    pub(super) fn check_and_record_cluster_id(
+        &mut self,
+        scan: &MetadataScan,
+    ) -> Result<(), SourceError> {
         check_cluster(&self.host, &self.shared.name, scan.cluster_id.as_deref())?;
         let Some(found) = &scan.cluster_id else {
             return Ok(());
@@ -216,8 +221,8 @@ impl MirrorState {
         self.begin_offset_interval(copies.then(|| self.context()));
     }
 
-    /// Makes the `copy`, if any, and waits until the next one is due. Does nothing if the periodic
-    /// sync comes often enough.
+    /// Copies the offsets if `copy` has a context for that, and then waits until the next copy is
+    /// due. Does nothing if the periodic sync comes often enough.
     fn begin_offset_interval(&mut self, copy: Option<MirrorContext>) {
         if let Some(task) = self.offset_copy.take() {
             task.abort();

@@ -1,8 +1,8 @@
 //! Notices when a compacted partition was not fetched for longer than its `delete.retention.ms`.
 //! By then the source may have removed tombstones and transaction markers that were never copied.
 //!
-//! The controller keeps that finding, and a recent time of a fetch for the partition's next
-//! fetcher. All times here are wall times unless noted.
+//! The controller stores that finding. It also stores the time of a recent fetch, which the
+//! partition's next fetcher needs. All times here are wall times unless noted.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ const REPORTS_PER_RETENTION: i64 = 20;
 pub(super) struct Contact {
     /// When it was last seen to be fetched, on the monotonic clock.
     checked_at: Option<TimestampMs>,
-    /// Whether it may lack tombstones, if this fetcher knows better than the history.
+    /// Whether the partition may lack tombstones; `None` if this fetcher knows no more than the
+    /// partition's history.
     is_late: Option<bool>,
 }
 
@@ -66,8 +67,8 @@ fn is_new_start(history: &MirrorHistory) -> bool {
 /// Since when a log that ends at `log_end` has been missing the source's writes; `next` is the
 /// first batch that it lacks.
 ///
-/// Before a start the clusters may have been in touch the other way round, which no fetch here
-/// shows. But nothing is missing that is older than the batch right after the log end.
+/// Before a start, the source may have mirrored this cluster, which left no record of a fetch
+/// here. But no missing write is older than the batch right after the log end.
 fn out_of_touch_since(
     history: &MirrorHistory,
     next: Option<&BatchHeader>,
@@ -83,8 +84,9 @@ fn out_of_touch_since(
 }
 
 impl MirrorFetcherState {
-    /// Judges the interruption that ends with a partition's first response since its assignment.
-    pub(super) fn note_fetch(
+    /// On a partition's first response since its assignment, checks whether fetching was
+    /// interrupted for longer than `delete.retention.ms`.
+    pub(super) fn check_first_fetch(
         &mut self,
         id: TopicIdPartition,
         records: &[u8],
@@ -92,7 +94,8 @@ impl MirrorFetcherState {
         source_end: Offset,
     ) {
         let assigned = self.partitions.get_mut(&id);
-        let Some(assigned) = assigned.filter(|one| one.contact.checked_at.is_none()) else {
+        let Some(assigned) = assigned.filter(|assigned| assigned.contact.checked_at.is_none())
+        else {
             return;
         };
         let next = BatchHeader::parse(records).ok();

@@ -18,7 +18,7 @@ use protocol::messages::{
 use crate::replicas::fetch_session::FetchPosition;
 
 /// The replica id of a client.
-const CLIENT: i32 = -1;
+const CONSUMER_REPLICA_ID: i32 = -1;
 
 /// A partition whose position has not been compared with the source's log yet.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ pub(super) struct EpochCheck {
 /// Requests the end offset of each position's last epoch. It names the leader epoch, as the fetch
 /// does: if the leader changes in between, the fetch is refused.
 pub(super) fn request(checks: &[EpochCheck]) -> OffsetForLeaderEpochRequest {
-    let topics = checks.chunk_by(|one, next| one.id.topic_id == next.id.topic_id);
+    let topics = checks.chunk_by(|left, right| left.id.topic_id == right.id.topic_id);
     let topics = topics.map(|checks| OffsetForLeaderTopic {
         topic: checks[0].position.topic.to_string(),
         partitions: checks
@@ -42,7 +42,7 @@ pub(super) fn request(checks: &[EpochCheck]) -> OffsetForLeaderEpochRequest {
             })
             .collect(),
     });
-    OffsetForLeaderEpochRequest { replica_id: CLIENT, topics: topics.collect() }
+    OffsetForLeaderEpochRequest { replica_id: CONSUMER_REPLICA_ID, topics: topics.collect() }
 }
 
 /// What a version 12 source would respond to a fetch of these positions, if it would refuse one of
@@ -78,7 +78,7 @@ fn refusal(check: &EpochCheck, found: &EpochEndOffset) -> Option<PartitionData> 
         return Some(data);
     }
     if found.leader_epoch < 0 || found.end_offset < 0 {
-        // It has no epoch that old, or none that new.
+        // The source's epochs are all newer, or all older, than the requested one.
         return Some(PartitionData { error_code: ErrorCode::OffsetOutOfRange.code(), ..data });
     }
     let agrees = found.leader_epoch == requested && found.end_offset >= check.position.offset.0;

@@ -5,14 +5,16 @@
 //! A source that was restored from a backup can reuse leader epochs and offsets for other records,
 //! so the last records are compared. It may also have replaced records that compaction had read.
 //!
-//! Compaction removes the older record of a key because of a newer one. A copy that has not
-//! reached the newer one has neither, and needs the older one if another leader of the source has
-//! replaced the newer one. The first batches of that leader's epoch may be compacted away, and it
-//! may not have written any: so the batches do not show it, but the leader knows where the earlier
-//! epoch ended. Each new leader is queried once, before anything is fetched from it.
+//! Compaction removes the older record of a key because of a newer one. A copy that has not yet
+//! reached the newer record has neither. If a new leader of the source then truncates the newer
+//! record, the copy needs the older one. Fetched batches do not reveal such a truncation, because
+//! the new leader's first batches may be compacted away, or it may have written none. But the
+//! leader knows where the earlier epoch ended, so each new leader is queried once, before anything
+//! is fetched from it.
 //!
 //! A leader whose epoch is below that of our last batch looks like a restored one. But it may only
-//! have been deposed without knowing it, so other brokers are queried before the logs are.
+//! have been deposed without knowing it, so other brokers are queried for the current leader
+//! before the logs are compared.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,7 +20,7 @@ impl MirrorFetcherState {
             tracing::warn!(%mirror, broker, why, "a broker of the source does not answer");
         }
         let message = source::unreachable_leader(why);
-        self.shared.offsets.obstruct(partitions, Problem::LeaderUnreachable { message });
+        self.shared.offsets.set_obstacle(partitions, Problem::LeaderUnreachable { message });
     }
 
     /// Reports the first response after failures.
@@ -28,7 +28,7 @@ impl MirrorFetcherState {
         let mirror = &self.shared.name;
         let broker = self.id.broker;
         tracing::info!(%mirror, broker, "the broker of the source answers again");
-        self.shared.offsets.clear(self.partitions.keys().copied());
+        self.shared.offsets.clear_obstacles(self.partitions.keys().copied());
         self.report(FetcherReport::Responded(self.id));
     }
 }

@@ -64,9 +64,10 @@ impl MirrorFetcherState {
             // It says nothing about the speed of one connection.
             self.sizing.start_over();
         }
-        if let Ok(pause @ 1..) = u64::try_from(response.body.throttle_time_ms) {
+        let throttle_ms = u64::try_from(response.body.throttle_time_ms).unwrap_or(0);
+        if throttle_ms > 0 {
             self.sizing.start_over();
-            let pause = Duration::from_millis(pause).min(QUOTA_PAUSE_MAX);
+            let pause = Duration::from_millis(throttle_ms).min(QUOTA_PAUSE_MAX);
             self.pacing.quota_until = Instant::now() + pause;
             let now = self.host.clock.now();
             self.shared.quota_until.set(TimestampMs(now.0 + millis(pause)));
@@ -82,7 +83,7 @@ impl MirrorFetcherState {
         let config = self.shared.fetch_config(&self.host);
         if config != self.config {
             // The source's session has the old limit of each partition.
-            self.renew = true;
+            self.needs_new_session = true;
             self.link.retries = link_retries(&config);
             self.config = config;
         }
@@ -113,11 +114,12 @@ impl MirrorFetcherState {
         self.pacing.seats.iter_mut().fold(wanted, |wanted, seat| seat.reserve(wanted, appending))
     }
 
-    /// The size limit for the next request. If it has to wait, it is sent later.
+    /// The size limit for the next request. Returns `None` if a quota or throttle delays the
+    /// request, and schedules it for later.
     pub(super) fn allowance(&mut self) -> Option<usize> {
-        let left = self.pacing.quota_until.saturating_duration_since(Instant::now());
-        if !left.is_zero() {
-            self.back_off_for(left);
+        let time_left = self.pacing.quota_until.saturating_duration_since(Instant::now());
+        if !time_left.is_zero() {
+            self.back_off_for(time_left);
             return None;
         }
         if !self.id.throttled {

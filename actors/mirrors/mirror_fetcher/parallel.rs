@@ -118,7 +118,8 @@ impl Parallel {
     /// Records a response, and returns whether to open more connections. `is_busy` says that the
     /// source has neither waited for records nor sent all that it has.
     pub(super) fn is_saturated_by(&mut self, transfer: Transfer, is_busy: bool) -> bool {
-        let may_open = self.pool.is_none() && self.retry_at.is_none_or(|at| at <= Instant::now());
+        let may_open =
+            self.pool.is_none() && self.retry_at.is_none_or(|retry_at| retry_at <= Instant::now());
         self.saturated_for = if may_open && is_busy && transfer.fills_window() {
             self.saturated_for + transfer.took
         } else {
@@ -145,7 +146,8 @@ impl Parallel {
     }
 
     pub(super) fn close(&mut self) {
-        (self.pool, self.saturated_for) = (None, Duration::ZERO);
+        self.pool = None;
+        self.saturated_for = Duration::ZERO;
     }
 
     /// Adapts the size of split fetches to the speed of the last one.
@@ -180,15 +182,18 @@ impl Parallel {
     /// The size limit of a fetch that is not split, which must not keep the other connections
     /// waiting for long.
     pub(super) fn unsplit_bytes_max(&self) -> usize {
-        let limit = |pool: &Pool| pool.single.bytes_in(ROUND_TRIPS_PER_RESPONSE);
-        self.pool.as_ref().map_or(usize::MAX, limit)
+        self.pool
+            .as_ref()
+            .map_or(usize::MAX, |pool| pool.single.bytes_in(ROUND_TRIPS_PER_RESPONSE))
     }
 }
 
 impl Drop for Pool {
     fn drop(&mut self) {
         self.opening.abort();
-        self.links.iter().for_each(|link| link.disconnect());
+        for link in &self.links {
+            link.disconnect();
+        }
     }
 }
 
@@ -200,7 +205,9 @@ async fn connect(links: Vec<Arc<Reconnecting>>) {
         links.iter().partition(|link| link.open_connection().is_some());
     let kept = if refused.is_empty() { CONNECTIONS_MAX.into() } else { open.len() / 2 };
     let kept = kept.min(open.len().saturating_sub(SPARE_CONNECTIONS.into()));
-    open.into_iter().skip(kept).chain(refused).for_each(|link| link.disconnect());
+    for link in open.into_iter().skip(kept).chain(refused) {
+        link.disconnect();
+    }
 }
 
 #[cfg(test)]

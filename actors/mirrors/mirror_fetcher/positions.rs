@@ -18,12 +18,12 @@ const PARTITION_BACKOFF: Duration = Duration::from_millis(100);
 impl MirrorFetcherState {
     /// Lets a partition's next fetch begin at its log end. During an append the end is unknown;
     /// this is called again when it finishes.
-    pub(super) fn position(&mut self, id: TopicIdPartition) {
+    pub(super) fn reset_position(&mut self, id: TopicIdPartition) {
         if !self.partitions.contains_key(&id) {
             return;
         }
-        self.session.hold(id, false);
-        self.sizing.set_behind(id, false);
+        self.session.release(id);
+        self.sizing.clear_behind(id);
         self.backlogs.remove(id);
         if self.outstanding.contains_key(&id) {
             return self.session.remove(id);
@@ -81,7 +81,7 @@ impl MirrorFetcherState {
 
     /// Stops fetching a partition until it is assigned again.
     pub(super) fn park(&mut self, id: TopicIdPartition) {
-        self.sizing.set_behind(id, false);
+        self.sizing.clear_behind(id);
         self.session.remove(id);
         if let Some(assigned) = self.partitions.get_mut(&id) {
             assigned.parked = true;
@@ -90,7 +90,7 @@ impl MirrorFetcherState {
 
     pub(super) fn on_partition_timeout(&mut self, id: TopicIdPartition, valid_from: u64) {
         let current = self.partitions.get(&id);
-        if current.is_some_and(|a| a.valid_from == valid_from && !a.parked) {
+        if current.is_some_and(|assigned| assigned.valid_from == valid_from && !assigned.parked) {
             self.restart_partition(id);
             self.wake();
         }
@@ -101,26 +101,26 @@ impl MirrorFetcherState {
         if let Some(assigned) = self.partitions.get_mut(&id) {
             assigned.valid_from = self.number + 1;
         }
-        self.position(id);
+        self.reset_position(id);
     }
 
-    /// Has the logs compared again: the source's may have been replaced while it was away. `lost`
-    /// is the request that failed, if its session has survived.
+    /// Schedules another comparison of the logs, because the source's may have been replaced
+    /// during the interruption. `lost` is the request that failed, if its session has survived.
     pub(super) fn compare_again(&mut self, lost: Option<LostRequest>) {
         self.check_contacts_soon();
-        let is_proven = |one: &AssignedPartition| {
-            one.source_epoch != LeaderEpoch::NONE
-                && lost.is_some_and(|lost| lost.covers(one.changed_in))
+        let is_proven = |assigned: &AssignedPartition| {
+            assigned.source_epoch != LeaderEpoch::NONE
+                && lost.is_some_and(|lost| lost.covers(assigned.changed_in))
         };
-        let compared = self.partitions.iter_mut().filter(|(_, one)| {
-            one.history == HistoryCheck::Done && !one.parked && !is_proven(one)
+        let compared = self.partitions.iter_mut().filter(|(_, assigned)| {
+            assigned.history == HistoryCheck::Done && !assigned.parked && !is_proven(assigned)
         });
         let compared = compared.map(|(id, assigned)| {
             assigned.history = HistoryCheck::Due;
             *id
         });
         for id in compared.collect::<Vec<_>>() {
-            self.renew = true;
+            self.needs_new_session = true;
             self.restart_partition(id);
         }
     }

@@ -1,6 +1,7 @@
 //! Sends one Fetch request to a source broker, with workarounds for older sources. The caller
 //! interprets the response.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join3};
@@ -76,20 +77,21 @@ impl Fetch {
         })?;
         if version < LAST_FETCHED_EPOCH_FROM {
             let compared = compare(&connection, &unchecked, timeout).await;
-            if let Some(response) = compared.map_err(|error| CallError::Link(error.to_string()))? {
+            if let Some(response) = compared.map_err(link_error)? {
                 return Ok(SourceResponse { body: response, ..SourceResponse::default() });
             }
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.for_each(|partition| partition.last_fetched_epoch = -1);
+            for partition in partitions {
+                partition.last_fetched_epoch = -1;
+            }
         }
         let by_id = version >= TOPIC_IDS_FROM;
-        let failed = |error: net::Error| CallError::Link(error.to_string());
         // Without ids, a running broker can have recreated a topic with the same leader epochs.
         let has_session_survived = match self.lost.filter(|_| by_id) {
             Some(lost) => lost
                 .has_session_survived(&connection, &client_id, timeout)
                 .await
-                .map_err(failed)?,
+                .map_err(link_error)?,
             None => false,
         };
         let request = Request::from(request);
@@ -109,9 +111,8 @@ impl Fetch {
         let positions = parts::positions(&self.parts, by_id);
         let fetched = join_all(self.parts.into_iter().map(|part| part.run(&client_id, by_id)));
         let (round_trip, response, fetched) =
-            try_join3(probe, fetch, async { Ok(fetched.await) }).await.map_err(failed)?;
-        let mut body =
-            FetchResponse::try_from(response).map_err(|e| CallError::Link(e.to_string()))?;
+            try_join3(probe, fetch, async { Ok(fetched.await) }).await.map_err(link_error)?;
+        let mut body = FetchResponse::try_from(response).map_err(link_error)?;
         let part_bytes: usize = fetched.iter().map(|part| part.bytes).sum();
         let transferred_bytes = parts::record_bytes(&body) + part_bytes;
         parts::merge(&mut body, &positions, fetched);
@@ -126,6 +127,10 @@ impl Fetch {
             has_session_survived,
         })
     }
+}
+
+fn link_error(error: impl Display) -> CallError {
+    CallError::Link(error.to_string())
 }
 
 /// Compares new positions with the source's log. If one of them must not be fetched, the result

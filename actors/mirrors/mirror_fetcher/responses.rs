@@ -30,7 +30,8 @@ use crate::runtime::runtimes::AbortOnDrop;
 /// Timeout for one append.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// More than this of a partition is appended in several steps, so that other writes get a turn.
+/// A partition's batches are appended in steps of about this size, so that other writes get a
+/// turn.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Timeout for looking up a log's start.
@@ -96,15 +97,15 @@ impl Append {
 /// Splits off the batches that fit into `bytes_max`, at least one. If others remain, also returns
 /// the offset from which a fetch would have got those.
 fn take_first(batches: &mut Bytes, bytes_max: usize) -> (Bytes, Option<Offset>) {
-    let mut at = 0;
+    let mut length = 0;
     let mut next = None;
     while batches.len() > bytes_max
-        && let Some(Ok(header)) = batches.get(at..).map(BatchHeader::parse)
+        && let Some(Ok(header)) = batches.get(length..).map(BatchHeader::parse)
     {
-        if at > 0 && at + header.size_in_bytes() > bytes_max {
-            return (batches.split_to(at), next);
+        if length > 0 && length + header.size_in_bytes() > bytes_max {
+            return (batches.split_to(length), next);
         }
-        at += header.size_in_bytes();
+        length += header.size_in_bytes();
         next = Some(header.next_offset());
     }
     (std::mem::take(batches), None)
@@ -129,12 +130,12 @@ impl MirrorFetcherState {
             let topic_id = self.local_ids.get(&topic_id).copied().unwrap_or(topic_id);
             for data in topic.partitions {
                 let partition = PartitionIndex(data.partition_index);
-                self.take_partition(TopicIdPartition { topic_id, partition }, data);
+                self.on_partition_data(TopicIdPartition { topic_id, partition }, data);
             }
         }
     }
 
-    fn take_partition(&mut self, id: TopicIdPartition, data: PartitionData) {
+    fn on_partition_data(&mut self, id: TopicIdPartition, data: PartitionData) {
         let number = self.number;
         let current = self.partitions.get(&id);
         if current.is_none_or(|assigned| assigned.parked || assigned.valid_from > number) {
@@ -159,7 +160,7 @@ impl MirrorFetcherState {
                 }
                 self.end(id, FetchEvent::Diverged);
             }
-            ErrorCode::None => self.take_records(id, data),
+            ErrorCode::None => self.on_records(id, data),
             ErrorCode::OffsetOutOfRange => self.find_log_start(id),
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::FencedLeaderEpoch
@@ -167,10 +168,10 @@ impl MirrorFetcherState {
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::InconsistentTopicId => self.follow(id, leader),
-            ErrorCode::TopicAuthorizationFailed => self.lacks_permission(id),
-            ErrorCode::CorruptMessage => self.refused(id, ErrorCode::CorruptMessage),
+            ErrorCode::TopicAuthorizationFailed => self.fail_unauthorized(id),
+            ErrorCode::CorruptMessage => self.fail_with_code(id, ErrorCode::CorruptMessage),
             code if code.is_retriable() => self.hold_back(id),
-            code => self.refused(id, code),
+            code => self.fail_with_code(id, code),
         }
     }
 
@@ -182,12 +183,12 @@ impl MirrorFetcherState {
         }
     }
 
-    fn refused(&mut self, id: TopicIdPartition, code: ErrorCode) {
+    fn fail_with_code(&mut self, id: TopicIdPartition, code: ErrorCode) {
         let reason = format!("Fetch at the source: {} ({})", code.message(), code.code());
         self.end(id, SourceEvent::Failed(SourceError::Other { reason }));
     }
 
-    fn lacks_permission(&mut self, id: TopicIdPartition) {
+    fn fail_unauthorized(&mut self, id: TopicIdPartition) {
         let Some(assigned) = self.partitions.get(&id) else {
             return;
         };
@@ -195,10 +196,11 @@ impl MirrorFetcherState {
         self.end(id, SourceEvent::Failed(SourceError::NotAuthorized { permission }));
     }
 
+    /// Leaves a partition out of the fetches for `mirror.fetch.backoff.ms`.
     fn hold_back(&mut self, id: TopicIdPartition) {
-        self.session.hold(id, true);
+        self.session.hold(id);
         let pause = self.config.fetch.backoff;
-        self.sizing.set_behind(id, false);
+        self.sizing.clear_behind(id);
         self.retry_after(id, pause);
     }
 
@@ -224,7 +226,7 @@ impl MirrorFetcherState {
         self.report(report);
     }
 
-    pub(super) fn take_records(&mut self, id: TopicIdPartition, data: PartitionData) {
+    pub(super) fn on_records(&mut self, id: TopicIdPartition, data: PartitionData) {
         let (Some(assigned), Some(position)) =
             (self.partitions.get(&id), self.session.position(id).cloned())
         else {
@@ -235,28 +237,33 @@ impl MirrorFetcherState {
         let high_watermark = Offset(data.high_watermark);
         let (_, mut records) =
             same_epochs::split_at(&data.records.unwrap_or_default(), position.offset);
-        self.note_fetch(id, &records, position.offset, high_watermark);
+        self.check_first_fetch(id, &records, position.offset, high_watermark);
         let is_limited = standby::offset_topics::apply_copy_limit(self, id, &mut records);
         let gap_start = standby::gap::cross(self, id, &mut records, high_watermark);
         let fetched_from = gap_start.unwrap_or(position.offset);
-        let seen = batches::inspect(&records, fetched_from, leader_epoch);
+        let inspection = batches::inspect(&records, fetched_from, leader_epoch);
         // A source that never had the older records has not deleted them.
         let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
-        if let Some((offset, last_fetched_epoch)) = seen.next {
+        if let Some((offset, last_fetched_epoch)) = inspection.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
             self.session.mark_served(id);
             self.partitions.entry(id).and_modify(|assigned| assigned.changed_in = self.number);
         }
-        let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
+        let reached = inspection.next.map_or(fetched_from, |(offset, _)| offset);
         self.sizing.set_behind(id, reached < high_watermark && !is_limited);
         if self.sizing.distant_round_trip().is_some() {
-            self.backlogs.record(id, &seen.append, high_watermark.since(reached), self.number);
+            self.backlogs.record(
+                id,
+                &inspection.append,
+                high_watermark.since(reached),
+                self.number,
+            );
         }
-        if seen.halt.is_some() {
+        if inspection.halt.is_some() {
             self.park(id);
         }
         let running = self.running.get(&id);
-        if let Some(partition) = running.as_ref().filter(|_| seen.next.is_some()) {
+        if let Some(partition) = running.as_ref().filter(|_| inspection.next.is_some()) {
             let blocked_bytes = partition.shared().standby.blocked_bytes.load(Ordering::Relaxed);
             self.standby.linger.add_blocked_bytes(blocked_bytes);
         }
@@ -265,15 +272,15 @@ impl MirrorFetcherState {
             shared.delays_deletion.load(Ordering::Relaxed)
                 || shared.view().is_some_and(|view| source_start > view.log_start())
         });
-        if seen.append.is_empty() && !start_moved {
-            self.succeeded(id, high_watermark, None, LeaderEpoch::NONE);
-            self.halt(id, seen.halt);
+        if inspection.append.is_empty() && !start_moved {
+            self.on_fetch_succeeded(id, high_watermark, None, LeaderEpoch::NONE);
+            self.report_halt(id, inspection.halt);
             return;
         }
-        standby::read_ahead::consider_read_ahead(self, id, &seen.append);
+        standby::read_ahead::consider_read_ahead(self, id, &inspection.append);
         let source =
             SourceBounds { log_start: source_start, high_watermark, leader_epoch: source_epoch };
-        let append = Append { leader_epoch, fetched_from, batches: seen.append, source };
+        let append = Append { leader_epoch, fetched_from, batches: inspection.append, source };
         let is_released = Arc::new(AtomicBool::new(false));
         let task = self.append(id, append, Arc::clone(&is_released));
         let outstanding = Outstanding {
@@ -281,8 +288,8 @@ impl MirrorFetcherState {
             is_released,
             number: self.number,
             high_watermark,
-            epoch: seen.epoch,
-            halt: seen.halt,
+            epoch: inspection.epoch,
+            halt: inspection.halt,
             _task: task,
         };
         self.outstanding.insert(id, outstanding);
@@ -317,18 +324,20 @@ impl MirrorFetcherState {
             return;
         };
         let Outstanding { waiters, number, high_watermark, epoch, halt, _task, .. } = outstanding;
-        waiters.into_iter().for_each(|reply| respond(reply, ()));
+        for reply in waiters {
+            respond(reply, ());
+        }
         match self.partitions.get(&id).map(|assigned| assigned.valid_from) {
             Some(valid_from) if valid_from <= number => match result {
                 Ok(position) => {
-                    self.succeeded(id, high_watermark, Some(position.log_end), epoch);
-                    self.halt(id, halt);
+                    self.on_fetch_succeeded(id, high_watermark, Some(position.log_end), epoch);
+                    self.report_halt(id, halt);
                 }
                 Err(error) if error.is_disk_full() => self.wait_for_space(id, high_watermark),
                 Err(error) => self.on_append_failed(id, &error),
             },
             // It was reassigned in the meantime: only now is its log end known.
-            Some(_) => self.position(id),
+            Some(_) => self.reset_position(id),
             None => {}
         }
         if self.outstanding.is_empty() {
@@ -337,7 +346,7 @@ impl MirrorFetcherState {
     }
 
     /// Records a successful fetch, once its batches are in the log.
-    fn succeeded(
+    fn on_fetch_succeeded(
         &mut self,
         id: TopicIdPartition,
         high_watermark: Offset,
@@ -366,22 +375,22 @@ impl MirrorFetcherState {
         };
         assigned.retries.reset();
         let leader_epoch = assigned.leader_epoch;
-        let first = !std::mem::replace(&mut assigned.success_reported, true);
-        let news = epoch > assigned.reported_epoch;
+        let is_first_success = !std::mem::replace(&mut assigned.success_reported, true);
+        let is_new_epoch = epoch > assigned.reported_epoch;
         assigned.reported_epoch = assigned.reported_epoch.max(epoch);
-        if first {
+        if is_first_success {
             self.running.notify(id, leader_epoch, FetchEvent::Succeeded);
             if let Some(partition) = self.running.get(&id) {
                 partition.standby(PartitionStandbyMsg::SourceEnd(high_watermark));
             }
         }
-        if news {
+        if is_new_epoch {
             self.running.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
         }
     }
 
     /// Reports why the rest of a response was not appended.
-    fn halt(&mut self, id: TopicIdPartition, halt: Option<MirrorEvent>) {
+    fn report_halt(&mut self, id: TopicIdPartition, halt: Option<MirrorEvent>) {
         if let Some(event) = halt {
             self.end(id, event);
         }
@@ -405,7 +414,7 @@ impl MirrorFetcherState {
             offsets.release(id, &self.link.last_response);
             offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());
         }
-        self.sizing.set_behind(id, false);
+        self.sizing.clear_behind(id);
         self.fetch_again_after(id, DISK_FULL_PAUSE);
     }
 
@@ -424,7 +433,7 @@ impl MirrorFetcherState {
         };
         // Requests in flight have a position that the log did not reach.
         assigned.valid_from = self.number + 1;
-        self.session.hold(id, true);
+        self.session.hold(id);
         self.retry_after(id, pause);
     }
 
@@ -437,7 +446,7 @@ impl MirrorFetcherState {
         assigned.standby.gap = None;
         let partition = assigned.partition.clone();
         let valid_from = assigned.valid_from;
-        self.session.hold(id, true);
+        self.session.hold(id);
         let client = self.client.clone();
         let broker = self.id.broker;
         let myself = self.myself.clone();

@@ -43,13 +43,14 @@ impl MirrorFetcherState {
             return self.release_memory();
         };
         self.reload_config();
-        if std::mem::take(&mut self.renew) {
+        if std::mem::take(&mut self.needs_new_session) {
             self.restart_session();
         }
         let (mut limits, parts) = self.split(allowance);
         if self.link.was_interrupted {
             // The records would be discarded if the logs have to be compared first.
-            (limits.response_max_bytes, limits.wait_max_ms) = (1, 0);
+            limits.response_max_bytes = 1;
+            limits.wait_max_ms = 0;
         } else if Instant::now() < self.pacing.short_until {
             limits.wait_max_ms = limits.wait_max_ms.min(SHORT_WAIT_MS);
         }
@@ -95,15 +96,17 @@ impl MirrorFetcherState {
         let forgotten = request.forgotten_topics_data.iter_mut().map(|topic| &mut topic.topic_id);
         for id in fetched.chain(forgotten) {
             let topic_id = TopicId(*id);
-            let at = |index| TopicIdPartition { topic_id, partition: PartitionIndex(index) };
-            if let Some((_, assigned)) = self.partitions.range(at(0)..=at(i32::MAX)).next() {
+            let first = TopicIdPartition { topic_id, partition: PartitionIndex(0) };
+            let last = TopicIdPartition { topic_id, partition: PartitionIndex(i32::MAX) };
+            if let Some((_, assigned)) = self.partitions.range(first..=last).next() {
                 *id = assigned.partition.source_id.0;
             }
         }
         request
     }
 
-    /// The connection to use; other requests have lane 0. Four belong to each index.
+    /// The number of the connection to use. Requests other than fetches use lane 0. Each fetcher
+    /// index has four lanes: two for its ordinary fetcher, and two for its throttled one.
     pub(super) fn lane(&self, is_second: bool) -> u16 {
         let within = 2 * u16::from(self.id.throttled) + u16::from(is_second);
         1 + 4 * u16::from(self.id.index) + within

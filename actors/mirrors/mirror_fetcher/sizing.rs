@@ -105,8 +105,12 @@ impl Sizing {
         if is_behind {
             self.behind.insert(id);
         } else {
-            self.behind.remove(&id);
+            self.clear_behind(id);
         }
+    }
+
+    pub(super) fn clear_behind(&mut self, id: TopicIdPartition) {
+        self.behind.remove(&id);
     }
 
     /// Whether the source has more records of any partition than it has sent.

@@ -20,7 +20,7 @@ fn with_margin(bytes: usize) -> usize {
 impl MirrorFetcherState {
     /// Hands a response to the partitions, and opens more connections if it shows that they are
     /// needed.
-    pub(super) fn take_and_measure(&mut self, response: SourceResponse) {
+    pub(super) fn dispatch_and_measure(&mut self, response: SourceResponse) {
         let SourceResponse { took, is_split, is_long_poll, .. } = response;
         let is_throttled = response.body.throttle_time_ms > 0;
         self.on_fetch_response(response);
@@ -95,23 +95,23 @@ impl MirrorFetcherState {
 
     fn part_request(&self, part: &FetchPart) -> FetchRequest {
         let max_bytes = i32::try_from(part.bytes).unwrap_or(i32::MAX);
-        let partition = |id: &TopicIdPartition| {
-            let position = self.session.position(*id)?;
-            Some(FetchPartition {
-                partition: id.partition.0,
-                current_leader_epoch: position.leader_epoch.0,
-                fetch_offset: position.offset.0.saturating_add(part.skipped),
-                partition_max_bytes: max_bytes,
-                ..FetchPartition::default()
-            })
-        };
-        let topics = part.partitions.chunk_by(|one, next| one.topic_id == next.topic_id);
+        let topics = part.partitions.chunk_by(|left, right| left.topic_id == right.topic_id);
         let topics = topics.filter_map(|ids| {
             let source = &self.partitions.get(ids.first()?)?.partition;
+            let partitions = ids.iter().filter_map(|id| {
+                let position = self.session.position(*id)?;
+                Some(FetchPartition {
+                    partition: id.partition.0,
+                    current_leader_epoch: position.leader_epoch.0,
+                    fetch_offset: position.offset.0.saturating_add(part.skipped),
+                    partition_max_bytes: max_bytes,
+                    ..FetchPartition::default()
+                })
+            });
             Some(FetchTopic {
                 topic: source.topic.to_string(),
                 topic_id: source.source_id.0,
-                partitions: ids.iter().filter_map(partition).collect(),
+                partitions: partitions.collect(),
             })
         });
         FetchRequest { max_bytes, topics: topics.collect(), ..FetchRequest::default() }

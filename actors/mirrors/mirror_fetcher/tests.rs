@@ -181,7 +181,7 @@ async fn copy_compacted(host: &Host, lease: &Lease, offset: i64) {
         origin: storage::Origin::Mirror,
         log_end: None,
         now: TimestampMs(1),
-        compacted: vec![CompactionReach::new(Offset(50), LeaderEpoch(2), true)],
+        compacted: vec![CompactionReach::at_source(Offset(50), LeaderEpoch(2))],
         crc_verified: false,
         reset: None,
         guard: Default::default(),

@@ -22,7 +22,14 @@ struct Shortfall<'a> {
 
 /// Records in each topic's status which groups are behind the start of its copy. A complete copy
 /// is not examined, because the source no longer has the older records either.
-pub(super) async fn note(context: &MirrorContext, image: &MetadataImage, groups: &GroupOffsets) {
+///
+/// If a partition's leader does not respond, the statuses stay as they are until the next copy of
+/// offsets. A partial result would withdraw warnings that still apply.
+pub(super) async fn update_statuses(
+    context: &MirrorContext,
+    image: &MetadataImage,
+    groups: &GroupOffsets,
+) {
     let mut partial_copies = BTreeMap::new();
     for (id, commit) in groups.values().flatten() {
         let Offset(copy_start) = image.copy_start(*id);
@@ -32,7 +39,8 @@ pub(super) async fn note(context: &MirrorContext, image: &MetadataImage, groups:
         }
     }
     let located = locate_offsets(context, partial_copies).await;
-    if !located.errors.is_empty() {
+    if let Some(error) = located.errors.first() {
+        tracing::trace!(mirror = context.mirror(), %error, "could not look up the log starts");
         return;
     }
     let mut shortfalls = Vec::new();

@@ -20,7 +20,7 @@ pub(in crate::mirrors) struct OffsetChanges {
 
 #[derive(Debug)]
 struct PartitionOffsets {
-    /// The stop before the current start.
+    /// When the partition was last stopped, before its current start.
     stopped_at: TimestampMs,
     /// Whether a group that is not listed may move backwards. Not if this broker has only taken
     /// over from another one, which may have copied the same offset long ago.
@@ -29,7 +29,8 @@ struct PartitionOffsets {
     groups: BTreeMap<String, (SourceOffset, TimestampMs)>,
     /// Whether the current copy is the first one since the start.
     is_first: bool,
-    /// The groups whose members kept a copy from rewinding them, and their offsets here then.
+    /// The groups that could not be rewound because they had members, with their offsets here at
+    /// that time.
     deferred: BTreeMap<String, i64>,
     /// The groups whose offsets were copied, and which the source has stopped reporting.
     vanished: BTreeSet<String>,
@@ -56,7 +57,7 @@ impl OffsetChanges {
         }
     }
 
-    /// Whether this commit of the source replaces one here that has got further.
+    /// Whether this commit of the source may replace a higher offset here.
     pub(in crate::mirrors) fn may_rewind(
         &self,
         id: TopicIdPartition,
@@ -79,9 +80,10 @@ impl OffsetChanges {
         last.is_some_and(|(last, _)| last != commit)
     }
 
-    /// Members kept a group at `at_destination`, above the source's `offset`, which is yet to be
-    /// noted. After a start, or a reset at the source, the rewind stays due unless they keep
-    /// consuming: their sessions may simply not have expired yet.
+    /// Postpones a rewind from `at_destination` to the source's `offset`, which was refused
+    /// because the group has members here. Call it before [`Self::record`]. After a start, or a
+    /// reset at the source, the rewind stays due unless the members keep consuming: their sessions
+    /// may simply not have expired yet.
     pub(in crate::mirrors) fn defer(
         &mut self,
         id: TopicIdPartition,
@@ -109,19 +111,19 @@ impl OffsetChanges {
         group: &str,
         at_destination: i64,
     ) -> bool {
-        let then = self.partitions.get(&id).and_then(|known| known.deferred.get(group));
-        then.is_some_and(|then| at_destination <= *then)
+        let deferred_offset = self.partitions.get(&id).and_then(|known| known.deferred.get(group));
+        deferred_offset.is_some_and(|deferred_offset| at_destination <= *deferred_offset)
     }
 
-    /// A group's offset was copied, or needs no copy.
+    /// Cancels a deferred rewind, because the group's offset was copied or needs no copy.
     pub(in crate::mirrors) fn end_deferral(&mut self, id: TopicIdPartition, group: &str) {
         if let Some(known) = self.partitions.get_mut(&id) {
             known.deferred.remove(group);
         }
     }
 
-    /// An offset was copied, or left alone on purpose.
-    pub(in crate::mirrors) fn note(
+    /// Remembers a commit of the source that was copied, or deliberately skipped.
+    pub(in crate::mirrors) fn record(
         &mut self,
         id: TopicIdPartition,
         group: &str,
@@ -133,14 +135,16 @@ impl OffsetChanges {
         }
     }
 
-    /// All offsets of these partitions were noted, so any other one is new at the source.
+    /// Ends a copy that has recorded all offsets of these partitions. An offset that appears later
+    /// is therefore new at the source.
     pub(in crate::mirrors) fn complete(
         &mut self,
         ids: &BTreeSet<TopicIdPartition>,
         now: TimestampMs,
     ) {
         for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
-            (known.rewinds_new_groups, known.is_first) = (true, false);
+            known.rewinds_new_groups = true;
+            known.is_first = false;
             known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
             known.deferred.retain(|group, _| known.groups.contains_key(group));
         }
@@ -205,7 +209,7 @@ mod tests {
         changes.begin(ID, TimestampMs(1), true);
         changes.defer(ID, "drill", 5, 10);
         for group in ["drill", "moved", "reset"] {
-            changes.note(ID, group, &at(5), TimestampMs(2));
+            changes.record(ID, group, &at(5), TimestampMs(2));
         }
         changes.complete(&BTreeSet::from([ID]), TimestampMs(2));
         changes.defer(ID, "moved", 6, 10);
@@ -221,7 +225,7 @@ mod tests {
     fn vanished_group_is_remembered_for_longer_than_its_offset() {
         let mut changes = OffsetChanges::default();
         changes.begin(ID, TimestampMs::NONE, false);
-        changes.note(ID, "g", &at(5), TimestampMs(1));
+        changes.record(ID, "g", &at(5), TimestampMs(1));
         changes.set_vanished(ID, changes.vanished(ID, |_| false));
         changes.complete(&BTreeSet::from([ID]), TimestampMs(1 + MEMORY_MS));
         assert_eq!(changes.vanished(ID, |_| false).into_iter().collect::<Vec<_>>(), ["g"]);
@@ -234,7 +238,7 @@ mod tests {
         let now = TimestampMs(1);
         changes.begin(ID, TimestampMs::NONE, false);
         assert!(!changes.may_rewind(ID, "g", &at(5)));
-        changes.note(ID, "g", &at(5), now);
+        changes.record(ID, "g", &at(5), now);
         changes.complete(&BTreeSet::from([ID]), now);
         assert!(!changes.may_rewind(ID, "g", &at(5)));
         assert!(changes.may_rewind(ID, "g", &SourceOffset::new(5, "more".to_owned())));
@@ -242,7 +246,7 @@ mod tests {
 
         changes.begin(ID, now, true);
         assert!(changes.may_rewind(ID, "g", &at(5)));
-        changes.note(ID, "g", &at(5), now);
+        changes.record(ID, "g", &at(5), now);
         // The first copy is repeated because another group failed.
         changes.begin(ID, now, true);
         assert!(!changes.may_rewind(ID, "g", &at(5)) && changes.may_rewind(ID, "failed", &at(5)));

@@ -46,8 +46,8 @@ pub(super) async fn commit(
     }
     committed.errors.extend(metadata::remove_oversized(context, &mut due));
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
-    for (id, found) in due.values().flatten() {
-        wanted.entry(*id).or_default().push(found.offset);
+    for (id, commit) in due.values().flatten() {
+        wanted.entry(*id).or_default().push(commit.offset);
     }
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
@@ -58,8 +58,8 @@ pub(super) async fn commit(
     let image = context.host.image();
     for offsets in ready.values_mut() {
         // An offset that was read before a stop or a swap would undo what has happened since.
-        offsets.retain(|id, found| {
-            located.offsets.contains_key(&(*id, found.offset))
+        offsets.retain(|id, commit| {
+            located.offsets.contains_key(&(*id, commit.offset))
                 && !image.is_gone_at_source(id.topic_id)
                 && last_truncation(&image, *id) == last_truncation(image_before_read, *id)
         });
@@ -74,7 +74,7 @@ pub(super) async fn commit(
     let failed = send_all(context, commits, shares, &mut committed).await;
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
-    note_results(context, groups, known, (&due, &ready), &mut committed);
+    record_results(context, groups, known, &due, &ready, &mut committed);
     committed
 }
 
@@ -83,12 +83,12 @@ fn remove_moved_metadata(
     groups: &mut GroupOffsets,
     located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
 ) {
-    for (id, found) in groups.values_mut().flatten() {
-        let moved = match located.get(&(*id, found.offset)) {
-            Some(local) if local.offset == found.offset => CommitMove::SameDistances,
+    for (id, commit) in groups.values_mut().flatten() {
+        let moved = match located.get(&(*id, commit.offset)) {
+            Some(local) if local.offset == commit.offset => CommitMove::SameDistances,
             Some(_) | None => CommitMove::OtherRecord,
         };
-        found.metadata = moved.kept_metadata(&found.metadata).to_owned();
+        commit.metadata = moved.kept_metadata(&commit.metadata).to_owned();
     }
 }
 
@@ -98,27 +98,28 @@ fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {
 
 /// Remembers which of the source's offsets are dealt with: those that were not `due`, and those
 /// that were `sent` without an error.
-fn note_results(
+fn record_results(
     context: &MirrorContext,
     groups: &GroupOffsets,
     known: &LocalOffsets,
-    (due, sent): (&GroupOffsets, &GroupOffsets),
+    due: &GroupOffsets,
+    sent: &GroupOffsets,
     committed: &mut Committed,
 ) {
     let mut changes = context.shared.syncs.offset_changes.lock();
     let now = context.host.clock.now();
     for (group, offsets) in groups {
         let is_in_use = committed.in_use.contains(group);
-        for (id, found) in offsets {
+        for (id, commit) in offsets {
             let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 let is_due = due[group].contains_key(id);
-                let higher_here = known[group].get(id).filter(|here| **here > found.offset);
+                let higher_here = known[group].get(id).filter(|here| **here > commit.offset);
                 match higher_here.filter(|_| is_in_use && is_due) {
-                    Some(here) => changes.defer(*id, group, found.offset, *here),
+                    Some(here) => changes.defer(*id, group, commit.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
-                changes.note(*id, group, found, now);
+                changes.record(*id, group, commit, now);
                 if higher_here.is_some() && !is_due {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
@@ -143,19 +144,19 @@ fn due_offsets(
     let due = groups.iter().filter_map(|(group, offsets)| {
         let known = known.get(group)?;
         let mut offsets = offsets.clone();
-        offsets.retain(|id, found| match known.get(id) {
-            Some(at_destination) if found.offset < *at_destination => {
-                let decided = rules.may_rewind(&changes, group, *id, found, *at_destination);
+        offsets.retain(|id, commit| match known.get(id) {
+            Some(at_destination) if commit.offset < *at_destination => {
+                let decided = rules.may_rewind(&changes, group, *id, commit, *at_destination);
                 decided.unwrap_or_else(|| {
-                    changes.may_rewind(*id, group, found)
+                    changes.may_rewind(*id, group, commit)
                         || changes.is_deferred(*id, group, *at_destination)
                 })
             }
-            Some(at_destination) if found.offset == *at_destination => {
+            Some(at_destination) if commit.offset == *at_destination => {
                 // A group that has moved here may have finished more records than at the source.
-                !stored.has(group, *id, found)
+                !stored.has(group, *id, commit)
                     && (!origins.has_local_progress(group, *id)
-                        || changes.may_rewind(*id, group, found))
+                        || changes.may_rewind(*id, group, commit))
             }
             Some(_) | None => true,
         });
@@ -171,24 +172,24 @@ fn commit_request(
     located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
 ) -> OffsetCommitRequest {
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for (id, found) in offsets {
-        let Some(at_destination) = located.get(&(*id, found.offset)) else { continue };
+    for (id, commit) in offsets {
+        let Some(at_destination) = located.get(&(*id, commit.offset)) else { continue };
         // A lagging copy is no reason to rewind.
-        let is_ahead_of_copy = at_destination.offset < found.offset
+        let is_ahead_of_copy = at_destination.offset < commit.offset
             && stored.offsets[group]
                 .get(id)
-                .is_some_and(|known| (at_destination.offset..=found.offset).contains(known));
-        if is_ahead_of_copy || stored.has(group, *id, found) {
+                .is_some_and(|known| (at_destination.offset..=commit.offset).contains(known));
+        if is_ahead_of_copy || stored.has(group, *id, commit) {
             continue;
         }
         topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {
             partition_index: id.partition.0,
             committed_offset: at_destination.offset,
             committed_leader_epoch: at_destination.leader_epoch,
-            committed_metadata: Some(found.metadata.clone()),
-            is_raised: at_destination.offset > found.offset,
-            local_version: found.local_version,
-            metadata_end: found.metadata_end,
+            committed_metadata: Some(commit.metadata.clone()),
+            is_raised: at_destination.offset > commit.offset,
+            local_version: commit.local_version,
+            metadata_end: commit.metadata_end,
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {

@@ -56,7 +56,8 @@ pub async fn copy_offsets(
     }
     let began_at = context.host.clock.wall_time();
     let copied = Box::pin(copy(context, &image, began_at, purpose)).await;
-    let covers_all = image.followed_topics(context.mirror()).all(|one| purpose.covers(&one.name));
+    let covers_all =
+        image.followed_topics(context.mirror()).all(|topic| purpose.covers(&topic.name));
     match &copied {
         // A drain of some topics says nothing about the age of the offsets in the others.
         Ok(_) if !covers_all => {}
@@ -82,11 +83,11 @@ async fn copy(
     let config = image.mirror_config(context.mirror())?;
     let (mut partitions, first_copies) = begin(context, image);
     let versions = Box::pin(standby::versions::LocalVersions::query(context, image)).await;
-    let mut source = read(context, image, &config).await?;
+    let mut source = read_source_groups(context, image, &config).await?;
     if let Some(versions) = versions {
         versions.attach(image, &mut source.offsets);
     }
-    Box::pin(group_settings::note_readers(context, &source)).await;
+    Box::pin(group_settings::update_share_readers(context, &source)).await;
     let release =
         standby::rounds::release(context, image, &config, &source, began_at, purpose).await?;
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
@@ -95,12 +96,12 @@ async fn copy(
     let has_all_groups = source.errors.is_empty();
     standby::rounds::note_groups_at_log_start(context, image, &committed, has_all_groups);
     if has_all_groups {
-        note_vanished(context, &source, &partitions).await;
-        Box::pin(super::behind_start::note(context, image, &source.offsets)).await;
+        record_vanished_groups(context, &source, &partitions).await;
+        Box::pin(super::behind_start::update_statuses(context, image, &source.offsets)).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
-        note_topics(context, image, &source, &committed, as_of, purpose);
+        update_topic_statuses(context, image, &source, &committed, as_of, purpose);
         // The next coordinator must repeat a first copy whose rewinds are still due.
         partitions.retain(|id| !context.shared.syncs.offset_changes.lock().has_deferrals(*id));
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
@@ -151,8 +152,9 @@ fn begin(
     (partitions, first_copies)
 }
 
-/// Fails only if the source cannot be used. Offset topics are copied also without any group.
-async fn read(
+/// Reads the source's groups. Fails only if the source cannot be used: other errors are part of
+/// the result, because offset topics must be copied even if no group can be read.
+async fn read_source_groups(
     context: &MirrorContext,
     image: &MetadataImage,
     config: &MirrorConfig,
@@ -169,7 +171,7 @@ async fn read(
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are
 /// kept until they expire, see `expiry.rs`.
-async fn note_vanished(
+async fn record_vanished_groups(
     context: &MirrorContext,
     source: &SourceGroups,
     partitions: &BTreeSet<TopicIdPartition>,
@@ -202,8 +204,9 @@ async fn note_vanished(
     }
 }
 
-/// Topics whose copy was incomplete keep their earlier time. Groups in use are listed beside it.
-fn note_topics(
+/// Records for each topic when its offsets were copied, and which groups were left out. A topic
+/// whose copy was incomplete keeps its earlier time.
+fn update_topic_statuses(
     context: &MirrorContext,
     image: &MetadataImage,
     source: &SourceGroups,
@@ -221,7 +224,7 @@ fn note_topics(
         let time = if consumed.contains(&id) { as_of } else { Some(NO_GROUPS) };
         context.shared.syncs.edit_topic(id, |topic| {
             if !incomplete.contains(&id) {
-                let earlier = topic.offsets_copied_at.filter(|at| *at != NO_GROUPS);
+                let earlier = topic.offsets_copied_at.filter(|copied_at| *copied_at != NO_GROUPS);
                 topic.offsets_copied_at = time.or(earlier);
             }
             topic.groups_in_use = committed.refused.get(&id).cloned().unwrap_or_default();

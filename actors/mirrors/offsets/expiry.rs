@@ -1,4 +1,4 @@
-//! Counts for how long the source has lacked each offset that was copied from it. The time is
+//! Tracks how long each copied offset has been missing at the source. The time is
 //! stored with the offset, so that it survives restarts, and the group's coordinator expires the
 //! offset when it reaches `offsets.retention.minutes`.
 //!
@@ -38,7 +38,7 @@ const CHECKS_PER_RETENTION: u32 = 100;
 /// The origins of copied offsets, by group.
 type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
 
-/// Notes that the source is reachable, and checks the copied offsets if that is due.
+/// Records that the source is reachable, and checks the copied offsets if that is due.
 pub(in crate::mirrors) async fn sync(
     context: &MirrorContext,
     config: &MirrorConfig,
@@ -47,7 +47,7 @@ pub(in crate::mirrors) async fn sync(
     let settings = &context.host.config;
     let previous = {
         let mut expiry = context.shared.syncs.expiry.lock();
-        expiry.note_reachable(Instant::now(), settings.mirror.metadata_refresh_interval);
+        expiry.record_reachable(Instant::now(), settings.mirror.metadata_refresh_interval);
         // Counting begins with the first check, so that one comes early.
         let mut check_interval = settings.groups.offsets_retention_check_interval;
         if expiry.has_checked {

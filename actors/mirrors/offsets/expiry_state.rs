@@ -26,11 +26,11 @@ pub(in crate::mirrors) struct Expiry {
 }
 
 impl Expiry {
-    pub(in crate::mirrors) fn note_unreachable(&mut self) {
+    pub(in crate::mirrors) fn record_unreachable(&mut self) {
         self.reached_at = None;
     }
 
-    pub(super) fn note_reachable(&mut self, now: Instant, sync_interval: Duration) {
+    pub(super) fn record_reachable(&mut self, now: Instant, sync_interval: Duration) {
         if let Some(last) = self.reached_at.replace(now) {
             self.reachable_for += (now - last).min(sync_interval + SYNC_DELAY_MAX);
         }

@@ -21,7 +21,7 @@ use super::groups::SourceGroups;
 use super::stored::{self, GroupQuery};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, expect, join_errors};
-use crate::mirrors::settings::{self, SET};
+use crate::mirrors::settings::{self, Retention, SET};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 
@@ -68,19 +68,22 @@ impl CopyPlan {
     }
 
     fn into_change(self) -> AlterConfigsResource {
-        let set =
-            |(name, value)| AlterableConfig { name, config_operation: SET, value: Some(value) };
+        let configs = self.missing.into_iter().map(|(name, value)| AlterableConfig {
+            name,
+            config_operation: SET,
+            value: Some(value),
+        });
         AlterConfigsResource {
             resource_type: ResourceKind::Group.code(),
             resource_name: self.group,
-            configs: self.missing.into_iter().map(set).collect(),
+            configs: configs.collect(),
         }
     }
 }
 
 /// Remembers the share groups that the offset sync has found at the source, and copies the
 /// settings of the groups that are new.
-pub(super) async fn note_readers(context: &MirrorContext, source: &SourceGroups) {
+pub(super) async fn update_share_readers(context: &MirrorContext, source: &SourceGroups) {
     let mut new_groups = Vec::new();
     {
         let mut known = context.shared.syncs.share_readers.lock();
@@ -134,7 +137,8 @@ async fn copy(
     for plan in plans {
         let is_copied = allowed.contains(&plan.group);
         if report == ErrorReporting::Differences {
-            for difference in differences(context, &plan.group, &plan.at_source, is_copied) {
+            let when = if is_copied { Compare::AfterCopy } else { Compare::BeforeCopy };
+            for difference in differences(context, &plan.group, &plan.at_source, when) {
                 errors.push(
                     Problem::GroupSettingDiffers {
                         group: plan.group.clone(),
@@ -247,24 +251,42 @@ fn share_settings(result: DescribeConfigsResult) -> Result<ExplicitSettings, Err
     Ok(valid.collect())
 }
 
+/// The values of the [`DECISIVE`] settings that are in force for a group with `explicit` settings.
+fn decisive_values(context: &MirrorContext, explicit: &ExplicitSettings) -> ExplicitSettings {
+    config::describe_group(explicit, context.host.settings().broker())
+        .into_iter()
+        .filter(|setting| DECISIVE.contains(&&*setting.name))
+        .filter_map(|setting| Some((setting.name.into_owned(), setting.value?)))
+        .collect()
+}
+
+/// Which of a group's settings here are compared with the source's.
+#[derive(Clone, Copy)]
+pub(in crate::mirrors) enum Compare {
+    /// The settings that it has now.
+    BeforeCopy,
+    /// The settings that it will have once the missing ones are copied.
+    AfterCopy,
+}
+
 /// Describes each [`DECISIVE`] setting that differs from the source's, and each value that this
-/// broker's limits forbid. With `after_copy`, the missing settings count as already copied.
+/// broker's limits forbid.
 pub(in crate::mirrors) fn differences(
     context: &MirrorContext,
     group: &str,
     at_source: &ExplicitSettings,
-    after_copy: bool,
+    when: Compare,
 ) -> Vec<Item> {
-    let decisive = |own: &ExplicitSettings| -> ExplicitSettings {
-        let all = config::describe_group(own, context.host.settings().broker()).into_iter();
-        let decisive = all.filter(|setting| DECISIVE.contains(&&*setting.name));
-        decisive.filter_map(|setting| Some((setting.name.into_owned(), setting.value?))).collect()
-    };
     let image = context.host.image();
     let local = image.configs.settings(ResourceKind::Group, group);
     let with_copied = merged(&context.host.config.groups.share, local, at_source);
-    let compared = if after_copy { &with_copied } else { local };
-    let mut found = settings::differences(&decisive(compared), &decisive(at_source), false);
+    let compared = match when {
+        Compare::BeforeCopy => local,
+        Compare::AfterCopy => &with_copied,
+    };
+    let ours = decisive_values(context, compared);
+    let theirs = decisive_values(context, at_source);
+    let mut found = settings::differences(&ours, &theirs, Retention::InForce);
     for (name, value) in at_source.iter().filter(|(name, _)| !with_copied.contains_key(*name)) {
         found.push(Item::ForbiddenSetting { key: name.clone(), value: value.clone() });
     }

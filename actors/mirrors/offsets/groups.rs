@@ -1,5 +1,5 @@
 //! Selects the groups and topics to sync and reads their committed offsets from the source.
-//! `offsets.rs` commits them here.
+//! `commit.rs` commits them here.
 //!
 //! Each broker lists the groups it coordinates, so their offsets are fetched from it too. Requests
 //! overlap, because the longer a copy takes, the less often it is made.
@@ -30,7 +30,7 @@ use super::share_groups;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::source::temporary::raise_partition_error;
+use crate::mirrors::source::temporary::propagate_partition_error;
 
 /// Brokers that are queried at a time.
 const BROKERS_IN_FLIGHT: usize = 64;
@@ -42,7 +42,7 @@ const GROUPS_MAX: usize = 100;
 const GROUPS_IN_FLIGHT: usize = 1_600;
 
 /// The protocol types of groups that commit offsets; groups that never had members have none.
-const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
+const COMMITTING_PROTOCOL_TYPES: [&str; 3] = ["", "consumer", "streams"];
 
 /// Selects the topics whose offsets are kept.
 pub(in crate::mirrors) type TopicFilter<'a> =
@@ -82,9 +82,9 @@ pub(in crate::mirrors) struct SourceGroups {
     pub(in crate::mirrors) offsets: GroupOffsets,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
-    /// The share groups. What they have in `offsets` are their start offsets.
+    /// The share groups. Their entries in `offsets` are start offsets.
     pub(in crate::mirrors) shares: BTreeSet<String>,
-    /// Those of them that read the topics, even if they have no start offset yet.
+    /// The share groups that read the topics, even if they have no start offset yet.
     pub(in crate::mirrors) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
     pub(in crate::mirrors) errors: Vec<Error>,
@@ -111,14 +111,14 @@ pub(in crate::mirrors) async fn read(
     let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
     let allowance = &Allowance::of(client);
     let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
-    let lists = in_turns(lists.collect()).await;
+    let lists = query_brokers(lists.collect()).await;
     let ids = image.by_source_id(topics.values().copied());
     let is_wanted: TopicFilter<'_> = &|topic| {
         topics.contains_key(topic.name.as_str()) || ids.contains_key(&TopicId(topic.topic_id))
     };
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
-        let listed = groups.or_note(listed);
+        let listed = groups.or_record_error(listed);
         sees_groups |= listed.has_any;
         let mut names = Vec::new();
         let mut shares = Vec::new();
@@ -126,7 +126,7 @@ pub(in crate::mirrors) async fn read(
             if share_groups::has_offsets(client, broker, &group) {
                 groups.shares.insert(group.group_id.clone());
                 shares.push(group.group_id);
-            } else if COMMITTING.contains(&group.protocol_type.as_str()) {
+            } else if COMMITTING_PROTOCOL_TYPES.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
             } else {
                 groups.skipped.push(Item::GroupOfType {
@@ -144,8 +144,8 @@ pub(in crate::mirrors) async fn read(
             ]
         });
     }
-    for fetched in in_turns(fetches).await.into_iter().flatten() {
-        for group in groups.or_note(fetched) {
+    for fetched in query_brokers(fetches).await.into_iter().flatten() {
+        for group in groups.or_record_error(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {
                     if groups.shares.contains(&group.group_id) && !group.topics.is_empty() {
@@ -172,13 +172,14 @@ pub(in crate::mirrors) async fn read(
 }
 
 /// Runs a query for each broker, a limited number at a time.
-async fn in_turns<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
+async fn query_brokers<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
     stream::iter(queries).buffered(BROKERS_IN_FLIGHT).collect().await
 }
 
 impl SourceGroups {
-    /// Notes a broker's failure, which does not keep the other brokers' groups from being copied.
-    fn or_note<T: Default>(&mut self, result: Result<T, Error>) -> T {
+    /// Records a broker's failure, which does not keep the other brokers' groups from being
+    /// copied.
+    fn or_record_error<T: Default>(&mut self, result: Result<T, Error>) -> T {
         result.map_err(|error| self.errors.push(error)).unwrap_or_default()
     }
 }
@@ -197,7 +198,7 @@ pub(in crate::mirrors) async fn are_groups_hidden(client: &Client) -> Result<boo
 /// The groups that a broker coordinates.
 #[derive(Default)]
 struct Listed {
-    /// Those that match the mirror's patterns.
+    /// The groups that match the mirror's patterns.
     selected: Vec<ListedGroup>,
     has_any: bool,
 }
@@ -230,32 +231,32 @@ pub(in crate::mirrors) async fn fetch(
 ) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
     let connection = client.reconnecting(broker, 0).open_connection();
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
-    let at_once =
+    let groups_per_request =
         if version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
     for round in names.chunks(GROUPS_IN_FLIGHT) {
-        let parts = round
-            .chunks(at_once)
-            .map(|part| fetch_part(client, broker, part, at_once, is_wanted, allowance));
+        let parts = round.chunks(groups_per_request).map(|part| {
+            fetch_part(client, broker, part, groups_per_request, is_wanted, allowance)
+        });
         groups.extend(try_join_all(parts).await?.into_iter().flatten());
     }
     Ok(groups)
 }
 
-/// Sends one request to a broker that takes `at_once` groups in each, and smaller ones if the
-/// response is too large.
+/// Sends one request to a broker that accepts `groups_per_request` groups. If the response is too
+/// large, splits the request.
 async fn fetch_part(
     client: &Client,
     broker: i32,
     names: &[String],
-    at_once: usize,
+    groups_per_request: usize,
     is_wanted: TopicFilter<'_>,
     allowance: &Allowance,
 ) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
     let mut groups = Vec::new();
-    let mut parts = Parts::new(names, at_once);
+    let mut parts = Parts::new(names, groups_per_request);
     while let Some(part) = parts.next() {
-        let only = part.first().filter(|_| at_once == 1);
+        let only = part.first().filter(|_| groups_per_request == 1);
         let request = match only {
             Some(name) => {
                 OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(name))
@@ -275,7 +276,7 @@ async fn fetch_part(
         for group in &mut found {
             group.topics.retain(is_wanted);
             group.topics.shrink_to_fit();
-            raise_partition_error(group);
+            propagate_partition_error(group);
         }
         count_offsets(&found, allowance)?;
         groups.extend(found);
@@ -292,14 +293,14 @@ pub(in crate::mirrors) fn mirrored(
     let mut offsets = BTreeMap::new();
     for topic in found {
         // Newer sources name topics by their ids.
-        let by_id = || by_source_id.get(&TopicId(topic.topic_id)).copied();
-        let Some(topic_id) = topics.get(topic.name.as_str()).copied().or_else(by_id) else {
+        let by_id = by_source_id.get(&TopicId(topic.topic_id));
+        let Some(&topic_id) = topics.get(topic.name.as_str()).or(by_id) else {
             continue;
         };
         for partition in topic.partitions {
             if partition.error_code == 0 && partition.committed_offset >= 0 {
-                let at = PartitionIndex(partition.partition_index);
-                let id = TopicIdPartition { topic_id, partition: at };
+                let index = PartitionIndex(partition.partition_index);
+                let id = TopicIdPartition { topic_id, partition: index };
                 let metadata = partition.metadata.unwrap_or_default();
                 offsets.insert(id, SourceOffset::new(partition.committed_offset, metadata));
             }

@@ -241,11 +241,13 @@ async fn log_ends(
 
 /// Requests all start offsets of some groups.
 pub(super) fn all_of(names: &[String]) -> DescribeShareGroupOffsetsRequest {
-    let group = |name: &String| requested::DescribeShareGroupOffsetsRequestGroup {
-        group_id: name.clone(),
-        topics: None,
-    };
-    let groups = names.iter().map(group).collect();
+    let groups = names
+        .iter()
+        .map(|name| requested::DescribeShareGroupOffsetsRequestGroup {
+            group_id: name.clone(),
+            topics: None,
+        })
+        .collect();
     DescribeShareGroupOffsetsRequest { groups, include_origins: false }
 }
 

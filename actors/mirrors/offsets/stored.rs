@@ -87,7 +87,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    fn note_in_use(&mut self, group: &str, request: &OffsetCommitRequest) {
+    fn add_group_in_use(&mut self, group: &str, request: &OffsetCommitRequest) {
         self.in_use.insert(group.to_owned());
         for topic in &request.topics {
             self.refused.entry(TopicId(topic.topic_id)).or_default().insert(group.to_owned());
@@ -115,7 +115,7 @@ pub(super) async fn send_all<'a>(
                 Ok(CopyOutcome::Outdated) => {
                     failed.insert(*group);
                 }
-                Ok(CopyOutcome::GroupInUse) => committed.note_in_use(group, request),
+                Ok(CopyOutcome::GroupInUse) => committed.add_group_in_use(group, request),
                 Err(error) => {
                     committed.errors.push(error);
                     failed.insert(*group);
@@ -126,7 +126,7 @@ pub(super) async fn send_all<'a>(
     failed
 }
 
-/// Like [`known_offsets`], but waits for coordinators that are loading.
+/// Like [`read_stored`], but waits for coordinators that are loading.
 pub(super) async fn load_stored(
     context: &MirrorContext,
     groups: &[GroupQuery<'_>],
@@ -140,7 +140,7 @@ pub(super) async fn load_stored(
     let until = Instant::now() + LOADING_TIMEOUT;
     loop {
         let mut refused = Refused::default();
-        let known = known_offsets(context, groups.to_vec(), &mut refused).await;
+        let known = read_stored(context, groups.to_vec(), &mut refused).await;
         if !refused.is_loading || Instant::now() >= until {
             errors.append(&mut refused.errors);
             return known;
@@ -158,12 +158,12 @@ pub(super) fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> 
 #[derive(Default)]
 struct Refused {
     errors: Vec<Error>,
-    /// Whether a coordinator will be available soon: the first group creates its topic.
+    /// Whether a coordinator is still loading, as it is while the offsets topic is new.
     is_loading: bool,
 }
 
-/// Like [`known_offsets`], without the reasons why groups are left out. Their types are
-/// not known, so both are tried.
+/// Like [`read_stored`], without the reasons why groups are left out. The groups' types are not
+/// known, so each is queried both as a consumer group and as a share group.
 pub(super) async fn current_offsets(
     context: &MirrorContext,
     groups: &BTreeSet<String>,
@@ -172,11 +172,11 @@ pub(super) async fn current_offsets(
         .iter()
         .flat_map(|name| [false, true].map(|is_share| GroupQuery { name, is_share }))
         .collect();
-    known_offsets(context, groups, &mut Refused::default()).await.offsets
+    read_stored(context, groups, &mut Refused::default()).await.offsets
 }
 
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
-async fn known_offsets(
+async fn read_stored(
     context: &MirrorContext,
     groups: Vec<GroupQuery<'_>>,
     refused: &mut Refused,

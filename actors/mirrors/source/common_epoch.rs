@@ -44,7 +44,7 @@ pub struct SourcePartitionLog {
 
 impl SourcePartitionLog {
     /// Compares `log` with the source's, from `epoch` down. Where either has deleted the records,
-    /// the result is only a limit: a log places the end of a deleted epoch at its own start.
+    /// the result is not proven: a log reports its own start as the end of a deleted epoch.
     ///
     /// # Errors
     /// The leader did not respond, has moved, or refused; or `log` cannot be read.
@@ -63,7 +63,7 @@ impl SourcePartitionLog {
             Some(epoch) => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
             None => None,
         };
-        // What the source has deleted, it has not lost.
+        // Records that the source has deleted do not count as lost.
         let source_end = backfilled_end.map_or(source_start, |end| end.end_offset);
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
@@ -219,8 +219,9 @@ impl SourcePartitionLog {
         if !is_large && samples.fetches.available_permits() == 0 {
             let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
             let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
-            let at = ReadPosition { partition: id, topic_id: partition.topic_id, offset: from.0 };
-            if let Some(found) = client.peek(*leader, at, 0, *timeout).await {
+            let position =
+                ReadPosition { partition: id, topic_id: partition.topic_id, offset: from.0 };
+            if let Some(found) = client.peek(*leader, position, 0, *timeout).await {
                 return Ok(source::check_sample(partition, found)?.map(|sample| (sample, permit)));
             }
         }
@@ -262,7 +263,8 @@ impl SourcePartitionLog {
 /// Whether the batch at `offset` exceeds a peek. The source most likely has the same batch.
 pub async fn has_large_batch(log: &Arc<ReadView>, offset: Offset) -> bool {
     let read = read_cached_first(log, move |log, mode| {
-        log.read(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, false, mode)
+        let at_least_one = false;
+        log.read(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, at_least_one, mode)
     });
     offset < log.log_end() && read.await.is_ok_and(|read| read.bytes.is_empty())
 }

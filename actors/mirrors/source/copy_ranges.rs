@@ -99,10 +99,12 @@ pub fn is_compacted(settings: &SourceSettings) -> bool {
 
 /// The start offsets for the controller to record. Zero means that the whole log is copied.
 pub fn copy_starts(ranges: &CopyRanges) -> Vec<CopyStart> {
-    let offset = |range: &CopyRange| if range.start > range.log_start { range.start } else { 0 };
     let starts = ranges.iter().map(|(name, ranges)| CopyStart {
         name: name.clone(),
-        offsets: ranges.iter().map(offset).collect(),
+        offsets: ranges
+            .iter()
+            .map(|range| if range.start > range.log_start { range.start } else { 0 })
+            .collect(),
     });
     starts.collect()
 }
@@ -143,7 +145,6 @@ impl RangeQuery<'_> {
         let names: Vec<_> =
             topics.iter().map(|topic| TopicName::from(&*topic.topic_name)).collect();
         let scan = super::scan(self.client, Some(&names), TIMEOUT).await?;
-        let no_leader = || CallError::Source(SourceError::NotLeader);
         let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
         for topic in scan.topic_names() {
             let requested = topics.iter().find(|requested| *requested.topic_name == **topic);
@@ -152,7 +153,8 @@ impl RangeQuery<'_> {
             for partition in (0..requested.num_partitions).map(PartitionIndex) {
                 let partition = SourcePartition::new(topic.clone(), topic_id, partition);
                 let leader = scan.leader(&partition).ok().and_then(|leader| leader.broker);
-                by_leader.entry(leader.ok_or_else(no_leader)?).or_default().push(partition);
+                let leader = leader.ok_or(CallError::Source(SourceError::NotLeader))?;
+                by_leader.entry(leader).or_default().push(partition);
             }
         }
         let queries: Vec<_> = by_leader
@@ -236,12 +238,13 @@ impl RangeQuery<'_> {
             .results()
             .map(|(topic, result)| ((topic.to_owned(), result.partition_index), result))
             .collect();
-        let offset = |partition| {
-            let missing = || CallError::other("ListOffsets left a partition out".to_owned());
-            let result = found.get(&key(partition)).ok_or_else(missing)?;
+        let offsets = partitions.iter().map(|partition| {
+            let result = found
+                .get(&key(partition))
+                .ok_or_else(|| CallError::other("ListOffsets left a partition out".to_owned()))?;
             check_partition("ListOffsets", partition, result.error_code).map(|()| result.offset)
-        };
-        partitions.iter().map(offset).collect()
+        });
+        offsets.collect()
     }
 
     /// Reads the sizes of the logs on the leader's disk. Errors are ignored, because this needs
@@ -272,7 +275,7 @@ fn key(partition: &SourcePartition) -> (String, i32) {
 /// Groups partitions that are already ordered by topic.
 fn log_dir_topics(partitions: &[SourcePartition]) -> Vec<DescribableLogDirTopic> {
     partitions
-        .chunk_by(|one, next| one.topic == next.topic)
+        .chunk_by(|left, right| left.topic == right.topic)
         .map(|ids| DescribableLogDirTopic {
             topic: ids[0].topic.to_string(),
             partitions: ids.iter().map(|id| id.partition.0).collect(),

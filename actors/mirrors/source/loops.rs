@@ -43,17 +43,17 @@ pub async fn find(
     let mut found = BTreeMap::new();
     let image = host.image();
     let Some(ours) = image.cluster.id() else { return found };
-    let end = Instant::now() + SEARCH_TIMEOUT;
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
     let after = vec![format!("here (mirror {mirror})")];
     let client = source::client(host, config, mirror);
     let mut hops = VecDeque::from([Hop { client, after, topics }]);
     let mut known = BTreeSet::new();
     while let Some(Hop { client, after, topics }) = hops.pop_front() {
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             break;
         }
         let Some(active) = active_mirrors(&client, &topics).await else { continue };
-        let cluster = name(&client).await;
+        let cluster = cluster_name(&client).await;
         for (listed, copied) in active {
             let step = format!("cluster {cluster} (mirror {})", listed.mirror_name);
             let mut path = vec![step];
@@ -85,8 +85,8 @@ pub async fn mirrored_back(
     active.into_iter().flat_map(|(_, copied)| copied).collect()
 }
 
-/// The cluster's id, or that it did not report one.
-async fn name(client: &Client) -> String {
+/// The cluster's id, or a placeholder if it reports none.
+async fn cluster_name(client: &Client) -> String {
     let view = client.refresh(CALL_TIMEOUT).await.unwrap_or_else(|_| client.view());
     view.cluster_id.unwrap_or_else(|| "without an id".to_owned())
 }
@@ -111,8 +111,9 @@ async fn active_mirrors(
     let described = DescribeMirrorDetailsResponse::try_from(described).ok()?;
     let mut active = Vec::new();
     for listed in list.mirrors {
-        let own = described.mirrors.iter().filter(|one| one.mirror_name == listed.mirror_name);
-        let copied = own.flat_map(|one| &one.topics).filter(|topic| {
+        let own =
+            described.mirrors.iter().filter(|mirror| mirror.mirror_name == listed.mirror_name);
+        let copied = own.flat_map(|mirror| &mirror.topics).filter(|topic| {
             let stopped = MirroringState::Stopped.name();
             topics.contains(&topic.topic_name)
                 && topic.partitions.iter().any(|partition| partition.state != stopped)

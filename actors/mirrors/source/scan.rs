@@ -116,15 +116,16 @@ pub struct TopicListing {
 
 /// A request for some topics, or for all.
 pub fn metadata_request(names: Option<&[TopicName]>) -> MetadataRequest {
-    let topic = |name: &TopicName| MetadataRequestTopic {
-        name: Some(name.to_string()),
-        ..MetadataRequestTopic::default()
-    };
-    MetadataRequest {
-        topics: names.map(|names| names.iter().map(topic).collect()),
-        allow_auto_topic_creation: false,
-        ..MetadataRequest::default()
-    }
+    let topics = names.map(|names| {
+        names
+            .iter()
+            .map(|name| MetadataRequestTopic {
+                name: Some(name.to_string()),
+                ..MetadataRequestTopic::default()
+            })
+            .collect()
+    });
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..MetadataRequest::default() }
 }
 
 impl MetadataScan {
@@ -244,16 +245,16 @@ impl MetadataScan {
     }
 
     /// Adds another broker's response about missing topics.
-    pub fn add_opinion(&mut self, metadata: MetadataResponse) {
-        for (name, opinion) in MetadataScan::new(metadata).topics {
+    pub fn add_broker_response(&mut self, metadata: MetadataResponse) {
+        for (name, reported) in MetadataScan::new(metadata).topics {
             let Some(SourceTopic::Missing { brokers }) = self.topics.get_mut(&name) else {
                 continue;
             };
-            if opinion.is_missing() {
+            if reported.is_missing() {
                 *brokers += 1;
             } else {
-                self.has_any |= opinion.is_known();
-                self.topics.insert(name, opinion);
+                self.has_any |= reported.is_known();
+                self.topics.insert(name, reported);
             }
         }
     }
@@ -412,16 +413,16 @@ fn missing_permission(topic: &TopicName) -> SourceError {
     SourceError::NotAuthorized { permission: format!("DESCRIBE on topic {topic}") }
 }
 
-/// The names of the source's mirrors that copy from the cluster `ours`.
+/// The names of the source's mirrors that copy from the cluster `cluster_id`.
 ///
 /// # Errors
 /// The source refused to list them.
-pub fn mirrors_of_ours(
+pub fn mirrors_copying_from(
     list: &ListMirrorsResponse,
-    ours: &str,
+    cluster_id: &str,
 ) -> Result<Vec<String>, SourceError> {
     check_response("ListMirrors", list.error_code)?;
-    let copying = list.mirrors.iter().filter(|mirror| mirror.source_cluster_id == ours);
+    let copying = list.mirrors.iter().filter(|mirror| mirror.source_cluster_id == cluster_id);
     Ok(copying.map(|mirror| mirror.mirror_name.clone()).collect())
 }
 
@@ -442,7 +443,7 @@ impl SourceMirrors {
             for topic in &mirror.topics {
                 let name = TopicName::from(topic.topic_name.as_str());
                 for partition in &topic.partitions {
-                    let at = (name.clone(), PartitionIndex(partition.partition_index));
+                    let key = (name.clone(), PartitionIndex(partition.partition_index));
                     let epoch = LeaderEpoch(partition.last_mirror_epoch);
                     let stopped = partition.state == MirroringState::Stopped.name();
                     let leader_epoch = LeaderEpoch(partition.stop_leader_epoch);
@@ -452,15 +453,15 @@ impl SourceMirrors {
                         last_stop: (leader_epoch.0 >= 0).then_some(Stop { leader_epoch, end }),
                         active: (!stopped).then(|| mirror.mirror_name.clone()),
                     };
-                    mirrors.merge(at, row);
+                    mirrors.merge(key, row);
                 }
             }
         }
         Ok(mirrors)
     }
 
-    fn merge(&mut self, at: (TopicName, PartitionIndex), other: SourceMirrorRow) {
-        let row = self.rows.entry(at).or_insert_with(|| other.clone());
+    fn merge(&mut self, key: (TopicName, PartitionIndex), other: SourceMirrorRow) {
+        let row = self.rows.entry(key).or_insert_with(|| other.clone());
         row.last_mirror_epoch = row.last_mirror_epoch.max(other.last_mirror_epoch);
         row.last_stop = row.last_stop.max(other.last_stop);
         row.active = row.active.take().or(other.active);

@@ -10,7 +10,7 @@ use protocol::messages::metadata_response::MetadataResponseTopic;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 
 /// Whether the same request may get a result soon. Clients also retry after an unknown topic, but
-/// that error does report something, which its readers confirm by their own rules.
+/// that error does say something about the source, and callers confirm it by their own rules.
 pub fn is_temporary(code: i16) -> bool {
     let code = ErrorCode::from_code(code);
     (code.is_retriable() && code != ErrorCode::UnknownTopicOrPartition)
@@ -34,7 +34,8 @@ pub fn rule_out(subject: impl Display, code: i16) -> Result<(), SourceError> {
 
 /// Fails if a Metadata response is an error as a whole.
 pub fn check_metadata(metadata: &MetadataResponse) -> Result<(), SourceError> {
-    // Its topics have become mirror topics, which makes this mirror part of a chain.
+    // A source whose own topics have become mirror topics sends this error with complete metadata.
+    // This mirror is then part of a chain.
     let is_complete = metadata.error_code == ErrorCode::RebootstrapRequired.code()
         && !metadata.topics.is_empty();
     if metadata.error_code == 0 || is_complete {
@@ -51,7 +52,7 @@ pub fn may_lack_leader(topic: &MetadataResponseTopic) -> bool {
 
 /// Gives a group the temporary error of any of its partitions. Otherwise the group would seem to
 /// have no offset there.
-pub fn raise_partition_error(group: &mut OffsetFetchResponseGroup) {
+pub fn propagate_partition_error(group: &mut OffsetFetchResponseGroup) {
     let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
     let found = partitions.map(|partition| partition.error_code).find(|code| is_temporary(*code));
     if group.error_code == 0 {

@@ -84,8 +84,11 @@ impl SourceChecker<'_> {
         let mut names = Vec::new();
         let mut shares = Vec::new();
         for group in &listed {
-            let is_share = share_groups::has_offsets(&self.client, broker, group);
-            if is_share { &mut shares } else { &mut names }.push(group.group_id.clone());
+            if share_groups::has_offsets(&self.client, broker, group) {
+                shares.push(group.group_id.clone());
+            } else {
+                names.push(group.group_id.clone());
+            }
         }
         // Sources before Kafka 2.6 list no states, so all their groups are described.
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
@@ -176,12 +179,8 @@ impl SourceChecker<'_> {
     ) -> Result<BTreeMap<String, Option<bool>>, Error> {
         let mut subscribed = BTreeMap::new();
         subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
-        let of_type = |name: &str| {
-            let groups = listed.iter().filter(|group| group.group_type.eq_ignore_ascii_case(name));
-            groups.map(|group| group.group_id.clone()).collect::<Vec<_>>()
-        };
         // Sources before Kafka 3.8 list no types.
-        let groups = [of_type("classic"), of_type("")].concat();
+        let groups = [ids_of_type(&listed, "classic"), ids_of_type(&listed, "")].concat();
         if !groups.is_empty() {
             let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
             let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
@@ -189,7 +188,7 @@ impl SourceChecker<'_> {
                 subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics, presumed));
             }
         }
-        let group_ids = of_type("consumer");
+        let group_ids = ids_of_type(&listed, "consumer");
         if !group_ids.is_empty() {
             let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
             let described: ConsumerGroupDescribeResponse =
@@ -212,7 +211,7 @@ impl SourceChecker<'_> {
                 );
             }
         }
-        let group_ids = of_type("streams");
+        let group_ids = ids_of_type(&listed, "streams");
         if !group_ids.is_empty() {
             let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
             let described: StreamsGroupDescribeResponse =
@@ -225,7 +224,16 @@ impl SourceChecker<'_> {
     }
 }
 
-/// No broker lists the groups of a partition without a leader.
+fn ids_of_type(listed: &[ListedGroup], group_type: &str) -> Vec<String> {
+    listed
+        .iter()
+        .filter(|group| group.group_type.eq_ignore_ascii_case(group_type))
+        .map(|group| group.group_id.clone())
+        .collect()
+}
+
+/// Whether a partition of the offsets topic has no leader. No broker lists the groups of such a
+/// partition.
 fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
     let mut offsets = metadata
         .topics
@@ -255,24 +263,26 @@ fn is_subscribed(group: &DescribedGroup, topics: &Topics, presumed: Option<bool>
     result
 }
 
-/// The same for a consumer group.
+/// Like [`is_subscribed`], for a consumer group.
 fn has_subscriber(group: &ConsumerGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     if group.error_code != 0 {
         return after_error(group.error_code, presumed);
     }
-    let members = || group.members.iter();
-    let assigned = members().flat_map(|member| &member.assignment.topic_partitions);
-    let mut names = members()
+    let assigned = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    let mut names = group
+        .members
+        .iter()
         .flat_map(|member| &member.subscribed_topic_names)
         .chain(assigned.map(|topic| &topic.topic_name));
     let regexes: BTreeSet<&String> =
-        members().flat_map(|member| &member.subscribed_topic_regex).collect();
+        group.members.iter().flat_map(|member| &member.subscribed_topic_regex).collect();
     let may_match = PatternSet::new(&regexes.into_iter().collect::<Vec<_>>())
         .map_or(true, |patterns| topics.keys().any(|name| patterns.matches(name)));
     Some(may_match || names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }
 
-/// The same for a streams group, which also reads its repartition and changelog topics.
+/// Like [`is_subscribed`], for a streams group, which also reads its repartition and changelog
+/// topics.
 fn has_input(group: &StreamsGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     if group.error_code != 0 {
         return after_error(group.error_code, presumed);
@@ -284,7 +294,7 @@ fn has_input(group: &StreamsGroup, topics: &Topics, presumed: Option<bool>) -> O
     Some(names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }
 
-/// The same for a share group.
+/// Like [`is_subscribed`], for a share group.
 fn has_share_subscriber(
     group: &ShareGroup,
     topics: &Topics,
@@ -300,8 +310,8 @@ fn has_share_subscriber(
     Some(names.any(|name| topics.contains_key(name.as_str())))
 }
 
-/// A group that is not described gets the presumed result. But one that also reads topics that
-/// the mirror may not describe never will be, so its offsets decide.
+/// A group that is not described gets the presumed result. But a group that also reads topics that
+/// the mirror may not describe will never be described, so its offsets decide.
 fn after_error(code: i16, presumed: Option<bool>) -> Option<bool> {
     presumed.filter(|_| code != ErrorCode::TopicAuthorizationFailed.code())
 }

@@ -1,5 +1,6 @@
 //! Finds the source's partitions that are below their minimum ISR. Their high watermarks stand
-//! still, although producers with acks=1 go on writing, and those with acks=all wait to.
+//! still, although producers with acks=1 go on writing, and those with acks=all are waiting to
+//! write.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ pub(in crate::mirrors) enum Shortfall {
     Certain,
     /// It lacks replicas, and the minimum could not be read.
     Unknown,
-    /// The same, because the mirror's user may not read it.
+    /// It lacks replicas, and the mirror's user may not read the minimum.
     Denied,
 }
 
@@ -39,8 +40,8 @@ impl SourceChecker<'_> {
             topic.partitions.iter().any(|partition| is_below(partition, usize::MAX))
         });
         let names = suspects.iter().map(|(name, _)| name.clone()).collect();
-        let left = self.until.saturating_duration_since(Instant::now());
-        let reading = topic_configs(self.client.clone(), names, Some(&[MIN_ISR]), left);
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        let reading = topic_configs(self.client.clone(), names, Some(&[MIN_ISR]), time_left);
         let settings = match timeout_at(self.until, reading).await {
             Ok(settings) => settings.map_err(|error| Error::from(error).problem()),
             Err(_) => Err(Problem::MinIsrTimedOut),

@@ -21,7 +21,7 @@ use protocol::messages::{MetadataResponse, OffsetFetchRequest, OffsetFetchRespon
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::temporary::raise_partition_error;
+use crate::mirrors::source::temporary::propagate_partition_error;
 
 /// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
@@ -53,7 +53,7 @@ impl SourceChecker<'_> {
             queries.chunks(groups_max).map(|part| self.fetch_stable(broker, part, groups_max));
         let mut pending = BTreeSet::new();
         for mut group in try_join_all(calls.collect::<Vec<_>>()).await?.into_iter().flatten() {
-            raise_partition_error(&mut group);
+            propagate_partition_error(&mut group);
             let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
             let unstable = ErrorCode::UnstableOffsetCommit.code();
             let code = ErrorCode::from_code(group.error_code);

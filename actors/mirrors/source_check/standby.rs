@@ -134,8 +134,9 @@ pub(super) async fn remove_forwarded_groups(
 ) {
     if checker.host.image().is_forwarding(&checker.shared.name) {
         let forwarded = check_everywhere(checker.host, &[]).await.forwarded_groups;
-        let is_forwarded = |group: &String| forwarded.binary_search(group).is_ok();
-        status.groups.retain(|group| group.has_members || !is_forwarded(&group.group_id));
+        status.groups.retain(|group| {
+            group.has_members || forwarded.binary_search(&group.group_id).is_err()
+        });
     }
 }
 

@@ -58,10 +58,10 @@ pub(in crate::mirrors) async fn run(context: MirrorContext, after_ms: i64) {
     let MirrorContext { host, shared, client } = context;
     let runner = Runner { host, shared, after_ms };
     loop {
-        runner.wait_until_suspended_is(false).await;
+        runner.wait_until(FailoverMode::Active).await;
         tokio::select! {
             biased;
-            () = runner.wait_until_suspended_is(true) => {}
+            () = runner.wait_until(FailoverMode::Suspended) => {}
             () = runner.count_silence() => {}
             () = Box::pin(probes::run(&runner.shared, &client)) => {}
             () = Box::pin(runner.keep_observing(client.with_own_connections())) => {}
@@ -70,11 +70,19 @@ pub(in crate::mirrors) async fn run(context: MirrorContext, after_ms: i64) {
     }
 }
 
+/// Whether a pause or a failback has suspended the automatic failover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FailoverMode {
+    Active,
+    Suspended,
+}
+
 impl Runner {
     /// Also forgets the silence and the evidence, which no pause or failback may outlast.
-    async fn wait_until_suspended_is(&self, wanted: bool) {
+    async fn wait_until(&self, mode: FailoverMode) {
         let is_reached = |image: &MetadataImage| {
-            image.suspended_failover(&self.shared.name).is_some() == wanted
+            image.suspended_failover(&self.shared.name).is_some()
+                == (mode == FailoverMode::Suspended)
         };
         self.host.wait_for_image(Duration::MAX, is_reached).await;
         *self.shared.standby.failover.lock() = Monitor::default();

@@ -50,8 +50,8 @@ impl DelayedSettings {
                 return true;
             }
             let seen = earlier.get(name).filter(|(value, _)| value == new);
-            let seen_at = seen.map_or(delay.now, |(_, at)| *at);
-            // Also if it is due: a change that the controller refuses must not wait again.
+            let seen_at = seen.map_or(delay.now, |(_, seen_at)| *seen_at);
+            // Keep even a due change: if the controller refuses it, it must not wait again.
             self.waiting.insert(name.clone(), (new.clone(), seen_at));
             delay.is_mirroring && delay.now.0 - seen_at.0 >= delay.delay_ms
         });

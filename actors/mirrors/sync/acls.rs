@@ -1,5 +1,6 @@
 //! Copies the ACLs that `mirror.acl.include` selects. Any error leaves the ACLs here as they are:
-//! it never counts as an empty list. Unlike other steps it includes paused topics, which are read.
+//! it never counts as an empty list. Unlike other steps it includes paused topics, because clients
+//! still read them.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ const ANY: i8 = 1;
 /// Bounds the memory for a source's ACLs, whose response names each resource only once.
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
-/// What a mirror's rules make of the source's ACLs.
+/// The result of applying a mirror's rules to the source's ACLs.
 pub(in crate::mirrors) struct AclSelection {
     pub(in crate::mirrors) selected: Vec<SourceAcl>,
     /// The denials that the rules leave out.
@@ -64,7 +65,8 @@ pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     status.record(mirror, SyncStep::Acls, host.clock.wall_time(), result);
 }
 
-/// `before` precedes the query of the source, so the response covers its new topics.
+/// `before` is an image from before the source is queried, so the response covers all topics that
+/// wait for their ACLs in that image.
 async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
     let host = &context.host;
     let mirror = context.mirror();

@@ -54,7 +54,8 @@ fn growth_steps(
                 room = NEW_PARTITIONS_MAX;
             }
             let added = room.min(to - from);
-            (from, room) = (from + added, room - added);
+            from += added;
+            room -= added;
             let name = name.to_string();
             step.push(CreatePartitionsTopic { name, count: from, assignments: None });
         }
@@ -76,7 +77,9 @@ async fn grow(
     let response: CreatePartitionsResponse = send_to_controller(context, request).await?;
     let results = response.results.iter();
     Ok(results
-        .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
+        .filter_map(|result| {
+            refusal(&result.name, result.error_code, result.error_message.as_ref())
+        })
         .collect())
 }
 

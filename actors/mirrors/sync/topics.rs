@@ -32,7 +32,7 @@ pub(super) async fn sync(
     scan: &MetadataScan,
 ) -> Result<(), Error> {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
-    let position = position(context, config);
+    let position = start_position(context, config);
     if position != StartPosition::Earliest {
         // A topic that is left out now would later be copied with its whole history.
         scan.check_complete(|name| patterns.matches(name))?;
@@ -45,7 +45,7 @@ pub(super) async fn sync(
 
 /// The start position is for the topics that a new mirror finds. Those that appear later have no
 /// history to leave out, and must not lose what is written until they are discovered.
-fn position(context: &MirrorContext, config: &MirrorConfig) -> StartPosition {
+fn start_position(context: &MirrorContext, config: &MirrorConfig) -> StartPosition {
     let last_sync =
         context.shared.syncs.steps().get(&SyncStep::Topics).and_then(|step| step.last_success);
     let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
@@ -105,7 +105,8 @@ pub(super) async fn start(
     Ok(errors)
 }
 
-/// Has the controller create topics with the settings that they have at the source.
+/// Sends the controller the request that creates topics, with the settings that they have at the
+/// source.
 async fn create(
     context: &MirrorContext,
     request: StartMirroringRequest,
@@ -129,18 +130,20 @@ async fn create(
     let response: StartMirroringResponse =
         expect(controller_client::forward(host, forwarding, &request.into()).await)?;
     // The next steps of this sync include the new topics.
-    let is_seen = |image: &MetadataImage| {
+    let is_in_image = |image: &MetadataImage| {
         response
             .topics
             .iter()
-            .all(|one| one.error_code != 0 || image.topics.by_name(&one.name).is_some())
+            .all(|result| result.error_code != 0 || image.topics.by_name(&result.name).is_some())
     };
-    host.wait_for_image(CALL_TIMEOUT, is_seen).await;
+    host.wait_for_image(CALL_TIMEOUT, is_in_image).await;
     let results = response.topics.iter();
     let refused = results
-        .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
+        .filter_map(|result| {
+            refusal(&result.name, result.error_code, result.error_message.as_ref())
+        })
         .collect();
-    errors(response.error_code, response.error_message, refused)
+    topic_errors(response.error_code, response.error_message, refused)
 }
 
 async fn stop(context: &MirrorContext, patterns: &TopicPatterns) -> Result<Vec<Error>, Error> {
@@ -160,17 +163,19 @@ async fn stop(context: &MirrorContext, patterns: &TopicPatterns) -> Result<Vec<E
     let request = StopMirroringRequest { mirror_name, topics, ..StopMirroringRequest::default() };
     let response: StopMirroringResponse = send_to_controller(context, request).await?;
     // The next steps of this sync must leave the stopped topics alone.
-    let is_seen = |image: &MetadataImage| {
-        let stopped = response.topics.iter().filter(|one| one.error_code == 0);
-        let mut topics = stopped.filter_map(|one| image.topics.by_name(&one.name));
+    let is_in_image = |image: &MetadataImage| {
+        let stopped = response.topics.iter().filter(|result| result.error_code == 0);
+        let mut topics = stopped.filter_map(|result| image.topics.by_name(&result.name));
         !topics.any(|topic| topic.is_active_in(context.mirror()))
     };
-    context.host.wait_for_image(CALL_TIMEOUT, is_seen).await;
+    context.host.wait_for_image(CALL_TIMEOUT, is_in_image).await;
     let results = response.topics.iter();
     let refused = results
-        .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
+        .filter_map(|result| {
+            refusal(&result.name, result.error_code, result.error_message.as_ref())
+        })
         .collect();
-    errors(response.error_code, response.error_message, refused)
+    topic_errors(response.error_code, response.error_message, refused)
 }
 
 fn is_explicit(image: &MetadataImage, mirror: &str, topic: &str) -> bool {
@@ -178,7 +183,11 @@ fn is_explicit(image: &MetadataImage, mirror: &str, topic: &str) -> bool {
 }
 
 /// The errors of single topics, unless the whole command was refused.
-fn errors(code: i16, message: Option<String>, refused: Vec<Error>) -> Result<Vec<Error>, Error> {
+fn topic_errors(
+    code: i16,
+    message: Option<String>,
+    refused: Vec<Error>,
+) -> Result<Vec<Error>, Error> {
     match code {
         0 => Ok(refused),
         code => Err(Problem::CommandRefused {

@@ -28,7 +28,7 @@ pub enum ListenerMsg {
     Ended { why: String },
 }
 
-/// What it is started with, at every restart.
+/// The actor's start arguments, at every restart.
 #[derive(Debug, Clone)]
 pub struct ListenerArgs {
     pub broker: Arc<Broker>,

@@ -122,9 +122,10 @@ impl Sockets {
             let socket = ports.bind(NodeId(config.node_id), listener).await?;
             let mut advertised = listener.advertised.clone();
             if advertised.host.is_empty() {
-                let failed =
-                    |source| net::Error::Bind { address: listener.bind.to_string(), source };
-                advertised.host = net::host_name().await.map_err(failed)?;
+                advertised.host = net::host_name().await.map_err(|source| net::Error::Bind {
+                    address: listener.bind.to_string(),
+                    source,
+                })?;
             }
             if advertised.port == 0 {
                 advertised.port = socket.local_addr().port();
@@ -221,13 +222,14 @@ impl Sockets {
     pub fn endpoints(&self) -> Vec<raft::AdvertisedListener> {
         let sockets = self.sockets.lock();
         let brokers = sockets.iter().filter(|socket| socket.kind != ListenerPurpose::Controller);
-        let endpoint = |socket: &Arc<ListeningSocket>| raft::AdvertisedListener {
-            name: socket.name.to_string(),
-            host: socket.advertised.host.clone(),
-            port: socket.advertised.port,
-            security_protocol: socket.protocol.id(),
-        };
-        brokers.map(endpoint).collect()
+        brokers
+            .map(|socket| raft::AdvertisedListener {
+                name: socket.name.to_string(),
+                host: socket.advertised.host.clone(),
+                port: socket.advertised.port,
+                security_protocol: socket.protocol.id(),
+            })
+            .collect()
     }
 
     /// The addresses at which other nodes of this process reach this one.
@@ -300,8 +302,8 @@ mod tests {
         let port = endpoints[0].port;
         assert_ne!(port, 0);
         let addresses = sockets.addresses(&settings);
-        assert_eq!(addresses.data.map(|at| at.port()), Some(port));
-        assert!(addresses.control.is_some_and(|at| at.port() != port));
+        assert_eq!(addresses.data.map(|address| address.port()), Some(port));
+        assert!(addresses.control.is_some_and(|address| address.port() != port));
         let listening = sockets.get("PLAINTEXT").unwrap();
         let listener = listening.listen(50).unwrap();
         let again = config(&format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"));

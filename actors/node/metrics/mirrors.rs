@@ -159,8 +159,8 @@ fn collect_sources(broker: &Broker, families: &mut Families) {
         families.add(&SOURCE_UP, &[mirror.as_str()], f64::from(u8::from(is_up)));
         for (step, status) in shared.syncs.steps() {
             let labels = [mirror.as_str(), step.name()];
-            if let Some(at) = status.last_success {
-                families.add(&SYNC_SUCCESS, &labels, seconds(at.0));
+            if let Some(synced_at) = status.last_success {
+                families.add(&SYNC_SUCCESS, &labels, seconds(synced_at.0));
             }
             families.add(&SYNC_ERRORS, &labels, status.errors as f64);
         }

@@ -124,7 +124,8 @@ pub fn collect(broker: &Broker, families: &mut Families) {
     families.add(&ACTIVE_CONTROLLER, &[], f64::from(u8::from(leads_quorum)));
     if leads_quorum {
         let image = host.image();
-        let offline = image.topics.partitions().filter(|(_, one)| one.leader.is_none()).count();
+        let offline =
+            image.topics.partitions().filter(|(_, partition)| partition.leader.is_none()).count();
         families.add(&OFFLINE_PARTITIONS, &[], offline as f64);
     }
     for (name, runtime) in [("control", &host.runtimes.control), ("data", &host.runtimes.data)] {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::super::{Deletion, PartitionMsg, PartitionState, Role};
 use crate::error::{ActorRefusal, Error};
-use crate::partition::send;
+use crate::partition::{CleanupPolicyCheck, send};
 use crate::runtime::mailbox::respond;
 
 /// Deletions that wait for the followers. Callers that stop waiting close their end.
@@ -17,15 +17,15 @@ pub struct PendingDeletions {
 }
 
 impl PendingDeletions {
-    /// Whether none waits.
+    /// Whether no deletion is pending.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
     /// Completes the deletions up to the lowest log start.
     fn complete_up_to(&mut self, low_watermark: Offset) {
-        let is_done = |(deletion, _): &mut (Deletion, Instant)| deletion.to <= low_watermark;
-        for (deletion, _) in self.entries.extract_if(.., is_done) {
+        let done = self.entries.extract_if(.., |(deletion, _)| deletion.to <= low_watermark);
+        for (deletion, _) in done {
             respond(deletion.reply, Ok(low_watermark));
         }
         self.entries.retain(|(deletion, _)| !deletion.reply.is_closed());
@@ -66,12 +66,12 @@ impl PartitionState {
         }
         let myself = self.myself.clone();
         let deletion = Deletion { to, ..deletion };
-        let deleted = move |result: Result<Offset, storage::Error>| {
-            // A start that is higher already satisfies the request.
+        let on_deleted = move |result: Result<Offset, storage::Error>| {
+            // A log start that is already higher satisfies the request.
             let result = result.map(|_| ()).map_err(Error::from);
             send(&myself, PartitionMsg::RecordsDeleted { leader_epoch, result, deletion });
         };
-        log_dir.set_log_start(&self.lease, to, Box::new(deleted));
+        log_dir.set_log_start(&self.lease, to, Box::new(on_deleted));
     }
 
     fn check_deletion(&self, deletion: &Deletion) -> Result<LeaderEpoch, Error> {
@@ -82,7 +82,9 @@ impl PartitionState {
             mirror.check_writable()?;
         }
         let topic = &self.shared.topic;
-        if !deletion.ignores_policy && !self.host.settings().topic(topic).cleanup_policy.delete {
+        if deletion.cleanup_policy == CleanupPolicyCheck::Enforce
+            && !self.host.settings().topic(topic).cleanup_policy.delete
+        {
             return Err(ActorRefusal::NothingDeleted { topic: topic.to_string() }.into());
         }
         Ok(leader.epoch())

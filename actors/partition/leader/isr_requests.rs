@@ -15,7 +15,7 @@ impl PartitionState {
     /// Removes a follower from the ISR if its log ends below the high watermark. A member had
     /// everything up to there, so it has lost records, and must not be elected before it has them
     /// again.
-    pub(super) fn expel_if_behind(&mut self, follower: NodeId, log_end: Offset) {
+    pub(super) fn shrink_isr_if_records_lost(&mut self, follower: NodeId, log_end: Offset) {
         let high_watermark = self.lease.view.high_watermark();
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -36,7 +36,7 @@ impl PartitionState {
     }
 
     /// Requests an ISR that includes the followers that have caught up, if they still fetch this
-    /// partition. `fetched` did so just now.
+    /// partition. `fetched` is the follower that has just fetched, if any.
     pub(in crate::partition) fn maybe_expand_isr(&mut self, fetched: Option<NodeId>) {
         let Role::Leader(leader) = &self.role else {
             return;
@@ -44,7 +44,7 @@ impl PartitionState {
         let now = self.host.clock.now();
         let lag_max_ms = millis(self.host.config.timing.replica_lag_time_max);
         let joining: Vec<NodeId> = self
-            .caught_up(leader)
+            .caught_up_followers(leader)
             .filter(|id| fetched == Some(*id) || leader.replicas.is_fetching(*id, now, lag_max_ms))
             .collect();
         if !joining.is_empty() {
@@ -54,7 +54,10 @@ impl PartitionState {
     }
 
     /// The followers outside the ISR that have everything its members must have.
-    fn caught_up<'a>(&'a self, leader: &'a LeaderState) -> impl Iterator<Item = NodeId> + 'a {
+    fn caught_up_followers<'a>(
+        &'a self,
+        leader: &'a LeaderState,
+    ) -> impl Iterator<Item = NodeId> + 'a {
         let view = &self.lease.view;
         let high_watermark = view.high_watermark();
         // A restarted mirror has truncated its log below the start of the epoch, and its source
@@ -62,21 +65,22 @@ impl PartitionState {
         // epoch before.
         let epoch_start = leader.epoch_start.map(|start| start.min(view.log_end()));
         let log_start = view.log_start();
-        // Below the minimum the high watermark stands still, while writes with acks=1 go on. A
-        // follower that joined there would drop them all when it is handed the leadership.
-        let advances = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        // Below min.insync.replicas the high watermark stands still, while writes with acks=1 go
+        // on. A follower that joined at the high watermark would drop them all when it is handed
+        // the leadership.
+        let has_min_isr = leader.replicas.isr().len() >= leader.min_isr.replicas;
         let may_join = move |follower: NodeId, epoch_start: Offset| {
-            // No follower gets past a damaged batch, so one that has all committed records must
-            // be able to take over there.
+            // No follower can copy past a damaged batch. One that is stuck there may join if it
+            // has all committed records, so that it can take over.
             let is_at_damage =
                 leader.replicas.log_end(follower).is_some_and(|end| view.is_unreadable_at(end));
-            let needed = if is_at_damage && self.is_eligible(follower) {
+            let needed = if is_at_damage && self.is_in_elr(follower) {
                 high_watermark
             } else {
                 epoch_start
             };
             leader.replicas.may_join(follower, log_start, high_watermark, needed)
-                && (advances || is_at_damage || leader.replicas.is_near_end(follower))
+                && (has_min_isr || is_at_damage || leader.replicas.is_near_end(follower))
         };
         // Joining would end a follower's permission to truncate before it has needed it.
         let epoch_start = epoch_start.filter(|_| !self.shared.is_truncating());
@@ -84,11 +88,11 @@ impl PartitionState {
             .replicas
             .outside_isr()
             .filter(move |follower| epoch_start.is_some_and(|start| may_join(*follower, start)))
-            .filter(|follower| self.is_acceptable(leader, *follower))
+            .filter(|follower| self.is_fit_for_isr(leader, *follower))
     }
 
     /// Whether the controller knows that a follower outside the ISR has all committed records.
-    fn is_eligible(&self, follower: NodeId) -> bool {
+    fn is_in_elr(&self, follower: NodeId) -> bool {
         let image = self.host.image();
         let partition = image.topics.partition(self.shared.id());
         partition.is_some_and(|partition| partition.eligibility.elr.contains(&follower))
@@ -96,7 +100,7 @@ impl PartitionState {
 
     /// Whether a follower reports no fault, and its broker is active and still the one whose log
     /// end is known: after a restart, it may have lost what it had.
-    fn is_acceptable(&self, leader: &LeaderState, follower: NodeId) -> bool {
+    fn is_fit_for_isr(&self, leader: &LeaderState, follower: NodeId) -> bool {
         let image = self.host.image();
         image
             .topics
@@ -107,7 +111,7 @@ impl PartitionState {
             })
     }
 
-    /// Whether time alone can give this leader something to do.
+    /// Whether this leader has work that depends on time.
     pub(in crate::partition) fn leader_needs_tick(&self) -> bool {
         let Role::Leader(leader) = &self.role else {
             return false;
@@ -120,14 +124,14 @@ impl PartitionState {
             || leader.replicas.is_any_behind()
             || self.lease.view.loss().is_some()
             // The next fetch of a quiet session does not mention a partition that has not changed.
-            || self.caught_up(leader).any(|follower| leader.replicas.is_in_session(follower))
+            || self.caught_up_followers(leader).any(|id| leader.replicas.is_in_session(id))
     }
 
     pub(in crate::partition) fn on_tick(&mut self) {
         let now = self.host.clock.now();
         let lag_max_ms = millis(self.host.config.timing.replica_lag_time_max);
-        self.notice_log_end();
-        // A follower that they waited for may be gone.
+        self.refresh_log_end();
+        // A follower that the deletions waited for may be gone.
         self.complete_deletions();
         let log_end = self.lease.view.log_end();
         if self.leading_epoch().is_some()
@@ -182,8 +186,8 @@ impl PartitionState {
         }
     }
 
-    /// Requests the registered ISR. The controller responds after deciding on a predecessor's
-    /// request, so an acceptance means that that one changed nothing.
+    /// Requests the committed ISR again. The controller decides on the predecessor's request
+    /// first, so success means that the earlier request changed nothing.
     fn confirm_isr(&mut self) {
         let Role::Leader(leader) = &mut self.role else {
             return;
@@ -225,14 +229,14 @@ impl PartitionState {
     pub(in crate::partition) fn on_isr_change_ended(
         &mut self,
         number: u64,
-        registration: PartitionEpoch,
+        partition_epoch: PartitionEpoch,
         result: Result<(), IsrUnchanged>,
     ) {
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if leader.isr_request != number || leader.partition_epoch != registration {
-            // It is about an earlier request, perhaps one of an actor that died.
+        if leader.isr_request != number || leader.partition_epoch != partition_epoch {
+            // The result is for an earlier request, perhaps one of an actor that died.
             return;
         }
         let why = match result {
@@ -253,11 +257,12 @@ impl PartitionState {
                 leader.is_request_adopted = false;
                 self.isr_changes.forget(self.shared.id());
                 leader.isr_refused = true;
-                // Fewer replicas count now.
+                // The high watermark now waits for fewer replicas.
                 self.maybe_advance_high_watermark();
             }
-            // A new leader might be elected from the requested ISR, so its members keep counting
-            // until the image shows the outcome. The next tick requests it again.
+            // A new leader might be elected from the requested ISR, so the high watermark keeps
+            // waiting for its members until the image shows the outcome. The next tick requests it
+            // again.
             IsrUnchanged::Outdated(_) | IsrUnchanged::Lost(_) => leader.request_again = true,
         }
     }

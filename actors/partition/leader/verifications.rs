@@ -17,7 +17,7 @@ use crate::partition::{PartitionState, Role};
 /// How many producers are remembered. Only those whose verification failed stay for long.
 const PRODUCERS_MAX: usize = 1_024;
 
-/// How long after a batch its successors may still have been on their way.
+/// How long after a batch the producer's later batches may still be in flight.
 const IN_FLIGHT_MS: i64 = 10_000;
 
 /// The earliest batch of each producer whose verification has begun, until it is appended.
@@ -34,8 +34,8 @@ struct FirstBatch {
 }
 
 impl FirstBatches {
-    /// Notes a batch, unless an earlier one is missing. `known` is its producer's state in the
-    /// log.
+    /// Remembers a batch, or fails if an earlier one is missing. `known` is its producer's state
+    /// in the log.
     fn begin(
         &mut self,
         batch: &BatchHeader,

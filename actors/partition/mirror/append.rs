@@ -96,9 +96,9 @@ impl PartitionState {
 }
 
 impl SourceBounds {
-    /// How far compaction there may have read: not above the high watermark.
+    /// How far the source's compaction may have read: not above the high watermark.
     fn compacted(&self) -> CompactionReach {
-        CompactionReach::new(self.high_watermark, self.leader_epoch, true)
+        CompactionReach::at_source(self.high_watermark, self.leader_epoch)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The conditions in its own partition that the state machine waits for. They are checked after
-//! every event and whenever replication moves, so one that already holds costs no message.
+//! every event and whenever replication progresses, so a condition that already holds needs no
+//! message.
 
 use mirror::{LogEvent, MirrorEvent, StopEvent};
 use protocol::ids::Offset;
@@ -10,11 +11,11 @@ use crate::partition::PartitionState;
 /// What the machine waits for.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedConditions {
-    /// No counting follower holds more than this.
+    /// No follower in the maximal ISR has a log end above this.
     pub followers: Option<Offset>,
     /// The high watermark has reached the log end.
     pub high_watermark: bool,
-    /// The same, with the event that is held back until then.
+    /// An event that is held back until the high watermark has reached the log end.
     pub committed: Option<MirrorEvent>,
 }
 
@@ -29,7 +30,9 @@ impl MirrorRunner {
 
     /// Ends the wait for one condition that holds, and returns its event.
     pub(super) fn take_awaited(&mut self, partition: &PartitionState) -> Option<MirrorEvent> {
-        if self.awaited.followers.take_if(|end| partition.followers_hold_at_most(*end)).is_some() {
+        let aligned =
+            self.awaited.followers.take_if(|end| partition.followers_end_at_or_below(*end));
+        if aligned.is_some() {
             return Some(LogEvent::FollowersAligned.into());
         }
         let view = &self.lease.view;

@@ -9,7 +9,7 @@ use storage::ReadView;
 use crate::host::Host;
 use crate::partition::standby;
 
-/// What the metadata image demands of a mirror partition.
+/// The state machine's inputs from the metadata image.
 pub(super) struct Demands {
     pub mirror: MirrorName,
     pub desired: DesiredState,

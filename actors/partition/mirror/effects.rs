@@ -36,7 +36,7 @@ impl MirrorRunner {
             MirrorEffect::Announce { from, to, reason } => self.announce(from, to, reason),
             MirrorEffect::ReadLog => {
                 self.read_log();
-                // Every comparison begins here, also that of a new leader.
+                // Every comparison begins here, including that of a new leader.
                 return self.follows_truncation().then(|| LeadershipEvent::DiscardAllowed.into());
             }
             MirrorEffect::QuerySource => self.query_source(),
@@ -72,17 +72,17 @@ impl MirrorRunner {
         None
     }
 
-    /// Reads the log once earlier commands have run: an append that was admitted before the topic
-    /// became read-only must not be missed.
+    /// Reads the log's bounds and transactions once earlier commands have run: an append that was
+    /// admitted before the topic became read-only must not be missed.
     fn read_log(&self) {
         let report = self.reporter();
         let view = Arc::clone(&self.lease.view);
-        let settled = move |result: Result<(), storage::Error>| match result {
+        let on_settled = move |result: Result<(), storage::Error>| match result {
             Ok(()) => report(MirrorEvent::from(LogEvent::Facts(own_log::facts(&view)))),
             Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
         };
         match self.host.log_dir() {
-            Ok(log_dir) => log_dir.settle(&self.lease, Box::new(settled)),
+            Ok(log_dir) => log_dir.settle(&self.lease, Box::new(on_settled)),
             Err(error) => self.fail_step(Problem::other(error)),
         }
     }
@@ -118,7 +118,7 @@ impl MirrorRunner {
         let mirror = self.mirror.clone();
         let report = self.reporter();
         let shared = Arc::clone(&self.shared);
-        let done = move |result: Result<storage::Truncated, storage::Error>| match result {
+        let on_truncated = move |result: Result<storage::Truncated, storage::Error>| match result {
             Ok(truncated) => {
                 let records = truncated.records_truncated;
                 shared.mirror_totals.add_truncation(records);
@@ -137,13 +137,13 @@ impl MirrorRunner {
             Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
         };
         let lease = &self.lease;
-        let done = Box::new(done);
+        let on_truncated = Box::new(on_truncated);
         match (self.host.log_dir(), change) {
             (Ok(log_dir), LogChange::Truncate(to)) => {
-                log_dir.truncate(lease, to, Follows::Source, done);
+                log_dir.truncate(lease, to, Follows::Source, on_truncated);
             }
             (Ok(log_dir), LogChange::Reset(start)) => {
-                log_dir.reset(lease, start, Follows::Source, done);
+                log_dir.reset(lease, start, Follows::Source, on_truncated);
             }
             (Err(error), _) => self.fail_step(Problem::other(error)),
         }

@@ -13,17 +13,17 @@ use raft::ResourceKind;
 
 use super::{LeadershipOutcome, LogChange, MirrorRunner};
 
-/// The longest that a waiting deletion goes unchecked: the delay may have been changed.
+/// Maximum interval between checks of a delayed deletion: the delay may have been changed.
 const CHECK_INTERVAL_MS: i64 = 10_000;
 
-/// The source's log start, until the log here begins there, too.
+/// The source's log start, until the local log start has caught up with it.
 #[derive(Debug, Default)]
 pub(super) struct SourceStart {
-    /// Its moves during the deletion delay.
+    /// Changes of the source's log start that the deletion delay holds back.
     delayed: DelayedStarts,
     /// Still to be applied: the high watermark has to reach it first.
     wanted: Option<Offset>,
-    /// The last one that was logged as waiting.
+    /// The last log start that was logged as waiting.
     logged: Option<Offset>,
     /// Whether the source has reported it since copying last resumed.
     is_confirmed: bool,
@@ -61,8 +61,10 @@ impl MirrorRunner {
         }
         let source = &mut self.source_start;
         // The next fetch reports it again.
-        (source.wanted, source.is_confirmed) = (None, false);
-        // A stopped topic keeps what it has, and after a truncation the offsets are other records.
+        source.wanted = None;
+        source.is_confirmed = false;
+        // A stopped topic keeps what it has, and after a truncation the same offsets hold other
+        // records.
         if matches!(self.machine.state(), MirroringState::Preparing | MirroringState::Stopping) {
             source.delayed = DelayedStarts::default();
         }
@@ -83,7 +85,7 @@ impl MirrorRunner {
         }
     }
 
-    /// What the delay keeps, for describe.
+    /// The records that the deletion delay keeps, for the mirror's description.
     pub(super) fn delayed_deletion(&self) -> DelayedDeletion {
         let view = &self.lease.view;
         let delayed = &self.source_start.delayed;
@@ -121,7 +123,7 @@ impl MirrorRunner {
         due.map_or(latest, |(first, _)| first.min(latest))
     }
 
-    /// Releases the moves whose delay is over, and sets a timer for the others.
+    /// Releases the deletions whose delay is over, and sets a timer for the others.
     fn apply_delay(&mut self) {
         let now = self.host.clock.now();
         let delay_ms = self.deletion_delay_ms();
@@ -156,7 +158,7 @@ impl MirrorRunner {
         let send = self.sender();
         let id = self.shared.id();
         let topic = self.shared.topic.clone();
-        let raised = move |result: Result<Offset, storage::Error>| match result {
+        let on_raised = move |result: Result<Offset, storage::Error>| match result {
             Ok(start) => tracing::debug!(partition = %id, %topic, %start, "the log start rose"),
             // The log was truncated meanwhile.
             Err(storage::Error::OffsetOutOfRange { end, .. }) => {
@@ -169,7 +171,7 @@ impl MirrorRunner {
                 );
             }
         };
-        log_dir.set_log_start(&self.lease, start, Box::new(raised));
+        log_dir.set_log_start(&self.lease, start, Box::new(on_raised));
     }
 
     /// The log refused the source's log start: try again when the high watermark moves.

@@ -12,7 +12,7 @@ use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence};
 use protocol::messages::describe_mirror_details_response::LogGaps;
-use storage::{ReadMode, ReadUpTo, ReadView};
+use storage::{ReadMode, ReadView};
 use tokio::time::Instant;
 
 /// Bytes read at a time in searches.
@@ -21,14 +21,14 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// Offsets searched at a time for the beginning of a transaction.
 const STEP_BACK: i64 = 20_000;
 
-/// How long a count may take: longer than most do, and shorter than its caller waits.
+/// Time limit for counting records: enough for most counts, and below the caller's timeout.
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
 /// The aborted transactions of a log: their markers' offsets, by producer and first offset.
 pub struct Aborted(BTreeMap<(ProducerId, Offset), Offset>);
 
 impl Aborted {
-    /// Those with records from `from` on.
+    /// The aborted transactions with records from `from` on.
     pub fn of(view: &ReadView, from: Offset) -> Aborted {
         let aborted = view.aborted_transactions(from, view.log_end()).into_iter();
         Aborted(
@@ -89,25 +89,26 @@ pub fn epoch_end(view: &ReadView, limit: LeaderEpoch) -> Option<EpochEnd> {
     Some(EpochEnd { epoch, end_offset })
 }
 
-/// Calls `visit` for the header of each batch with some of these offsets. If it has returned false
-/// for the last of a few thousand, the others are left out. Returns whether there were no others.
+/// Calls `visit` with the header of each batch that overlaps `offsets`. Headers are read in chunks
+/// of a few thousand, and the search stops if `visit` returns false for the last header of a
+/// chunk. Returns whether all headers were visited.
 pub fn each_header(
     view: &ReadView,
     offsets: &Range<Offset>,
     mut visit: impl FnMut(&BatchHeader) -> Result<bool, storage::Error>,
 ) -> Result<bool, storage::Error> {
-    let mut at = offsets.start;
-    let mut goes_on = true;
-    while at < offsets.end && goes_on {
-        let headers = view.headers(at)?;
+    let mut position = offsets.start;
+    let mut should_continue = true;
+    while position < offsets.end && should_continue {
+        let headers = view.headers(position)?;
         let next = headers.last().map(BatchHeader::next_offset);
-        let Some(next) = next.filter(|next| *next > at) else { return Ok(true) };
-        at = next;
+        let Some(next) = next.filter(|next| *next > position) else { return Ok(true) };
+        position = next;
         for header in headers.iter().take_while(|header| header.base_offset < offsets.end) {
-            goes_on = visit(header)?;
+            should_continue = visit(header)?;
         }
     }
-    Ok(at >= offsets.end)
+    Ok(position >= offsets.end)
 }
 
 /// Counts the records at these offsets that are not aborted. Ends soon after `until`, but not
@@ -120,8 +121,8 @@ pub fn records_in(
     count(view, offsets, until, |_| Ok(()))
 }
 
-/// Like [`records_in`] from `from` to the log end, together with the records below `from` whose
-/// transaction has not ended there and is not aborted: the source has aborted them.
+/// Like [`records_in`], from `from` to the log end. Also counts the records below `from` whose
+/// transaction is still open at `from` and not aborted in this log: the source has aborted them.
 pub fn local_records(
     view: &ReadView,
     from: Offset,
@@ -145,7 +146,7 @@ pub fn reopens_compacted_transaction(
     Ok(view.has_compacted_transaction(aborted.fold(first_local, Offset::min)))
 }
 
-/// The result of [`local_records`], and an offset below which there are none of them.
+/// The result of [`local_records`], and a lower bound for the offsets of those records.
 fn count_local(
     view: &ReadView,
     from: Offset,
@@ -178,7 +179,8 @@ fn count_local(
             return Ok((RecordCount { count, is_minimum: true, ..records }, lowest));
         }
         let offsets = Offset(end.0 - STEP_BACK).max(lowest)..end;
-        first = add_unended(view, &offsets, &mut continued, &mut records)?.unwrap_or(first);
+        first = add_open_transaction_records(view, &offsets, &mut continued, &mut records)?
+            .unwrap_or(first);
         end = offsets.start;
     }
     Ok((records, first))
@@ -186,7 +188,7 @@ fn count_local(
 
 /// Adds the records at `offsets` that follow the last marker of each of the producers, and removes
 /// the producers whose transaction begins there. Returns the offset of the first such record.
-fn add_unended(
+fn add_open_transaction_records(
     view: &ReadView,
     offsets: &Range<Offset>,
     producers: &mut BTreeSet<ProducerId>,
@@ -233,9 +235,10 @@ fn count(
     Ok(RecordCount { is_minimum: !is_complete, ..records })
 }
 
-/// Whether a marker commits. The index of aborted transactions lacks those without records here.
+/// Whether a marker is a COMMIT. The index of aborted transactions lacks those without records
+/// here.
 pub fn is_commit(view: &ReadView, marker: &BatchHeader) -> Result<bool, storage::Error> {
-    let read = view.read(marker.base_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+    let read = view.read_batch(marker.base_offset, ReadMode::MayBlock)?;
     let found = batch::split(read.bytes).flatten().next();
     let record = found.and_then(|found| ControlRecord::of_batch(&found).ok().flatten());
     Ok(matches!(record, Some(ControlRecord::EndTransaction { end: TransactionEnd::Commit, .. })))
@@ -248,13 +251,13 @@ pub fn find_batch<T>(
     from: Offset,
     mut select: impl FnMut(&RecordBatch) -> Option<T>,
 ) -> Result<Option<T>, storage::Error> {
-    let mut at = from.max(view.log_start());
-    while at < view.log_end() {
-        let read = view.read(at, SEARCH_BYTES, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
-        if read.next_offset <= at {
+    let mut position = from.max(view.log_start());
+    while position < view.log_end() {
+        let read = view.read_chunk(position, SEARCH_BYTES, ReadMode::MayBlock)?;
+        if read.next_offset <= position {
             break;
         }
-        at = read.next_offset;
+        position = read.next_offset;
         if let Some(found) = batch::split(read.bytes).flatten().find_map(|batch| select(&batch)) {
             return Ok(Some(found));
         }

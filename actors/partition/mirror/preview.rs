@@ -1,5 +1,5 @@
-//! Previews what a start would remove here, using the partition's own state machine: it runs
-//! through PREPARING up to the first change, which is not carried out.
+//! Previews what starting the mirror would remove from a partition, using the partition's own
+//! state machine: it runs through PREPARING up to the first change, which is not carried out.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub struct PreviewedPartition {
     pub blockage: Option<Blockage>,
 }
 
-/// Why a copy has to discard records to go on.
+/// Why a mirror partition has to discard records to continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blockage {
     /// The source's log no longer continues ours.
@@ -53,9 +53,9 @@ pub enum Blockage {
 /// Why it is not known what a start would truncate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
-    /// What the comparison has run into.
+    /// Why the comparison of the logs failed.
     pub reason: Problem,
-    /// Whether the start would fail for good; otherwise it would wait and try again.
+    /// Whether the start would fail permanently; otherwise it would wait and try again.
     pub is_final: bool,
 }
 
@@ -79,10 +79,10 @@ pub async fn preview(
         return Ok(None);
     };
     // The time for counting begins once the logs are compared.
-    let until = || Instant::now() + own_log::COUNT_TIME;
+    let deadline = || Instant::now() + own_log::COUNT_TIME;
     if blockage == Some(Blockage::Outdated) {
         let from = view.log_end();
-        let removal = removal::of_copying_again(host, view, until()).await?;
+        let removal = removal::of_copying_again(host, view, deadline()).await?;
         return Ok(Some(PreviewedTruncation { from, removal }));
     }
     let retries = FailureRetries::default();
@@ -96,20 +96,22 @@ pub async fn preview(
             MirrorEffect::ReadLog => LogEvent::Facts(own_log::facts(&view)).into(),
             MirrorEffect::QuerySource => {
                 let facts = services.source_facts(&mirror, source.clone()).await;
-                note(&mut problem, facts.map_or_else(SourceEvent::Failed, SourceEvent::Facts))
+                let event = facts.map_or_else(SourceEvent::Failed, SourceEvent::Facts);
+                remember_failure(&mut problem, event)
             }
             MirrorEffect::CompareLogs { epoch } => {
                 let log = Arc::clone(&view);
                 let end = services.compare_logs(&mirror, source.clone(), epoch, log).await;
-                note(&mut problem, end.map_or_else(SourceEvent::Failed, SourceEvent::Compared))
+                let event = end.map_or_else(SourceEvent::Failed, SourceEvent::Compared);
+                remember_failure(&mut problem, event)
             }
-            // It would wait and query the source again.
+            // The machine would wait and query the source again.
             MirrorEffect::SetTimer { .. } => {
                 return Err(problem.unwrap_or(Problem::SourceUnreachable).into());
             }
             MirrorEffect::CountRemoval(plan) => {
                 let truncates = plan.to < view.log_end();
-                let removal = removal::of_start(host, view, plan, until()).await?;
+                let removal = removal::of_start(host, view, plan, deadline()).await?;
                 let is_changed = truncates || removal != StartRemoval::default();
                 return Ok(is_changed.then_some(PreviewedTruncation { from: plan.to, removal }));
             }
@@ -133,7 +135,7 @@ pub async fn preview(
 }
 
 /// Remembers a failure, in case the machine would wait because of it.
-fn note(problem: &mut Option<Problem>, event: SourceEvent) -> MirrorEvent {
+fn remember_failure(problem: &mut Option<Problem>, event: SourceEvent) -> MirrorEvent {
     if let SourceEvent::Failed(error) = &event {
         *problem = Some(error.problem());
     }

@@ -50,7 +50,8 @@ impl MirrorRunner {
         let host = Arc::clone(&self.host);
         let id = self.shared.id();
         self.spawn(async move {
-            let row = read.await.map(|row| row.map(|row| trusted(&host.image(), id, row)));
+            let row =
+                read.await.map(|row| row.map(|row| distrust_stale_stop(&host.image(), id, row)));
             report(row.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
         });
     }
@@ -62,8 +63,9 @@ impl MirrorRunner {
         if row.state == MirroringState::Stopped {
             crash_point_of("mirror-stop-write-stopped", &self.shared.topic);
             // Forwarded transactions may have been committed since the copy ended.
-            let last = |producer| self.lease.view.last_transaction(producer);
-            row.aborted_producers.retain(|id| last(*id).is_none_or(|last| !last.is_committed));
+            row.aborted_producers.retain(|id| {
+                self.lease.view.last_transaction(*id).is_none_or(|last| !last.is_committed)
+            });
         }
         let report = self.reporter();
         let transition = row.transition;
@@ -136,12 +138,14 @@ impl MirrorRunner {
         let lease = self.lease.clone();
         self.spawn(async move {
             match stopped.await {
-                // A fetcher that died or timed out may have left an append with the storage.
+                // A fetcher that died or timed out may have left an append in the log writer's
+                // queue.
                 Ok(()) => {
-                    let done = move || report(MirrorEvent::from(StopEvent::FetchingStopped));
+                    let report_stopped =
+                        move || report(MirrorEvent::from(StopEvent::FetchingStopped));
                     match host.log_dir() {
-                        Ok(log_dir) => log_dir.settle(&lease, Box::new(move |_| done())),
-                        Err(_) => done(),
+                        Ok(log_dir) => log_dir.settle(&lease, Box::new(move |_| report_stopped())),
+                        Err(_) => report_stopped(),
                     }
                 }
                 Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
@@ -200,7 +204,11 @@ impl MirrorRunner {
 
 /// After the election of a survivor, a STOPPED row may be that of an earlier failover, or the log
 /// may lack the stop's markers. A failover then repeats its steps instead of relying on the row.
-fn trusted(image: &MetadataImage, id: TopicIdPartition, row: StoredState) -> StoredState {
+fn distrust_stale_stop(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    row: StoredState,
+) -> StoredState {
     let is_stopping = matches!(
         image.mirror_of(id.topic_id, id.partition),
         Some(MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. })

@@ -1,5 +1,5 @@
-//! Says what a start or a stop removes from a partition's log. The dry runs and the commands all
-//! get their figures here. Only reads, and may block.
+//! Computes what starting or stopping a mirror removes from a partition's log. The dry runs and
+//! the commands all get their figures here. Only reads, and may block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::own_log::{self, Aborted};
 use crate::host::Host;
 use crate::runtime::clock::millis;
 
-/// A log, and what applies to it while it is not a copy.
+/// A log, with the retention that applies to it while it is not being mirrored.
 #[derive(Debug)]
 pub struct MirrorLog {
     view: Arc<ReadView>,
     retention: Option<RetentionConfig>,
     now: TimestampMs,
-    /// By then retention has been checked once more.
+    /// The latest time of the next retention check.
     next_check: TimestampMs,
 }
 
-/// What a stop takes from the consumers of a partition.
+/// The records that a stop makes unavailable to the consumers of a partition.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct StopRemoval {
     /// The transactions that it aborts, by producer: their epochs and records.
@@ -46,12 +46,13 @@ pub async fn of_start(
     until: Instant,
 ) -> Result<StartRemoval, Problem> {
     let log = MirrorLog::new(host, view);
-    let count = move || log.start_removal(plan, until);
-    let counted = host.mirror_permits.record_counts.run(net::BudgetOwner::Process, count).await;
+    let threads = &host.mirror_permits.record_counts;
+    let counted =
+        threads.run(net::BudgetOwner::Process, move || log.start_removal(plan, until)).await;
     counted.ok_or(Problem::CountInterrupted)?.map_err(Problem::other)
 }
 
-/// What a start removes from an outdated copy: all that it has. Counts like [`of_start`].
+/// What a start removes from an outdated copy: all its records. Counts like [`of_start`].
 ///
 /// # Errors
 /// The log cannot be read.
@@ -60,8 +61,12 @@ pub async fn of_copying_again(
     view: Arc<ReadView>,
     until: Instant,
 ) -> Result<StartRemoval, Problem> {
-    let count = move || own_log::records_in(&view, &(view.log_start()..view.log_end()), until);
-    let counted = host.mirror_permits.record_counts.run(net::BudgetOwner::Process, count).await;
+    let threads = &host.mirror_permits.record_counts;
+    let counted = threads
+        .run(net::BudgetOwner::Process, move || {
+            own_log::records_in(&view, &(view.log_start()..view.log_end()), until)
+        })
+        .await;
     let counted = counted.ok_or(Problem::CountInterrupted)?;
     let copied_again = counted.map_err(Problem::other)?;
     Ok(StartRemoval { copied_again, ..StartRemoval::default() })
@@ -133,9 +138,10 @@ impl MirrorLog {
             .into_iter()
             .map(|transaction| (transaction.producer_id, transaction.first_offset));
         let ended = view.aborted_transactions(end, end).into_iter();
-        let unended = open
+        let open_at_end = open
             .chain(ended.map(|transaction| (transaction.producer_id, transaction.first_offset)));
-        let firsts: BTreeMap<ProducerId, Offset> = unended.filter(|(_, at)| *at < end).collect();
+        let firsts: BTreeMap<ProducerId, Offset> =
+            open_at_end.filter(|(_, first)| *first < end).collect();
         let mut aborted = BTreeMap::new();
         let counted = firsts.values().min().map_or(end, |first| view.log_start().max(*first))..end;
         let is_complete = own_log::each_header(view, &counted, |header| {

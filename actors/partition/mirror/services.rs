@@ -26,10 +26,11 @@ use crate::partition::standby::forwarded_batch::ForwardedBatch;
 pub struct SourcePartition {
     /// The topic's name, the same on both sides.
     pub topic: TopicName,
-    /// Its id here.
+    /// Its id in this cluster.
     pub topic_id: TopicId,
     /// Its id in requests to the source. That differs if the source's topic was created by a
-    /// failback or a restore, or had no id at first. The mirror corrects it by its scans.
+    /// failback or a restore, or had no id at first. The mirror corrects it when it scans the
+    /// source's topics.
     pub source_id: TopicId,
     /// The partition's index.
     pub partition: PartitionIndex,
@@ -67,7 +68,7 @@ impl SourcePartition {
 /// Why the state of a partition was not read or stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StoreError {
-    /// Another leader has written a state, or this one a later state.
+    /// Another leader has written a state, or this leader has written a later one.
     Fenced,
     /// No coordinator replied in time.
     Unavailable,
@@ -107,8 +108,8 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         log: Arc<ReadView>,
     ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>>;
 
-    /// The source's batches at these offsets, as far as it has them, and the batch behind each
-    /// range.
+    /// The source's batches at these offsets, as far as it has them, and the batch that follows
+    /// each range.
     fn fetch_again(
         &self,
         mirror: &MirrorName,

@@ -16,7 +16,7 @@ use crate::partition::PartitionHandle;
 use crate::partition::repair::plan_off_thread;
 use crate::runtime::retries::Retries;
 
-/// The pauses while the source is down, or lacks the batches.
+/// The backoff while the source is down, or lacks the batches.
 const PAUSES: Retries = Retries::doubling_ms(200, 30_000);
 
 /// The task that repairs one partition.
@@ -28,7 +28,7 @@ pub(super) struct SourceRepair {
     pub(super) source: SourcePartition,
 }
 
-/// What the last plan was made from, and what it could not restore. Each plan reads whole
+/// The inputs of the last repair plan, and what it could not restore. Each plan reads whole
 /// segments, so another is made only if the damage or the source's batches have changed.
 #[derive(Default)]
 struct LastPlan {

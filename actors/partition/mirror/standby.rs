@@ -53,7 +53,8 @@ pub(super) fn may_commit_transactions(runner: &MirrorRunner) -> bool {
 /// Spawns a task that waits for those coordinators, and sends
 /// [`PartitionStandbyMsg::CoordinatorsChecked`].
 pub(super) fn await_coordinators(runner: &MirrorRunner) {
-    let at = TopicPartition::new(runner.shared.topic.clone(), runner.shared.partition.0);
+    let topic_partition =
+        TopicPartition::new(runner.shared.topic.clone(), runner.shared.partition.0);
     let services = Arc::clone(&runner.services);
     let partition = runner.partition.clone();
     let generation = runner.generation;
@@ -62,7 +63,7 @@ pub(super) fn await_coordinators(runner: &MirrorRunner) {
         let mut retries = Retries::doubling_ms(5, 100);
         let end = Instant::now() + COORDINATORS_TIMEOUT;
         let awaited = loop {
-            let awaited = services.awaited_coordinator(at.clone()).await;
+            let awaited = services.awaited_coordinator(topic_partition.clone()).await;
             if awaited.is_none() || !retries.wait_before(end).await {
                 break awaited;
             }

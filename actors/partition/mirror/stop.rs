@@ -1,6 +1,6 @@
 //! Where a stop of mirroring (a failover) aborts the open transactions. In the state STOPPING of
 //! KIP-1279, the leader appends an ABORT marker for each of them, and then the control record
-//! MIRROR_PID_RESET, unless it finds that of an earlier attempt.
+//! MIRROR_PID_RESET, unless an earlier attempt has already appended it.
 //!
 //! Each step waits until the whole ISR has it, which may be the leader alone:
 //! `min.insync.replicas` does not apply until the partition is STOPPED.
@@ -48,7 +48,7 @@ impl MirrorRunner {
         }
         let markers = self.lease.view.abort_markers(self.host.clock.wall_time());
         if !markers.is_empty() {
-            let producers: Vec<i64> = markers.iter().map(|m| m.producer_id.0).collect();
+            let producers: Vec<i64> = markers.iter().map(|marker| marker.producer_id.0).collect();
             tracing::warn!(
                 topic = %self.shared.topic, partition = %self.shared.partition, ?producers,
                 "aborting transactions that were open when mirroring ended"
@@ -72,7 +72,7 @@ impl MirrorRunner {
         let done = self.reporter_once_committed();
         self.host.runtimes.spawn_data(async move {
             for append in appends {
-                if let Err(error) = committed(append).await {
+                if let Err(error) = wait_for_commit(append).await {
                     return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
                 }
             }
@@ -80,7 +80,7 @@ impl MirrorRunner {
         });
     }
 
-    /// Searches for the newest reset from `from` on, without blocking the actor.
+    /// Searches for the newest MIRROR_PID_RESET from `from` on, without blocking the actor.
     pub(super) fn find_reset(&mut self, from: Offset) {
         crash_point_of("mirror-stop-find-reset", &self.shared.topic);
         // Only a resumed stop has anything to read.
@@ -116,7 +116,7 @@ impl MirrorRunner {
     }
 }
 
-async fn committed(pending: PendingAppend) -> Result<(), Error> {
+async fn wait_for_commit(pending: PendingAppend) -> Result<(), Error> {
     let no_reply = || Error::NoReply { what: "the in-sync replicas" };
     let reply = tokio::time::timeout(COMMIT_TIMEOUT, pending).await.map_err(|_| no_reply())?;
     reply.map_err(|_| no_reply())?.map(|_| ())

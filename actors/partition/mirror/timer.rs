@@ -20,9 +20,9 @@ pub(super) struct Timer {
 
 impl Timer {
     /// Replaces the timeout. It needs [`Timer::start`] to run.
-    pub fn set(&mut self, at: TimestampMs) {
+    pub fn set(&mut self, deadline: TimestampMs) {
         self.cancel();
-        self.unstarted = Some(at);
+        self.unstarted = Some(deadline);
     }
 
     pub fn cancel(&mut self) {
@@ -38,8 +38,9 @@ impl Timer {
 
     /// Starts the task of such a timeout, which calls `fire` with its number.
     pub fn start(&mut self, now: TimestampMs, fire: impl FnOnce(u64) + Send + 'static) {
-        let Some(at) = self.unstarted.take() else { return };
-        let wait = Duration::from_millis(u64::try_from(at.0.saturating_sub(now.0)).unwrap_or(0));
+        let Some(deadline) = self.unstarted.take() else { return };
+        let wait =
+            Duration::from_millis(u64::try_from(deadline.0.saturating_sub(now.0)).unwrap_or(0));
         let number = self.number;
         self.task = Some(AbortOnDrop::new(runtimes::spawn(async move {
             tokio::time::sleep(wait).await;

@@ -1,5 +1,5 @@
-//! What mirroring has done to one partition on this node, for metrics. Survives restarts of the
-//! partition's actor, but not the end of the replica.
+//! The mirroring metrics of one partition on this node. Survives restarts of the partition's
+//! actor, but not the end of the replica.
 
 use std::time::Duration;
 

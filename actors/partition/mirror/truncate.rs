@@ -4,7 +4,7 @@
 //! raises the leader epoch, which makes consumers validate their positions (KIP-320). In the new
 //! epoch the state machine repeats its effect, and the log is truncated. Consumers are not served
 //! meanwhile: they would validate against the old log. If this node dies in between, the next
-//! leader takes all steps again.
+//! leader repeats all steps.
 
 use std::sync::Arc;
 
@@ -30,13 +30,14 @@ pub(super) struct PendingTruncation {
 }
 
 impl MirrorRunner {
-    /// Takes the next step of a truncation. Returns its result if a stop has overtaken it.
+    /// Takes the next step of a truncation. If a stop was requested meanwhile, truncates nothing
+    /// and returns the result at once.
     pub(super) fn truncate(&mut self, to: Offset) -> Option<MirrorEvent> {
         if !self.prepare_truncation(Some(to)) {
             return None;
         }
         let view = &self.lease.view;
-        if self.machine.is_to_stop() {
+        if self.machine.is_stop_requested() {
             let log_end = view.log_end();
             return Some(
                 LogEvent::Truncated { log_end, records_truncated: 0, starts_over: false }.into(),

@@ -232,7 +232,9 @@ impl PartitionState {
                     PartitionMsg::Standby(PartitionStandbyMsg::RepeatTimeout(sender))
                 });
             }
-            ForwardingEffect::RaiseCopyLimit(offset) => self.shared.copy_limit.raise(offset),
+            ForwardingEffect::RaiseCopyLimit(offset) => {
+                self.shared.standby.copy_limit.raise(offset)
+            }
             ForwardingEffect::Acknowledge { request, appended } => {
                 request.caller.connection.last_success.set(self.host.clock.now());
                 respond(request.reply, Ok(appended.into()));
@@ -242,7 +244,7 @@ impl PartitionState {
                 confirmation::spawn(self, Arc::unwrap_or_clone(batch), appended.into(), request);
             }
             ForwardingEffect::AppendLocally(request) => {
-                self.append_here(request.append, request.reply)
+                self.append_locally(request.append, request.reply)
             }
             ForwardingEffect::Fail { request, failure } => {
                 self.note_refusal();

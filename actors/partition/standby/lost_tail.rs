@@ -51,7 +51,9 @@ impl LostTail {
 
     fn end(&self) -> Offset {
         match self.end.load(Ordering::Relaxed) {
-            UNKNOWN if self.deadline.is_some_and(|at| at <= Instant::now()) => Offset::ZERO,
+            UNKNOWN if self.deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
+                Offset::ZERO
+            }
             end => Offset(end),
         }
     }

@@ -3,7 +3,7 @@
 
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset};
-use storage::{ReadMode, ReadUpTo, ReadView, ServingRole, WritePriority};
+use storage::{ReadMode, ReadView, ServingRole, WritePriority};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
@@ -67,8 +67,9 @@ impl PartitionShared {
             last_batch: None,
         };
         if let Some(end) = end {
-            let read = move |view: &ReadView, mode| last_batch_below(view, end, mode);
-            facts.last_batch = read_cached_first(&view, read).await?;
+            facts.last_batch =
+                read_cached_first(&view, move |view, mode| last_batch_below(view, end, mode))
+                    .await?;
         }
         if (view.serving(), view.truncations()) != (serving, truncations) {
             return Err(storage::Error::Contended { truncations: view.truncations() }.into());
@@ -121,6 +122,6 @@ fn last_batch_below(
         return Ok(None);
     }
     let Some(first) = view.last_records(&offsets, mode)? else { return Ok(None) };
-    let read = view.read(first, 1, ReadUpTo::LogEnd, true, mode)?;
+    let read = view.read_batch(first, mode)?;
     batch::split(read.bytes).next().transpose().map_err(storage::Error::invalid)
 }

@@ -50,9 +50,14 @@ impl WrittenPart<'_> {
         entry.filter(|entry| entry.epoch == self.producer.epoch)?.transaction_start
     }
 
-    /// Waits until the state is final and replicated. With `commits`, an open transaction gets its
-    /// marker first. Returns `None` if the leadership or the log changes meanwhile.
-    pub(crate) async fn final_state(&self, first: Offset, commits: bool) -> Option<PartState> {
+    /// Waits until the state is final and replicated. With [`ResolveAction::Commit`], an open
+    /// transaction gets its marker first. Returns `None` if the leadership or the log changes
+    /// meanwhile.
+    pub(crate) async fn final_state(
+        &self,
+        first: Offset,
+        action: ResolveAction,
+    ) -> Option<PartState> {
         let view = &self.view;
         let moves = Arc::default();
         let waiters = &self.handle.shared().waiters;
@@ -64,7 +69,7 @@ impl WrittenPart<'_> {
             subscription.wait_from(view.high_watermark());
             if found.is_none() {
                 match self.state(first).await {
-                    Some(PartState::Open) if commits => {
+                    Some(PartState::Open) if action == ResolveAction::Commit => {
                         if !std::mem::replace(&mut is_marker_requested, true) {
                             self.handle
                                 .standby(PartitionStandbyMsg::CommitForwarded(self.producer));
@@ -88,7 +93,7 @@ impl WrittenPart<'_> {
 
     /// Lets the next offset be copied even in an offset topic, since it may have the marker.
     fn admit_marker(&self) {
-        self.handle.shared().copy_limit.raise(self.view.log_end().next());
+        self.handle.shared().standby.copy_limit.raise(self.view.log_end().next());
     }
 
     /// The state at the log's end; `None` while copying may still change it.

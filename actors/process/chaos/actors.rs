@@ -65,7 +65,9 @@ pub fn faults(cluster: &ClusterHandle) -> Vec<String> {
 /// Ends every pause, and returns the [`faults`] that were removed.
 pub fn undo(cluster: &ClusterHandle) -> Vec<String> {
     let undone = faults(cluster);
-    cluster.brokers().values().for_each(|broker| broker.host.tree.resume_all());
+    for broker in cluster.brokers().values() {
+        broker.host.tree.resume_all();
+    }
     cluster.services().resume_all();
     undone
 }
@@ -233,7 +235,9 @@ fn select(
 }
 
 fn apply(actors: &Actors, action: fn(&Incarnation)) -> Vec<String> {
-    actors.iter().for_each(|(_, actor)| action(actor));
+    for (_, actor) in actors {
+        action(actor);
+    }
     actors.iter().map(|(path, _)| path.clone()).collect()
 }
 

@@ -21,7 +21,7 @@ use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 
-use super::names::Name;
+use super::names::{CoordinatorKey, Existence};
 use super::test_client::{CLIENT_ID, Deadline, TestClient, not_yet};
 use crate::coordinators::locate;
 use crate::error::ActorRefusal;
@@ -64,7 +64,7 @@ impl<'a> TestedGroup<'a> {
     pub async fn settled(&self) -> Result<GroupDescription, Error> {
         let missing = || self.lacks("does not exist");
         // The query would create the topic of the offsets.
-        Name::Group(self.id).shard(&*self.client.image()?).ok_or_else(missing)?;
+        CoordinatorKey::Group(self.id).shard(&*self.client.image()?).ok_or_else(missing)?;
         let group = self.client.admin.group(self.id);
         let group = Box::pin(group.describe()).await.map_err(not_yet)?.ok_or_else(missing)?;
         if !matches!(group.state.as_str(), "Stable" | "Empty") {
@@ -98,7 +98,7 @@ impl<'a> TestedGroup<'a> {
     /// Its committed offsets.
     pub async fn commits(&self, group: &GroupDescription) -> Result<OffsetMap, Error> {
         let handle = self.client.admin.group(self.id).of_type(group.group_type);
-        let commits = Box::pin(handle.committed(false)).await.map_err(not_yet)?;
+        let commits = Box::pin(handle.committed()).await.map_err(not_yet)?;
         Ok(commits.into_iter().map(|(partition, commit)| (partition, commit.offset)).collect())
     }
 
@@ -107,9 +107,11 @@ impl<'a> TestedGroup<'a> {
     pub async fn topics(&self, group: &GroupDescription) -> Result<BTreeSet<String>, Error> {
         let mut topics: BTreeSet<_> =
             group.members.iter().flat_map(|member| member.topics.clone()).collect();
-        topics.extend(assigned(group).iter().map(|at| at.topic.to_string()));
+        topics.extend(assigned(group).iter().map(|partition| partition.topic.to_string()));
         if group.members.is_empty() {
-            topics.extend(self.commits(group).await?.keys().map(|at| at.topic.to_string()));
+            topics.extend(
+                self.commits(group).await?.keys().map(|partition| partition.topic.to_string()),
+            );
             if let Some(journal) = self.client.cluster.neighbours().journal() {
                 topics.extend(self.topics_of_last_members(journal)?);
             }
@@ -204,8 +206,8 @@ impl<'a> TestedGroup<'a> {
 
     /// Fails at once for a mistaken name, and if another process has to execute the command.
     async fn check_target(&self) -> Result<(), Error> {
-        let name = Name::Group(self.id);
-        if let Some(missing) = name.check(&self.client.cluster).await? {
+        let name = CoordinatorKey::Group(self.id);
+        if let Existence::Missing(missing) = name.check(&self.client.cluster).await? {
             let why = format!("{missing}: start its consumers, and wait for it with await-group");
             return Err(ErrorKind::NoMatch.because(why));
         }
@@ -220,7 +222,7 @@ impl<'a> TestedGroup<'a> {
 
     /// Fails with a temporary error only if the coordinator has done nothing.
     async fn disrupt(&self, what: Disruption, deadline: Deadline) -> Result<GroupResponse, Error> {
-        let node = Name::Group(self.id).coordinator(&*self.client.image()?);
+        let node = CoordinatorKey::Group(self.id).coordinator(&*self.client.image()?);
         let node = node.and_then(|node| self.client.cluster.brokers().remove(&node));
         let node = node.ok_or_else(|| self.lacks("has no coordinator in this process"))?;
         let shard = locate::group_shard(&node.shards, self.id).map_err(not_yet)?;
@@ -290,15 +292,17 @@ impl<'a> TestedGroup<'a> {
                 if commit.topics.iter()
                     .flat_map(|topic| &topic.partitions)
                     .all(|partition| partition.error_code == 0));
-            let refused =
-                || ErrorKind::Failed.because("the coordinator did not store the offsets");
-            is_stored.then_some((targets, began_ms)).ok_or_else(refused)
+            is_stored.then_some((targets, began_ms)).ok_or_else(|| {
+                ErrorKind::Failed.because("the coordinator did not store the offsets")
+            })
         };
         let (targets, began_ms) = deadline.wait(attempt).await?;
         journal.add_request(self.rewind_entry(&targets, began_ms)?, Frequency::Ordinary);
         let awaited = Mutex::new((targets.clone(), 0));
         deadline.wait(|| self.check_redelivery(&awaited, began_ms, journal)).await?;
-        Ok(targets.iter().map(|(at, offset)| format!("{at}@{offset}")).collect::<Vec<_>>().into())
+        let positions: Vec<_> =
+            targets.iter().map(|(partition, offset)| format!("{partition}@{offset}")).collect();
+        Ok(positions.into())
     }
 
     /// For each partition, the first of the last `count` records that the group has committed.
@@ -313,9 +317,11 @@ impl<'a> TestedGroup<'a> {
         let committed = OffsetSpec::Latest(client::admin::fetch::Isolation::Committed);
         let ends = self.client.offsets(&partitions, committed).await?;
         let mut targets = OffsetMap::new();
-        for (at, commit) in commits.iter().filter(|(at, _)| starts.contains_key(at)) {
-            let start = starts[at];
-            let end = ends[at].min(*commit);
+        for (partition, commit) in
+            commits.iter().filter(|(partition, _)| starts.contains_key(partition))
+        {
+            let start = starts[partition];
+            let end = ends[partition].min(*commit);
             // Markers, aborted records and compaction leave gaps, so the range may have to grow.
             let mut length = i64::try_from(count).unwrap_or(i64::MAX);
             loop {
@@ -326,30 +332,33 @@ impl<'a> TestedGroup<'a> {
                     last.drain(..last.len().saturating_sub(count));
                     Ok(true)
                 };
-                self.client.visit_records(at, from..end, &mut keep).await?;
+                self.client.visit_records(partition, from..end, &mut keep).await?;
                 if last.len() == count || from == start {
-                    targets.extend(last.front().map(|first| (at.clone(), *first)));
+                    targets.extend(last.front().map(|first| (partition.clone(), *first)));
                     break;
                 }
                 length = length.saturating_mul(4);
             }
         }
-        let nothing = || self.lacks("has not committed past any record that could be repeated");
-        Some(targets).filter(|targets| !targets.is_empty()).ok_or_else(nothing)
+        if targets.is_empty() {
+            return Err(self.lacks("has not committed past any record that could be repeated"));
+        }
+        Ok(targets)
     }
 
     fn rewind(&self, targets: &OffsetMap) -> Result<Disruption, Error> {
         let image = self.client.image()?;
         let mut topics = BTreeMap::new();
-        for (at, offset) in targets {
-            let deleted = || not_yet(format!("there is no topic '{}'", at.topic));
-            let topic_id = image.topics.id_of(&at.topic).ok_or_else(deleted)?.0;
-            let name = at.topic.to_string();
+        for (partition, offset) in targets {
+            let Some(topic_id) = image.topics.id_of(&partition.topic).map(|id| id.0) else {
+                return Err(not_yet(format!("there is no topic '{}'", partition.topic)));
+            };
+            let name = partition.topic.to_string();
             let partitions = Vec::new();
             let topic = topics.entry(topic_id);
             let topic = topic.or_insert(OffsetCommitRequestTopic { name, topic_id, partitions });
             topic.partitions.push(OffsetCommitRequestPartition {
-                partition_index: at.partition.0,
+                partition_index: partition.partition.0,
                 committed_offset: *offset,
                 ..Default::default()
             });
@@ -361,18 +370,22 @@ impl<'a> TestedGroup<'a> {
 
     /// A rewind as the commit that it is, so that a record's story has the group going back.
     fn rewind_entry(&self, targets: &OffsetMap, time_ms: f64) -> Result<RequestEntry, Error> {
-        let entry = |(at, offset): (&TopicPartition, &i64)| PartitionEntry {
-            topic: at.topic.to_string(),
-            partition: Some(at.partition.0),
-            offset: Some(*offset),
-            stored: true,
-            ..PartitionEntry::default()
-        };
-        let node = Name::Group(self.id).coordinator(&*self.client.image()?).map_or(-1, |id| id.0);
+        let node = CoordinatorKey::Group(self.id)
+            .coordinator(&*self.client.image()?)
+            .map_or(-1, |id| id.0);
         let api = ApiKey::OffsetCommit;
         Ok(RequestEntry {
             group: Some(journal::short_name(self.id)),
-            partitions: targets.iter().map(entry).collect(),
+            partitions: targets
+                .iter()
+                .map(|(partition, offset)| PartitionEntry {
+                    topic: partition.topic.to_string(),
+                    partition: Some(partition.partition.0),
+                    offset: Some(*offset),
+                    stored: true,
+                    ..PartitionEntry::default()
+                })
+                .collect(),
             responded: true,
             ..RequestEntry::new(
                 time_ms,
@@ -404,14 +417,16 @@ impl<'a> TestedGroup<'a> {
             page.entries.iter().filter(is_new).filter(|entry| is_from_member(entry, &group))
         {
             for entry in &fetch.partitions {
-                let at = TopicPartition::new(entry.topic.as_str(), entry.partition.unwrap_or(-1));
-                if awaited.get(&at).is_some_and(|offset| entry.offsets().contains(offset)) {
-                    awaited.remove(&at);
+                let partition =
+                    TopicPartition::new(entry.topic.as_str(), entry.partition.unwrap_or(-1));
+                if awaited.get(&partition).is_some_and(|offset| entry.offsets().contains(offset)) {
+                    awaited.remove(&partition);
                 }
             }
         }
-        let Some((at, offset)) = awaited.first_key_value() else { return Ok(()) };
-        Err(self.lacks(format!("has rejoined, but no member has fetched {at}@{offset} again")))
+        let Some((partition, offset)) = awaited.first_key_value() else { return Ok(()) };
+        let why = format!("has rejoined, but no member has fetched {partition}@{offset} again");
+        Err(self.lacks(why))
     }
 }
 

@@ -16,32 +16,42 @@ use crate::process::cluster::ClusterHandle;
 /// A coordinator that does not respond within this time is probably the target of a fault.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What has a coordinator.
+/// Whether a group or a transactional id exists.
+#[derive(Debug)]
+pub enum Existence {
+    Exists,
+    /// With a sentence that says what is missing.
+    Missing(String),
+}
+
+/// The key by which a coordinator is found: a group id or a transactional id.
 #[derive(Debug, Clone, Copy)]
-pub enum Name<'a> {
+pub enum CoordinatorKey<'a> {
     Group(&'a str),
     Transaction(&'a str),
 }
 
-impl Name<'_> {
+impl CoordinatorKey<'_> {
     /// Reads `transaction:ID`, `coordinator:GROUP`, or else the name of a group.
-    pub fn parse(text: &str) -> Name<'_> {
-        let group = || Name::Group(text.strip_prefix("coordinator:").unwrap_or(text));
-        text.strip_prefix("transaction:").map_or_else(group, Name::Transaction)
+    pub fn parse(text: &str) -> CoordinatorKey<'_> {
+        match text.strip_prefix("transaction:") {
+            Some(id) => CoordinatorKey::Transaction(id),
+            None => CoordinatorKey::Group(text.strip_prefix("coordinator:").unwrap_or(text)),
+        }
     }
 
     pub fn kind(self) -> ShardKind {
         match self {
-            Name::Group(_) => ShardKind::Group,
-            Name::Transaction(_) => ShardKind::Transaction,
+            CoordinatorKey::Group(_) => ShardKind::Group,
+            CoordinatorKey::Transaction(_) => ShardKind::Transaction,
         }
     }
 
     /// Its coordinator's partition; `None` before the internal topic exists.
     pub fn shard(self, image: &MetadataImage) -> Option<ShardId> {
         let partition = match self {
-            Name::Group(id) => locate::group_partition(image, id),
-            Name::Transaction(id) => locate::transaction_partition(image, id),
+            CoordinatorKey::Group(id) => locate::group_partition(image, id),
+            CoordinatorKey::Transaction(id) => locate::transaction_partition(image, id),
         };
         Some(ShardId { kind: self.kind(), partition: partition? })
     }
@@ -50,23 +60,23 @@ impl Name<'_> {
         locate::leader(image, self.shard(image)?)
     }
 
-    /// Returns `None` if it exists, and otherwise a sentence that says that it does not.
+    /// Checks whether the group or the transactional id exists.
     ///
     /// # Errors
     /// It exists only as the other kind of name.
-    pub async fn check(self, cluster: &ClusterHandle) -> Result<Option<String>, Error> {
+    pub async fn check(self, cluster: &ClusterHandle) -> Result<Existence, Error> {
         let client = TestClient::new(cluster);
         if self.exists(&client).await {
-            return Ok(None);
+            return Ok(Existence::Exists);
         }
         let (other, missing, advice) = match self {
-            Name::Group(id) => (
-                Name::Transaction(id),
+            CoordinatorKey::Group(id) => (
+                CoordinatorKey::Transaction(id),
                 format!("there is no group '{id}'"),
                 format!("it is a transactional id, whose coordinator is transaction:{id}"),
             ),
-            Name::Transaction(id) => (
-                Name::Group(id),
+            CoordinatorKey::Transaction(id) => (
+                CoordinatorKey::Group(id),
                 format!("there is no transactional id '{id}'"),
                 format!("it is a group, whose coordinator is coordinator:{id}"),
             ),
@@ -74,7 +84,7 @@ impl Name<'_> {
         if other.exists(&client).await {
             return Err(ErrorKind::Invalid.because(format!("{missing}: {advice}")));
         }
-        Ok(Some(missing))
+        Ok(Existence::Missing(missing))
     }
 
     async fn exists(self, client: &TestClient) -> bool {
@@ -88,25 +98,27 @@ impl Name<'_> {
     /// `None` if its coordinator cannot say.
     async fn query(self, client: &TestClient) -> Option<bool> {
         let id = match self {
-            Name::Group(id) => {
+            CoordinatorKey::Group(id) => {
                 return Some(client.admin.group(id).describe().await.ok()?.is_some());
             }
-            Name::Transaction(id) => id,
+            CoordinatorKey::Transaction(id) => id,
         };
         let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
         let node = self.coordinator(&*client.image().ok()?)?;
         let response: DescribeTransactionsResponse =
             client.admin.call(node.0, request).await.ok()?;
-        let code = ErrorCode::from_code(response.transaction_states.first()?.error_code);
-        matches!(code, ErrorCode::None | ErrorCode::TransactionalIdNotFound)
-            .then_some(code == ErrorCode::None)
+        match ErrorCode::from_code(response.transaction_states.first()?.error_code) {
+            ErrorCode::None => Some(true),
+            ErrorCode::TransactionalIdNotFound => Some(false),
+            _ => None,
+        }
     }
 
     fn is_in_journal(self, cluster: &ClusterHandle) -> bool {
         let mut filter = RequestFilter { last: Some(1), all: true, ..RequestFilter::default() };
         match self {
-            Name::Group(id) => filter.group = Some(id.to_owned()),
-            Name::Transaction(id) => filter.transactional_id = Some(id.to_owned()),
+            CoordinatorKey::Group(id) => filter.group = Some(id.to_owned()),
+            CoordinatorKey::Transaction(id) => filter.transactional_id = Some(id.to_owned()),
         }
         cluster
             .neighbours()

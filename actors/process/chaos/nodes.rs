@@ -169,13 +169,14 @@ async fn change_one(cluster: &ClusterHandle, action: NodeAction, id: NodeId) -> 
         (NodeAction::Start | NodeAction::Restart, _) => {
             // A node that has just failed may still be releasing its files.
             cluster.crash_node(id).await;
-            let failed =
-                |why| ErrorKind::Failed.because(format!("node {id} did not start: {why}"));
-            cluster.start_node(id).await.map_err(failed)?;
+            cluster.start_node(id).await.map_err(|why| {
+                ErrorKind::Failed.because(format!("node {id} did not start: {why}"))
+            })?;
         }
         (NodeAction::Freeze, Some(runtimes)) => {
-            let shared = || ErrorKind::Failed.because("a simulated node cannot be frozen");
-            runtimes.freeze().await.then_some(()).ok_or_else(shared)?;
+            if !runtimes.freeze().await {
+                return Err(ErrorKind::Failed.because("a simulated node cannot be frozen"));
+            }
         }
         (NodeAction::Thaw, Some(runtimes)) => runtimes.thaw(),
         (NodeAction::Stop, _) | (NodeAction::Freeze | NodeAction::Thaw, None) => {}

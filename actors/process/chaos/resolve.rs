@@ -10,7 +10,7 @@ use protocol::ids::{NodeId, PartitionIndex};
 use raft::MetadataImage;
 use tokio::time::{Instant, sleep};
 
-use super::names::Name;
+use super::names::{CoordinatorKey, Existence};
 use crate::process::cluster::ClusterHandle;
 
 /// How long to wait for a role whose holder is being elected.
@@ -32,19 +32,19 @@ pub async fn in_process(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<N
 /// The nodes of the whole cluster that `node` stands for; at least one.
 pub async fn in_cluster(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<NodeId>, Error> {
     let image = || {
-        let unknown = || no_match(format!("cannot find {node}: no node of this process runs"));
-        newest_image(cluster).ok_or_else(unknown)
+        newest_image(cluster)
+            .ok_or_else(|| no_match(format!("cannot find {node}: no node of this process runs")))
     };
     let coordinated = match node {
-        NodeRef::Coordinator(group) => Some(Name::Group(group)),
-        NodeRef::Transaction(id) => Some(Name::Transaction(id)),
+        NodeRef::Coordinator(group) => Some(CoordinatorKey::Group(group)),
+        NodeRef::Transaction(id) => Some(CoordinatorKey::Transaction(id)),
         _ => None,
     };
     if let Some(name) = coordinated {
         image()?;
-        let missing =
+        let existence =
             Box::pin(name.check(cluster)).await.map_err(|error| no_match(error.message))?;
-        if let Some(missing) = missing {
+        if let Existence::Missing(missing) = existence {
             return Err(no_match(format!("{missing}: start the application first")));
         }
     }
@@ -54,8 +54,8 @@ pub async fn in_cluster(cluster: &ClusterHandle, node: &NodeRef) -> Result<Vec<N
             NodeRef::All => return Ok(all(cluster).into_iter().collect()),
             NodeRef::Id(id) => return by_id(cluster, NodeId(*id)),
             NodeRef::Leader { topic, partition } => leader(&*image()?, topic, *partition)?,
-            NodeRef::Coordinator(group) => Name::Group(group).coordinator(&*image()?),
-            NodeRef::Transaction(id) => Name::Transaction(id).coordinator(&*image()?),
+            NodeRef::Coordinator(group) => CoordinatorKey::Group(group).coordinator(&*image()?),
+            NodeRef::Transaction(id) => CoordinatorKey::Transaction(id).coordinator(&*image()?),
             NodeRef::Controller => image().map(|_| controller(cluster))?,
         };
         let may_run = |id| cluster.members().get(&id).is_none_or(|node| node.broker().is_some());
@@ -93,8 +93,7 @@ fn by_id(cluster: &ClusterHandle, id: NodeId) -> Result<Vec<NodeId>, Error> {
 fn leader(image: &MetadataImage, topic: &str, index: i32) -> Result<Option<NodeId>, Error> {
     let found = image.topics.by_name(topic);
     let partition = found.and_then(|topic| topic.partitions.get(&PartitionIndex(index)));
-    let unknown = || no_match(format!("there is no partition {topic}-{index}"));
-    Ok(partition.ok_or_else(unknown)?.leader)
+    Ok(partition.ok_or_else(|| no_match(format!("there is no partition {topic}-{index}")))?.leader)
 }
 
 /// A node that is frozen or cut off may name a former leader, so the highest term decides.

@@ -8,7 +8,7 @@ use protocol::api::ApiKey;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::PartitionIndex;
 
-use super::names::Name;
+use super::names::{CoordinatorKey, Existence};
 use super::{checked_delay, resolve};
 use crate::connection::injection::client_apis;
 use crate::host::faults::consequences::Consequence;
@@ -48,15 +48,20 @@ pub async fn add(cluster: &ClusterHandle, mut rule: Rule) -> Result<Report, Erro
     });
     let mut missing: Vec<_> = missing.into_iter().collect();
     let names = [
-        rule.group.as_deref().map(Name::Group),
-        rule.transactional_id.as_deref().map(Name::Transaction),
+        rule.group.as_deref().map(CoordinatorKey::Group),
+        rule.transactional_id.as_deref().map(CoordinatorKey::Transaction),
     ];
     for name in names.into_iter().flatten() {
-        missing.extend(name.check(cluster).await?);
+        if let Existence::Missing(sentence) = name.check(cluster).await? {
+            missing.push(sentence);
+        }
     }
     let name = cluster.neighbours().injected.rules.add(rule, api, action, nodes)?;
-    let warn = |missing| format!("{missing} yet: await the rule '{name}' to be sure that it hits");
-    Ok(Report { warnings: missing.into_iter().map(warn).collect(), ..vec![name].into() })
+    let warnings = missing
+        .into_iter()
+        .map(|missing| format!("{missing} yet: await the rule '{name}' to be sure that it hits"))
+        .collect();
+    Ok(Report { warnings, ..vec![name].into() })
 }
 
 /// Ends a hold, and describes its requests.
@@ -73,19 +78,24 @@ pub async fn end_hold(rules: &FaultRules, name: &str, end: HoldEnd) -> Result<Re
         let why = format!("the hold '{name}' has ended without any request: await it first");
         return Err(ErrorKind::NoMatch.because(why));
     }
-    let describe = |(request, has_gone): &(HeldRequest, bool)| {
-        let note = match (request.node_stopped.is_cancelled(), has_gone) {
-            (true, _) => " (it was lost with its node)",
-            (false, true) => " (its client had gone)",
-            (false, false) if !request.finished.is_cancelled() => " (it has not finished yet)",
-            (false, false) => "",
-        };
-        format!("{}{note}", request.description)
-    };
     let finished = join_all(requests.iter().map(|(request, _)| request.finished.cancelled()));
     drop(tokio::time::timeout(EXECUTION_WAIT, finished).await);
-    let hit: Vec<_> = requests.iter().map(describe).collect();
+    let hit: Vec<_> =
+        requests.iter().map(|(request, has_gone)| describe_held(request, *has_gone)).collect();
     Ok(Report { warnings: rules.warnings(|other| other == name), ..hit.into() })
+}
+
+fn describe_held(request: &HeldRequest, client_has_gone: bool) -> String {
+    let note = if request.node_stopped.is_cancelled() {
+        " (it was lost with its node)"
+    } else if client_has_gone {
+        " (its client had gone)"
+    } else if !request.finished.is_cancelled() {
+        " (it has not finished yet)"
+    } else {
+        ""
+    };
+    format!("{}{note}", request.description)
 }
 
 fn expiry(name: &str, hold: &Hold) -> String {
@@ -236,8 +246,10 @@ fn error_code(api: ApiKey, given: &str) -> Result<i16, Error> {
     let mut codes = codes.map(|(name, code)| (client::upper_snake_case(&name), code));
     let code = match given.parse::<i64>() {
         Ok(number) => {
-            let unknown = || invalid(format!("{number} is not an error code of {}", api.name()));
-            codes.find(|(_, code)| i64::from(*code) == number).ok_or_else(unknown)?.1
+            let Some((_, code)) = codes.find(|(_, code)| i64::from(*code) == number) else {
+                return Err(invalid(format!("{number} is not an error code of {}", api.name())));
+            };
+            code
         }
         Err(_) => find("error code", given, codes)?,
     };
@@ -253,14 +265,17 @@ fn find<T>(what: &str, given: &str, known: impl Iterator<Item = (String, T)>) ->
     if given.len() > TEXT_BYTES_MAX {
         return Err(invalid(format!("no {what} has a name of {} bytes", given.len())));
     }
-    let plain = |name: &str| name.replace(['_', '-'], "").to_lowercase();
-    let wanted = plain(given);
-    let rated = known.map(|entry| (strsim::jaro_winkler(&wanted, &plain(&entry.0)), entry));
+    let wanted = normalize(given);
+    let rated = known.map(|entry| (strsim::jaro_winkler(&wanted, &normalize(&entry.0)), entry));
     let (_, (name, value)) = rated.max_by(|a, b| a.0.total_cmp(&b.0)).expect("names are known");
-    if plain(&name) == wanted {
+    if normalize(&name) == wanted {
         return Ok(value);
     }
     Err(invalid(format!("'{given}' is not an {what}; did you mean {name}?")))
+}
+
+fn normalize(name: &str) -> String {
+    name.replace(['_', '-'], "").to_lowercase()
 }
 
 fn invalid(why: impl Into<String>) -> Error {

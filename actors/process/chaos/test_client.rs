@@ -122,8 +122,10 @@ impl TestClient {
 
     pub fn partitions_of(&self, topic: &str) -> Result<Vec<TopicPartition>, Error> {
         let image = self.image()?;
-        let missing = || not_yet(format!("there is no topic '{topic}'"));
-        let found = image.topics.by_name(topic).ok_or_else(missing)?;
+        let found = image
+            .topics
+            .by_name(topic)
+            .ok_or_else(|| not_yet(format!("there is no topic '{topic}'")))?;
         Ok(found.partitions.keys().map(|index| TopicPartition::new(topic, index.0)).collect())
     }
 
@@ -136,7 +138,7 @@ impl TestClient {
     /// Writes a producer's first records to a partition with `acks=all`. Returns their offsets.
     pub async fn append(
         &self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         (id, epoch): (ProducerId, ProducerEpoch),
         records: &[Record],
     ) -> Result<Vec<i64>, Error> {
@@ -153,7 +155,7 @@ impl TestClient {
             }
             let bytes = batch.build();
             let count = batch.count();
-            match Deadline::after(None).wait(|| self.write(at, bytes.clone())).await? {
+            match Deadline::after(None).wait(|| self.write(partition, bytes.clone())).await? {
                 Ok(base_offset) => {
                     offsets.extend(base_offset..base_offset + i64::from(count));
                     sequence += count;
@@ -171,12 +173,12 @@ impl TestClient {
     /// Returns the leader's final response. Any other outcome is a temporary error.
     async fn write(
         &self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         batch: Bytes,
     ) -> Result<client::Result<i64>, Error> {
         let topic =
-            Box::pin(Topic::open(self.admin.client(), &at.topic)).await.map_err(not_yet)?;
-        match Box::pin(topic.write(at.partition.0, batch)).await {
+            Box::pin(Topic::open(self.admin.client(), &partition.topic)).await.map_err(not_yet)?;
+        match Box::pin(topic.write(partition.partition.0, batch)).await {
             Err(error) if error.code().is_none_or(|code| code.is_retriable()) => {
                 Err(not_yet(error))
             }
@@ -204,7 +206,7 @@ impl TestClient {
     /// left out. A truncation into the range is a temporary error.
     pub async fn visit_batches(
         &self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         (offsets, isolation): (Range<i64>, Isolation),
         visit: &mut (dyn FnMut(&RecordBatch) -> Result<bool, Error> + Send),
     ) -> Result<(), Error> {
@@ -212,9 +214,9 @@ impl TestClient {
             return Ok(());
         }
         let topic =
-            Box::pin(Topic::open(self.admin.client(), &at.topic)).await.map_err(not_yet)?;
-        let truncated = Box::pin(await_truncation(&topic, at.partition.0, offsets.end));
-        let reader = PartitionReader::new(&topic, at.partition.0, offsets, isolation);
+            Box::pin(Topic::open(self.admin.client(), &partition.topic)).await.map_err(not_yet)?;
+        let truncated = Box::pin(await_truncation(&topic, partition.partition.0, offsets.end));
+        let reader = PartitionReader::new(&topic, partition.partition.0, offsets, isolation);
         let mut reader = reader.with_fetch_bytes(FETCH_BYTES);
         let read = async {
             while let Some(batch) = Box::pin(reader.next()).await.map_err(not_yet)? {
@@ -227,19 +229,19 @@ impl TestClient {
         tokio::select! {
             biased;
             outcome = read => outcome,
-            () = truncated => Err(not_yet(format!("{at} was truncated while it was read"))),
+            () = truncated => Err(not_yet(format!("{partition} was truncated while it was read"))),
         }
     }
 
     /// Passes the committed records in a range of offsets to `visit`, until that returns false.
     pub async fn visit_records(
         &self,
-        at: &TopicPartition,
+        partition: &TopicPartition,
         offsets: Range<i64>,
         visit: &mut (dyn FnMut(Record) -> Result<bool, Error> + Send),
     ) -> Result<(), Error> {
         let position = ReadPosition {
-            partition: at.clone(),
+            partition: partition.clone(),
             topic_id: TopicId::default(),
             offset: offsets.start,
         };
@@ -254,6 +256,6 @@ impl TestClient {
             }
             Ok(true)
         };
-        self.visit_batches(at, (offsets, Isolation::Committed), &mut each).await
+        self.visit_batches(partition, (offsets, Isolation::Committed), &mut each).await
     }
 }

@@ -52,7 +52,7 @@ pub struct DevSpec {
     pub first_id: NodeId,
     /// Port of the first node's client listener; the others follow. 0 picks free ports.
     pub port: u16,
-    /// The same for metrics and health checks.
+    /// Like `port`, for metrics and health checks.
     pub http_port: u16,
     /// Where clients reach the nodes.
     pub clients: ClientAccess,
@@ -142,10 +142,9 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<ConfigFault> {
         ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
         ("transaction.state.log.replication.factor", config.transactions.topic_replication_factor),
     ];
-    let replicas = |factor: i32| usize::try_from(factor).unwrap_or(0);
     factors
         .iter()
-        .filter(|(_, factor)| replicas(*factor) > nodes)
+        .filter(|(_, factor)| usize::try_from(*factor).unwrap_or(0) > nodes)
         .map(|(key, factor)| {
             let noun = if nodes == 1 { "node" } else { "nodes" };
             ConfigFault::Conflict(format!(
@@ -245,8 +244,11 @@ fn node_config(
     let per_listener = |text: fn(&DevListener<'_>) -> String| {
         listeners.iter().map(text).collect::<Vec<_>>().join(",")
     };
-    set("listeners", per_listener(|at| format!("{}://{}", at.name, at.bind)));
-    set("advertised.listeners", per_listener(|at| format!("{}://{}", at.name, at.advertised)));
+    set("listeners", per_listener(|listener| format!("{}://{}", listener.name, listener.bind)));
+    set(
+        "advertised.listeners",
+        per_listener(|listener| format!("{}://{}", listener.name, listener.advertised)),
+    );
     set("inter.broker.listener.name", broker_listener.clone());
     if spec.clients.admin_port.is_some() {
         set("mirror.admin.listeners", ADMIN_LISTENER.to_owned());
@@ -266,8 +268,12 @@ fn node_config(
     );
     set("mirror.topic.replication.factor", replicas);
     let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;
-    let names =
-        || listeners.iter().map(|at| at.name).chain((!controller).then_some(CONTROLLER_LISTENER));
+    let names = || {
+        listeners
+            .iter()
+            .map(|listener| listener.name)
+            .chain((!controller).then_some(CONTROLLER_LISTENER))
+    };
     if let Some(users) = plain_users {
         for name in names().map(str::to_lowercase) {
             set(&format!("listener.name.{name}.plain.sasl.jaas.config"), users.reveal().into());
@@ -338,7 +344,7 @@ fn node_listeners<'a>(
     }
     let controller = voters(spec).contains(&id).then_some(CONTROLLER_LISTENER);
     for name in [broker_listener].into_iter().chain(controller) {
-        if listeners.iter().all(|at| at.name != name) {
+        if listeners.iter().all(|listener| listener.name != name) {
             listeners.push(listener(name, LOOPBACK, LOOPBACK, 0));
         }
     }
@@ -437,7 +443,10 @@ mod tests {
         };
         let spec = DevSpec { clients, port: 9092, ..spec(3, &[]) };
         let config = node_config(&spec, NodeId(2), Path::new("/nowhere")).unwrap();
-        let shown = config.listeners.iter().map(|at| format!("{} as {}", at.bind, at.advertised));
+        let shown = config
+            .listeners
+            .iter()
+            .map(|listener| format!("{} as {}", listener.bind, listener.advertised));
         let private = "127.0.0.1:0 as 127.0.0.1:0";
         let expected =
             ["0.0.0.0:9093 as laptop:9093", "0.0.0.0:29093 as gateway:29093", private, private];

@@ -99,7 +99,8 @@ pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result
 /// Checks the headers of a scrape. It needs no token, but a port on loopback is not for web pages.
 /// Nobody can register a name below `.internal`, where containers find their host.
 pub(super) fn check_metrics(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
-    let is_private = config.http_listener.as_ref().is_some_and(|at| is_loopback(&at.to_string()));
+    let is_private =
+        config.http_listener.as_ref().is_some_and(|address| is_loopback(&address.to_string()));
     let host = text(headers, header::HOST);
     let is_internal =
         host.parse().is_ok_and(|authority: Authority| authority.host().ends_with(".internal"));

@@ -197,7 +197,9 @@ async fn why(
 
 fn document(of_console: Option<fn() -> openapi::OpenApi>) -> Json<openapi::OpenApi> {
     let mut document = Document::openapi();
-    of_console.into_iter().for_each(|console| document.merge(console()));
+    if let Some(console) = of_console {
+        document.merge(console());
+    }
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", bearer);

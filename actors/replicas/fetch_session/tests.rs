@@ -62,7 +62,7 @@ fn removed_and_held_partitions_are_sent_as_forgotten() {
     session.next_request(LIMITS);
     session.on_response(7);
     session.remove(id(1, 0));
-    session.hold(id(2, 1), true);
+    session.hold(id(2, 1));
     assert!(session.is_idle() && session.must_forget() && !session.is_empty());
     let next = session.next_request(LIMITS);
     let forgotten: Vec<&[i32]> =
@@ -70,7 +70,7 @@ fn removed_and_held_partitions_are_sent_as_forgotten() {
     assert_eq!(forgotten, [&[0][..], &[1][..]]);
     assert!(!session.must_forget());
     session.on_response(7);
-    session.hold(id(2, 1), false);
+    session.release(id(2, 1));
     assert_eq!(requested(&session.next_request(LIMITS)), [(1, 0)]);
 }
 

@@ -75,7 +75,9 @@ async fn receive(
         while let Some(frame) = frames.next_buffered()? {
             messages.push(ToFollower::decode(frame.bytes)?);
         }
-        opened.take().into_iter().for_each(notify);
+        if let Some(event) = opened.take() {
+            notify(event);
+        }
         notify(StreamEvent::Received(messages));
     }
 }

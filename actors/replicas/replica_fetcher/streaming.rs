@@ -81,7 +81,7 @@ impl Streaming {
         self.candidates.clear();
     }
 
-    /// Ends the streaming of a partition, and tells the leader.
+    /// Ends the streaming of a partition, and notifies the leader.
     pub(super) fn remove(&mut self, id: TopicIdPartition) {
         self.candidates.remove(&id);
         if let Some(stream) = &mut self.stream
@@ -125,7 +125,7 @@ impl ReplicaFetcherState {
         let now = Instant::now();
         let outbox = match stream {
             Some(Stream { outbox: Some(outbox), .. }) => Arc::clone(outbox),
-            None if reopens_at.is_none_or(|at| at <= now) => return self.open_stream(),
+            None if reopens_at.is_none_or(|time| time <= now) => return self.open_stream(),
             Some(_) | None => return,
         };
         for id in std::mem::take(&mut self.streaming.candidates) {
@@ -245,13 +245,16 @@ impl ReplicaFetcherState {
             }
         }
         self.return_to_session(ended);
+        replies.flush_if_last();
     }
 
     /// Fetches these partitions from where their logs end. If an append is still under way, the
     /// first response does not fit, and the partition is located again.
     fn return_to_session(&mut self, ids: Vec<TopicIdPartition>) {
         if !ids.is_empty() {
-            ids.into_iter().for_each(|id| self.update_position(id));
+            for id in ids {
+                self.update_position(id);
+            }
             self.wake();
         }
     }
@@ -270,11 +273,17 @@ impl StreamedPartition {
             compacted: append.compaction_reaches.iter().map(compaction_reach).collect(),
         };
         let view = Arc::clone(&self.view);
-        let mut reply = Reply::new(number, replies);
-        let on_appended = move |position: Result<FollowerPosition, Error>| {
-            // A position that the leader does not expect makes it end the streaming.
-            let is_due = |position: FollowerPosition| awaits_ack || position.log_end != from;
-            reply.set(position.map(|position| is_due(position).then(|| bounds_of(&view))));
+        let mut pending = PendingReply::new(number, replies);
+        let on_appended = move |result: Result<FollowerPosition, Error>| {
+            let reply = match result {
+                // A position that the leader does not expect makes it end the streaming.
+                Ok(position) if awaits_ack || position.log_end != from => {
+                    AppendReply::Acknowledge(bounds_of(&view))
+                }
+                Ok(_) => AppendReply::NotNeeded,
+                Err(error) => AppendReply::Failed(error),
+            };
+            pending.send(reply);
         };
         self.handle.send_replica_append(command, PositionCallback::new(on_appended));
     }
@@ -303,39 +312,55 @@ impl Replies {
         let event = StreamEvent::AppendFailed(number, error);
         self.fetcher.send(ReplicaFetcherMsg::Stream(self.stream, event));
     }
-}
 
-impl Drop for Replies {
-    fn drop(&mut self) {
-        self.outbox.flush();
-    }
-}
-
-/// The reply to one append, which is sent on drop. An actor that ends drops it without a result.
-struct Reply {
-    number: FollowNumber,
-    /// The bounds to acknowledge, if any are due.
-    result: Result<Option<LogBounds>, Error>,
-    replies: Arc<Replies>,
-}
-
-impl Reply {
-    fn new(number: FollowNumber, replies: &Arc<Replies>) -> Reply {
-        let result = Err(Error::NoReply { what: "the follower" });
-        Reply { number, result, replies: Arc::clone(replies) }
-    }
-
-    fn set(&mut self, result: Result<Option<LogBounds>, Error>) {
-        self.result = result;
-    }
-}
-
-impl Drop for Reply {
-    fn drop(&mut self) {
-        match std::mem::replace(&mut self.result, Ok(None)) {
-            Ok(Some(bounds)) => self.replies.push(ToLeader::Appended(self.number, bounds)),
-            Ok(None) => {}
-            Err(error) => self.replies.report_failure(self.number, error),
+    /// Gives up one reference, and sends the queued replies if it was the last. Every holder must
+    /// call this.
+    fn flush_if_last(self: Arc<Self>) {
+        if let Some(replies) = Arc::into_inner(self) {
+            replies.outbox.flush();
         }
+    }
+}
+
+/// What the follower does once it knows the result of an append.
+enum AppendReply {
+    /// Sends the log's new bounds to the leader.
+    Acknowledge(LogBounds),
+    /// Sends nothing: the log end has not moved, and the leader awaits no acknowledgement.
+    NotNeeded,
+    /// Has the fetcher return the partition to its session.
+    Failed(Error),
+}
+
+/// The reply that one append still owes.
+struct PendingReply {
+    number: FollowNumber,
+    /// `None` once the reply is sent.
+    replies: Option<Arc<Replies>>,
+}
+
+impl PendingReply {
+    fn new(number: FollowNumber, replies: &Arc<Replies>) -> PendingReply {
+        PendingReply { number, replies: Some(Arc::clone(replies)) }
+    }
+
+    /// Only the first call has an effect.
+    fn send(&mut self, reply: AppendReply) {
+        let Some(replies) = self.replies.take() else { return };
+        match reply {
+            AppendReply::Acknowledge(bounds) => {
+                replies.push(ToLeader::Appended(self.number, bounds));
+            }
+            AppendReply::NotNeeded => {}
+            AppendReply::Failed(error) => replies.report_failure(self.number, error),
+        }
+        replies.flush_if_last();
+    }
+}
+
+impl Drop for PendingReply {
+    /// If the partition's actor or the log's writer ends, the append is dropped without a result.
+    fn drop(&mut self) {
+        self.send(AppendReply::Failed(Error::NoReply { what: "the follower" }));
     }
 }

@@ -89,7 +89,7 @@ impl MovingConsumers {
     ) {
         let ConnectionUse { consumer, topics, .. } = mem::take(&mut *connection.usage.lock());
         let Some(consumer) = consumer else { return };
-        if demoted_at(topics).is_none_or(|at| at <= connection.opened_at) {
+        if demoted_at(topics).is_none_or(|time| time <= connection.opened_at) {
             return;
         }
         let mut moves = self.moves.lock();

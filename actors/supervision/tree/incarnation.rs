@@ -1,4 +1,5 @@
-//! One start of an actor, as seen from outside: its statistics, and the ways to break it.
+//! One start of an actor, as seen from outside: its statistics, and the faults that can be
+//! injected into it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -110,9 +111,9 @@ impl Incarnation {
         self.started.get().filter(|(cell, _)| cell.get_status() < ActorStatus::Stopping)
     }
 
-    /// Gives an idle actor a turn. Only supervision events reach actors of every message type, and
-    /// ractor sends those only to supervisors and monitors: so the actor briefly monitors itself.
-    /// Supervisors ignore this kind of event.
+    /// Wakes an idle actor, so that it checks its faults. Only supervision events reach actors of
+    /// every message type, and ractor sends those only to supervisors and monitors: so the actor
+    /// briefly monitors itself. Supervisors ignore this kind of event.
     fn wake(&self) {
         let Some((cell, _)) = self.running() else { return };
         let _waking = self.waking.lock();
@@ -122,8 +123,8 @@ impl Incarnation {
     }
 }
 
-/// Kills the oldest first. ractor would use the order of a hash map, and no simulation would
-/// repeat.
+/// Kills the oldest child first. ractor would use the order of a hash map, which would make
+/// simulations nondeterministic.
 pub(super) fn kill_descendants(cell: &ActorCell) {
     let mut children = cell.get_children();
     children.sort_by_key(|child| child.get_id().pid());

@@ -11,15 +11,15 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use super::incarnation::{Incarnation, kill_descendants};
 
-/// A pause ends by itself at this many messages. Permits limit the work of clients, but timers and
-/// notifications would pile up for ever.
+/// A paused actor is resumed once this many messages are held. Permits limit the work of clients,
+/// but timers and notifications would pile up for ever.
 pub(super) const HELD_MAX: usize = 50_000;
 
 /// Behaves as `A`, and takes the same messages.
 #[derive(Debug)]
 pub struct Supervised<A>(pub A);
 
-/// What a pause holds back.
+/// A message or event that is held while the actor is paused.
 enum SupervisedMsg<M> {
     Message(M),
     Event(SupervisionEvent),

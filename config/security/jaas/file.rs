@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{LoginModule, Token, module, tokens};
+use super::{LoginModule, Syntax, Token, module, tokens};
 use crate::error::ConfigFault;
 use crate::syntax::properties::Properties;
 
@@ -95,18 +95,19 @@ impl JaasFile {
     pub fn parse(text: &str) -> Result<JaasFile, ConfigFault> {
         let malformed =
             || ConfigFault::conflict("Each section needs the form Name { login modules };");
-        let mut tokens = tokens(text, true).map_err(ConfigFault::conflict)?.into_iter().peekable();
+        let mut tokens =
+            tokens(text, Syntax::File).map_err(ConfigFault::conflict)?.into_iter().peekable();
         let mut sections = BTreeMap::new();
         while let Some(first) = tokens.next() {
             let (Token::Word(name) | Token::Quoted(name)) = first else {
                 return Err(malformed());
             };
             tokens.next_if_eq(&Token::Open).ok_or_else(malformed)?;
-            let invalid =
-                |why| ConfigFault::conflict(format!("A module of {name} is not valid: {why}"));
             let mut modules = Vec::new();
             while tokens.next_if_eq(&Token::Close).is_none() {
-                modules.push(module(&mut tokens).map_err(invalid)?);
+                modules.push(module(&mut tokens).map_err(|why| {
+                    ConfigFault::conflict(format!("A module of {name} is not valid: {why}"))
+                })?);
             }
             tokens.next_if_eq(&Token::Semicolon).ok_or_else(malformed)?;
             if sections.insert(name.clone(), modules).is_some() {

@@ -16,7 +16,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::super::options::StoreLocation;
 use super::super::progress::{Progress, ProgressFile, ProgressPath};
-use super::sled::SledStore;
+use super::sled::{Durability, SledStore};
 use super::{Error, MetadataStore, StoreWrite};
 
 /// Maximum number of writes that share one flush.
@@ -116,7 +116,7 @@ impl StoreFailure {
         }
     }
 
-    fn note<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+    fn remember_error<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
             self.0.lock().get_or_insert_with(|| error.to_string());
         }
@@ -194,12 +194,13 @@ impl StoreHandle {
                 let (commands, queue) = mpsc::channel();
                 let (opened, is_open) = oneshot::channel();
                 let dir = dir.clone();
-                let sync = *sync;
+                let durability =
+                    if *sync { Durability::PowerFailure } else { Durability::ProcessCrash };
                 let thread_abort = abort.clone();
                 let progress = progress.cloned();
                 let spawned =
                     thread::Builder::new().name(String::from("raft-store")).spawn(move || {
-                        let store = SledStore::open(&dir, sync).and_then(|store| {
+                        let store = SledStore::open(&dir, durability).and_then(|store| {
                             TrackedStore::new(Box::new(store), progress.as_ref())
                         });
                         match store {
@@ -241,7 +242,8 @@ impl StoreHandle {
                 let InPlace { store, failure, .. } = &mut *in_place;
                 let result = self.abort.check().and_then(|()| {
                     failure.check()?;
-                    failure.note(store.write(writes, progress).and_then(|()| store.flush()))
+                    failure
+                        .remember_error(store.write(writes, progress).and_then(|()| store.flush()))
                 });
                 drop(in_place);
                 done(result);
@@ -264,7 +266,7 @@ impl StoreHandle {
     pub(crate) fn write_lazily(&self, writes: Vec<StoreWrite>) {
         self.run(Box::new(|store, failure| {
             if failure.check().is_ok() {
-                let _ = failure.note(store.write(writes));
+                let _ = failure.remember_error(store.write(writes));
             }
         }));
     }
@@ -323,13 +325,16 @@ fn serve(mut store: TrackedStore, queue: &mpsc::Receiver<Command>, abort: &Abort
         while let Some(command) = next.take() {
             if let Err(error) = abort.check() {
                 refuse(command, &error);
-                unflushed.drain(..).for_each(|done| done(Err(error.clone())));
+                for done in unflushed.drain(..) {
+                    done(Err(error.clone()));
+                }
                 return;
             }
             match command {
                 Command::Write { writes, progress, done } => {
-                    let written =
-                        failure.check().and_then(|()| failure.note(store.write(writes, progress)));
+                    let written = failure
+                        .check()
+                        .and_then(|()| failure.remember_error(store.write(writes, progress)));
                     match written {
                         Ok(()) => unflushed.push(done),
                         Err(error) => done(Err(error)),
@@ -342,8 +347,10 @@ fn serve(mut store: TrackedStore, queue: &mpsc::Receiver<Command>, abort: &Abort
             }
         }
         if !unflushed.is_empty() {
-            let flushed = failure.check().and_then(|()| failure.note(store.flush()));
-            unflushed.drain(..).for_each(|done| done(flushed.clone()));
+            let flushed = failure.check().and_then(|()| failure.remember_error(store.flush()));
+            for done in unflushed.drain(..) {
+                done(flushed.clone());
+            }
         }
     }
 }

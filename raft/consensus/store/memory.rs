@@ -46,7 +46,8 @@ impl MemoryStore {
     /// Loses everything, like a disk that was replaced. No member may have the store open.
     pub fn wipe(&self) {
         let mut directory = self.directory.lock();
-        (directory.live, directory.durable) = Default::default();
+        directory.live = Contents::default();
+        directory.durable = Contents::default();
     }
 
     /// A backup: a new directory with what is durable in this one now.
@@ -61,7 +62,8 @@ impl MemoryStore {
     pub fn restore(&self, backup: &MemoryStore) {
         let contents = backup.directory.lock().durable.clone();
         let mut directory = self.directory.lock();
-        (directory.live, directory.durable) = (contents.clone(), contents);
+        directory.live = contents.clone();
+        directory.durable = contents;
     }
 
     /// Drops unflushed writes, and makes every later call of the current owner fail.

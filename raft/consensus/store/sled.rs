@@ -32,8 +32,10 @@ use super::{Error, MetadataStore, StoreKey, StoreWrite};
 /// sled's page cache. Entries are read from memory first, so a small one is enough.
 const CACHE_BYTES: u64 = 1 << 20;
 
-/// How long a closed store waits for sled to release its lock.
-const UNLOCK_WAIT_MS: u32 = 2_000;
+/// How often a closed store checks whether sled has released its lock.
+const UNLOCK_ATTEMPTS: u32 = 2_000;
+
+const UNLOCK_RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 const MARKER: &str = "member";
 
@@ -43,6 +45,13 @@ const PIECE_BYTES: usize = 4 << 10;
 
 /// Bytes of an entry's key.
 const KEY_BYTES: usize = 12;
+
+/// The worst failure that flushed writes survive.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Durability {
+    ProcessCrash,
+    PowerFailure,
+}
 
 /// The owner of a metadata directory on disk.
 pub(crate) struct SledStore {
@@ -61,7 +70,7 @@ impl SledStore {
     /// # Errors
     /// [`Error::InUse`], [`Error::Corrupt`] or [`Error::Io`]; sled's panics on damaged files
     /// become [`Error::Corrupt`] too.
-    pub(crate) fn open(dir: &Path, sync: bool) -> Result<SledStore, Error> {
+    pub(crate) fn open(dir: &Path, durability: Durability) -> Result<SledStore, Error> {
         let snapshots = dir.join("snapshots");
         storage::disk::Disk::os()
             .create_dir(&snapshots)
@@ -77,8 +86,13 @@ impl SledStore {
             let entries = db.open_tree("entries")?;
             Ok((db, entries))
         })?;
-        let file = if sync { Some(File::open(dir.join("raft").join("db"))) } else { None };
-        let file = file.transpose().map_err(|e| io_error(dir, "opening sled's file", &e))?;
+        let file = match durability {
+            Durability::ProcessCrash => None,
+            Durability::PowerFailure => Some(
+                File::open(dir.join("raft").join("db"))
+                    .map_err(|e| io_error(dir, "opening sled's file", &e))?,
+            ),
+        };
         let marked = dir.join(MARKER).exists();
         let mut store = SledStore { dir: dir.to_owned(), db, entries, file, marked };
         if marked && store.get(StoreKey::Identity)?.is_none() {
@@ -87,7 +101,7 @@ impl SledStore {
                 reason: String::from("sled finds no data, but there was a member here"),
             });
         }
-        store.mark()?;
+        store.ensure_marker()?;
         Ok(store)
     }
 
@@ -95,29 +109,51 @@ impl SledStore {
     /// longer. Gives up after a while, since a new owner may have taken it.
     pub(crate) fn wait_until_unlocked(dir: &Path) {
         let Ok(file) = File::open(dir.join("raft").join("db")) else { return };
-        for _ in 0..UNLOCK_WAIT_MS {
+        for _ in 0..UNLOCK_ATTEMPTS {
             match file.try_lock() {
-                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(UNLOCK_RETRY_PAUSE),
                 Ok(()) | Err(TryLockError::Error(_)) => break,
             }
         }
     }
 
     /// Creates the marker once the store has an identity.
-    fn mark(&mut self) -> Result<(), Error> {
+    fn ensure_marker(&mut self) -> Result<(), Error> {
         if self.marked || self.get(StoreKey::Identity)?.is_none() {
             return Ok(());
         }
-        let write = || -> io::Result<()> {
-            File::create(self.dir.join(MARKER))?;
-            if self.file.is_some() {
-                File::open(self.dir.join("raft"))?.sync_all()?;
-                File::open(&self.dir)?.sync_all()?;
-            }
-            Ok(())
-        };
-        write().map_err(|error| io_error(&self.dir, "marking the directory", &error))?;
+        self.create_marker()
+            .map_err(|error| io_error(&self.dir, "marking the directory", &error))?;
         self.marked = true;
+        Ok(())
+    }
+
+    fn survives_power_failure(&self) -> bool {
+        self.file.is_some()
+    }
+
+    fn create_marker(&self) -> io::Result<()> {
+        File::create(self.dir.join(MARKER))?;
+        if self.survives_power_failure() {
+            File::open(self.dir.join("raft"))?.sync_all()?;
+            File::open(&self.dir)?.sync_all()?;
+        }
+        Ok(())
+    }
+
+    fn write_snapshot_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let temporary = self.snapshots().join(format!("{name}.tmp"));
+        let path = self.snapshots().join(name);
+        let mut file = File::create(&temporary)?;
+        file.write_all(bytes)?;
+        if self.survives_power_failure() {
+            file.sync_all()?;
+        }
+        drop(file);
+        fs::rename(&temporary, &path)?;
+        if self.survives_power_failure() {
+            File::open(self.snapshots())?.sync_all()?;
+        }
         Ok(())
     }
 
@@ -201,26 +237,12 @@ impl MetadataStore for SledStore {
         if let Some(file) = &self.file {
             file.sync_data().map_err(|error| io_error(&self.dir, "a flush", &error))?;
         }
-        self.mark()
+        self.ensure_marker()
     }
 
     fn write_snapshot(&mut self, name: &str, bytes: &Bytes) -> Result<(), Error> {
-        let write = || -> io::Result<()> {
-            let temporary = self.snapshots().join(format!("{name}.tmp"));
-            let path = self.snapshots().join(name);
-            let mut file = File::create(&temporary)?;
-            file.write_all(bytes)?;
-            if self.file.is_some() {
-                file.sync_all()?;
-            }
-            drop(file);
-            fs::rename(&temporary, &path)?;
-            if self.file.is_some() {
-                File::open(self.snapshots())?.sync_all()?;
-            }
-            Ok(())
-        };
-        write().map_err(|error| io_error(&self.dir, "writing a snapshot", &error))
+        self.write_snapshot_file(name, bytes)
+            .map_err(|error| io_error(&self.dir, "writing a snapshot", &error))
     }
 
     fn read_snapshot(&self, name: &str) -> Result<Bytes, Error> {

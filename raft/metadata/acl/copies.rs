@@ -30,8 +30,16 @@ use crate::metadata::records::{MetadataRecord, MirrorDesired, ResourceKind};
 /// This is enough for about 100,000 changes.
 const CHANGES_BYTES_MAX: usize = 8 << 20;
 
-fn claim(mirror: &MirrorName, acl: &Acl, is_copy: bool) -> MetadataRecord {
-    MetadataRecord::MirrorAcl(MirrorAcl { mirror: mirror.clone(), acl: acl.clone(), is_copy })
+/// The record by which a mirror copies an ACL, which it may then delete.
+fn claim(mirror: &MirrorName, acl: &Acl) -> MetadataRecord {
+    let record = MirrorAcl { mirror: mirror.clone(), acl: acl.clone(), is_copy: true };
+    MetadataRecord::MirrorAcl(record)
+}
+
+/// The record by which a mirror gives up its claim to an ACL. The ACL itself stays.
+fn release(mirror: &MirrorName, acl: &Acl) -> MetadataRecord {
+    let record = MirrorAcl { mirror: mirror.clone(), acl: acl.clone(), is_copy: false };
+    MetadataRecord::MirrorAcl(record)
 }
 
 impl AclsImage {
@@ -62,7 +70,7 @@ impl AclsImage {
         if !self.contains(&acl) {
             return vec![MetadataRecord::Acl(acl)];
         }
-        self.copiers(&acl).map(|mirror| claim(mirror, &acl, false)).collect()
+        self.copiers(&acl).map(|mirror| release(mirror, &acl)).collect()
     }
 
     pub(crate) fn replay_mirror_acl(&mut self, record: &MirrorAcl) {
@@ -74,9 +82,9 @@ impl AclsImage {
         }
     }
 
-    pub(super) fn forget_copies(&mut self, acl: &Acl, of: impl Fn(&MirrorName) -> bool) {
+    pub(super) fn forget_copies(&mut self, acl: &Acl, selects: impl Fn(&MirrorName) -> bool) {
         self.copies.retain(|mirror, acls: &mut OrdSet<Acl>| {
-            if of(mirror) {
+            if selects(mirror) {
                 acls.remove(acl);
             }
             !acls.is_empty()
@@ -95,7 +103,7 @@ impl AclsImage {
         let local = self.iter().filter(|acl| self.copiers(acl).next().is_none());
         let copies = self.copies.iter();
         let copies =
-            copies.flat_map(|(mirror, acls)| acls.iter().map(move |acl| claim(mirror, acl, true)));
+            copies.flat_map(|(mirror, acls)| acls.iter().map(move |acl| claim(mirror, acl)));
         let awaiting = self.pending_topics.iter().map(|(topic, mirror)| {
             let topic = topic.clone();
             let mirror = Some(mirror.clone());
@@ -155,39 +163,41 @@ impl MetadataImage {
         if self.has_failed_over(&mirror) {
             return Ok(Decision::unchanged(RecordMirrorAclsResponse::default()));
         }
-        let theirs: BTreeSet<Acl> =
+        let source_acls: BTreeSet<Acl> =
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let acls = &self.acls;
         let (stopped, mirrored) = self.topics_by_stop(&mirror);
         let is_of_stopped =
             |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
-        // A new permission for a prefix also reaches stopped topics, so its exceptions come along.
-        // But no permission here is taken away: a denial may be meant to close only the old topic.
-        let held = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
-        let new = theirs.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
+        // A new permission for a prefix also reaches stopped topics, so the denials that limit it
+        // are copied too. But no existing permission is taken away: a denial may be meant to close
+        // only the source's topic.
+        let existing = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
+        let new =
+            source_acls.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
         let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
-        let added: Vec<_> = theirs
+        let added: Vec<_> = source_acls
             .iter()
             .filter(|acl| {
                 let copiers: Vec<_> = acls.copiers(acl).collect();
                 let is_local = copiers.is_empty() && acls.contains(acl);
                 let is_exception = new.are_limited_by(acl)
-                    && !held.are_limited_by(acl)
+                    && !existing.are_limited_by(acl)
                     && acl.principal != EVERYONE;
                 let is_wanted = !is_of_stopped(acl) || is_exception;
                 !is_local && is_wanted && !copiers.contains(&&mirror)
             })
             .collect();
-        let gone = acls.copied_by(&mirror).filter(|acl| !theirs.contains(*acl));
-        let gone: Vec<_> = gone.filter(|acl| !applies_to_any(acl, &stopped)).collect();
-        let bytes = added.iter().chain(&gone).map(|acl| acl.encoded_bytes_max() + mirror.len());
+        let removed = acls.copied_by(&mirror).filter(|acl| !source_acls.contains(*acl));
+        let removed: Vec<_> = removed.filter(|acl| !applies_to_any(acl, &stopped)).collect();
+        let bytes = added.iter().chain(&removed).map(|acl| acl.encoded_bytes_max() + mirror.len());
         if bytes.sum::<usize>() > CHANGES_BYTES_MAX {
             return invalid(format!("Too many ACLs differ: select fewer with '{ACL_INCLUDE}'."));
         }
-        let mut records: Vec<_> = added.into_iter().map(|acl| claim(&mirror, acl, true)).collect();
-        records.extend(gone.into_iter().map(|acl| match acls.copiers(acl).count() {
+        let mut records: Vec<_> = added.into_iter().map(|acl| claim(&mirror, acl)).collect();
+        records.extend(removed.into_iter().map(|acl| match acls.copiers(acl).count() {
             1 => MetadataRecord::RemoveAcl(acl.clone()),
-            _ => claim(&mirror, acl, false),
+            _ => release(&mirror, acl),
         }));
         let covered: BTreeSet<_> = request.new_topics.iter().collect();
         for topic in acls.pending_topics(&mirror).cloned() {
@@ -211,7 +221,8 @@ impl MetadataImage {
     ) -> usize {
         let grants = Grants::of(selected.iter());
         let (_, mirrored) = self.topics_by_stop(mirror);
-        let types: BTreeSet<_> = grants.0.keys().map(|(of, _)| *of).collect();
+        let types: BTreeSet<_> =
+            grants.0.keys().map(|(resource_type, _)| *resource_type).collect();
         let missing = omitted.iter().filter(|acl| {
             let is_for_all = acl.principal == EVERYONE && types.contains(&acl.resource_type);
             (is_for_all || grants.are_limited_by(acl))
@@ -263,15 +274,15 @@ impl<'a> Grants<'a> {
 impl TryFrom<&SourceAcl> for Acl {
     type Error = Error;
 
-    fn try_from(theirs: &SourceAcl) -> Result<Acl, Error> {
+    fn try_from(source: &SourceAcl) -> Result<Acl, Error> {
         Acl::try_from(&AclCreation {
-            resource_type: theirs.resource_type,
-            resource_name: theirs.resource_name.clone(),
-            resource_pattern_type: theirs.pattern_type,
-            principal: theirs.principal.clone(),
-            host: theirs.host.clone(),
-            operation: theirs.operation,
-            permission_type: theirs.permission_type,
+            resource_type: source.resource_type,
+            resource_name: source.resource_name.clone(),
+            resource_pattern_type: source.pattern_type,
+            principal: source.principal.clone(),
+            host: source.host.clone(),
+            operation: source.operation,
+            permission_type: source.permission_type,
         })
     }
 }

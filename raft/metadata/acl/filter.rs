@@ -38,8 +38,8 @@ impl AclsImage {
         filter: &'a DeleteAclsFilter,
         examined: &mut usize,
     ) -> Result<Vec<&'a Acl>, Error> {
-        let by_effect = filter.pattern_type_filter == MATCH;
-        let pattern_type = if by_effect { ANY } else { filter.pattern_type_filter };
+        let is_match_filter = filter.pattern_type_filter == MATCH;
+        let pattern_type = if is_match_filter { ANY } else { filter.pattern_type_filter };
         let pattern_type = known_or_any("pattern type", pattern_type, PatternType::from_code)?;
         let resource_type =
             known_or_any("resource type", filter.resource_type_filter, ResourceType::from_code)?;
@@ -47,8 +47,8 @@ impl AclsImage {
         let permission =
             known_or_any("permission type", filter.permission_type, Permission::from_code)?;
         let matches = |acl: &&Acl| {
-            let is_kafkas = acl.resource_type != ResourceType::ClusterMirror;
-            resource_type.map_or(is_kafkas, |wanted| wanted == acl.resource_type)
+            let is_known_to_kafka = acl.resource_type != ResourceType::ClusterMirror;
+            resource_type.map_or(is_known_to_kafka, |wanted| wanted == acl.resource_type)
                 && pattern_type.is_none_or(|wanted| wanted == acl.pattern_type)
                 && operation.is_none_or(|wanted| wanted == acl.operation)
                 && permission.is_none_or(|wanted| wanted == acl.permission)
@@ -58,7 +58,7 @@ impl AclsImage {
         let count = |_: &&Acl| *examined += 1;
         Ok(match &filter.resource_name_filter {
             None => self.iter().inspect(count).filter(matches).collect(),
-            Some(name) if by_effect => {
+            Some(name) if is_match_filter => {
                 let all = self.iter().inspect(count);
                 all.filter(|acl| acl.applies_to(name)).filter(matches).collect()
             }

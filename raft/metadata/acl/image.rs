@@ -15,7 +15,7 @@ use crate::metadata::mirror_name::MirrorName;
 
 pub(super) const EVERYONE: &str = "User:*";
 
-/// Whose permissions are looked up.
+/// The caller whose permissions are looked up.
 #[derive(Clone, Copy, Debug)]
 pub struct AclCaller<'a> {
     /// Type and name, such as `User:alice`.
@@ -31,7 +31,7 @@ type Entries = OrdMap<Arc<str>, BTreeMap<Arc<Acl>, Option<IpNet>>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclsImage {
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<Arc<str>, Entries>>,
-    /// Those of the ACLs that mirrors have copied.
+    /// The ACLs that each mirror has copied.
     pub(crate) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
     /// New topics, each with the mirror that has yet to copy its ACLs.
     pub(super) pending_topics: OrdMap<TopicName, MirrorName>,
@@ -51,10 +51,10 @@ impl AclsImage {
     /// The names of the patterns for a type of resource that begin with `prefix`.
     pub fn names_with_prefix<'a>(
         &'a self,
-        of: ResourceType,
+        resource_type: ResourceType,
         prefix: &'a str,
     ) -> impl Iterator<Item = &'a str> {
-        let of_type = self.patterns.iter().filter(move |(key, _)| key.0 == of);
+        let of_type = self.patterns.iter().filter(move |(key, _)| key.0 == resource_type);
         of_type.flat_map(move |(_, names)| {
             let from = names.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
             from.map(|(name, _)| &**name).take_while(move |name| name.starts_with(prefix))
@@ -85,14 +85,17 @@ impl AclsImage {
         resource_type: ResourceType,
         operation: Operation,
     ) -> bool {
-        let has_it = |found: Option<Operations>| {
+        let has_operation = |found: Option<Operations>| {
             found.is_some_and(|operations| operations.contains(operation))
         };
         let mut of_type = self.patterns.iter().filter(|(key, _)| key.0 == resource_type);
         of_type.any(|((_, pattern_type), names)| {
             names.iter().any(|(name, entries)| {
-                has_it(allowed(caller, std::iter::once(entries)))
-                    && has_it(allowed(caller, self.covering(resource_type, *pattern_type, name)))
+                has_operation(allowed(caller, std::iter::once(entries)))
+                    && has_operation(allowed(
+                        caller,
+                        self.covering(resource_type, *pattern_type, name),
+                    ))
             })
         })
     }
@@ -112,11 +115,11 @@ impl AclsImage {
 
     fn entries(
         &self,
-        of: ResourceType,
+        resource_type: ResourceType,
         pattern_type: PatternType,
         name: &str,
     ) -> Option<&Entries> {
-        self.patterns.get(&(of, pattern_type))?.get(name)
+        self.patterns.get(&(resource_type, pattern_type))?.get(name)
     }
 
     pub(crate) fn insert(&mut self, acl: &Acl) {
@@ -152,7 +155,8 @@ fn acls_of(entries: &Entries) -> impl Iterator<Item = &Acl> {
 }
 
 /// The entries of all prefixes of `name`, longest first. Each step finds the greatest key up to a
-/// bound. If that is no prefix, only what it has in common with `name` can still be one.
+/// bound. If that key is not a prefix, the search continues from the part that it shares with
+/// `name`.
 fn prefixes_of<'a>(
     name: &'a str,
     all: &'a OrdMap<Arc<str>, Entries>,

@@ -101,7 +101,8 @@ impl MetadataImage {
     }
 }
 
-/// Their number, with huge ones counted several times, so that the records fit one Raft entry.
+/// The number of ACLs, with huge ones counted several times, so that the records fit one Raft
+/// entry.
 fn weight(acls: &[&Acl]) -> usize {
     acls.iter().map(|acl| acl.encoded_bytes_max().div_ceil(512)).sum()
 }

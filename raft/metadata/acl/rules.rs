@@ -44,8 +44,8 @@ impl AclRules {
         rules.collect::<Result<_, _>>().map(AclRules)
     }
 
-    /// Whether a rule selects the ACL. Those of mirrors are never selected: the source's mirrors
-    /// are not ours, even if they have the same names.
+    /// Whether a rule selects the ACL. ACLs on mirror resources are never selected: the source's
+    /// mirrors are not ours, even if they have the same names.
     pub fn select(&self, acl: &Acl) -> bool {
         acl.resource_type != ResourceType::ClusterMirror
             && self.0.iter().any(|rule| {
@@ -70,11 +70,11 @@ impl Rule {
                 "'{text}' is not resourceType;resourceName;operation;permissionType;principal;host"
             ));
         }
-        let field = |at: usize| {
-            fields.get(at).copied().filter(|text| !["", WILDCARD, ".*"].contains(text))
+        let field = |index: usize| {
+            fields.get(index).copied().filter(|text| !["", WILDCARD, ".*"].contains(text))
         };
-        let pattern = |at| {
-            field(at)
+        let pattern = |index| {
+            field(index)
                 .map(|pattern| PatternSet::new(&[pattern]).map_err(|error| error.to_string()))
                 .transpose()
         };
@@ -100,9 +100,10 @@ fn by_name<T: Display>(
     let Some(name) = name.filter(|name| !name.eq_ignore_ascii_case("ANY")) else {
         return Ok(None);
     };
-    let plain = |text: &str| text.replace('_', "").to_ascii_uppercase();
+    let normalize = |text: &str| text.replace('_', "").to_ascii_uppercase();
     let all = || (0..i8::MAX).filter_map(decode);
-    all().find(|value| plain(&value.to_string()) == plain(name)).map(Some).ok_or_else(|| {
+    let found = all().find(|value| normalize(&value.to_string()) == normalize(name));
+    found.map(Some).ok_or_else(|| {
         let known = all().map(|value| value.to_string()).collect::<Vec<_>>().join(", ");
         format!("'{name}' is not one of *, {known}")
     })

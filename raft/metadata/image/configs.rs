@@ -122,15 +122,15 @@ impl MetadataImage {
             self.on_quota_patterns_changed(&record.name);
         }
         standby::image::on_config_replayed(self, record);
-        // A port that is set later begins by leading to the source.
+        // If the port is set again later, it must point to the source at first.
         let is_port = record.resource == ResourceKind::Mirror && record.key == BOOTSTRAP_PORT;
         if is_port
             && record.value.is_none()
             && let Some((mirror, _)) = self.mirrors.map().get_key_value(&*record.name)
         {
-            let turned =
+            let reset =
                 MirrorClientsRedirected { mirror: mirror.clone(), leads_to_destination: false };
-            self.replay_clients_redirected(&turned);
+            self.replay_clients_redirected(&reset);
         }
     }
 

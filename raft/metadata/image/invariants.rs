@@ -21,7 +21,9 @@ impl MetadataImage {
     /// # Panics
     /// If any of them is violated.
     pub fn check_invariants(&self) {
-        self.topics.iter_with_staging().for_each(|topic| self.check_topic_invariants(topic));
+        for topic in self.topics.iter_with_staging() {
+            self.check_topic_invariants(topic);
+        }
         assert_eq!(self.topics.names().count(), self.topics.len(), "each topic has one name");
     }
 
@@ -50,17 +52,19 @@ impl MetadataImage {
             let changed = delta.topics.iter().map(|id| after.topics.by_id(*id));
             let altered =
                 configured(ResourceKind::Topic).map(|topic| after.topics.by_name(&topic.name));
-            changed.chain(altered).flatten().for_each(|topic| after.check_topic_invariants(topic));
+            for topic in changed.chain(altered).flatten() {
+                after.check_topic_invariants(topic);
+            }
         }
-        for at in delta.partitions.difference(&delta.removed_partitions) {
-            let topic = after.topics.by_id(at.topic_id).expect("a delta lists existing topics");
+        for id in delta.partitions.difference(&delta.removed_partitions) {
+            let topic = after.topics.by_id(id.topic_id).expect("a delta lists existing topics");
             after.check_partition_invariants(
                 topic,
-                at.partition,
-                &topic.partitions[&at.partition],
+                id.partition,
+                &topic.partitions[&id.partition],
             );
-            if let Some(old_topic) = self.topics.by_id(at.topic_id) {
-                after.check_partition_change(old_topic, topic, at.partition);
+            if let Some(old_topic) = self.topics.by_id(id.topic_id) {
+                after.check_partition_change(old_topic, topic, id.partition);
             }
         }
     }
@@ -85,30 +89,30 @@ impl MetadataImage {
         index: PartitionIndex,
         partition: &PartitionImage,
     ) {
-        let at = format_args!("{}-{index}", topic.name);
+        let label = format_args!("{}-{index}", topic.name);
         let elr = &partition.eligibility.elr;
         let is_replica = |id: &NodeId| partition.is_replica(*id);
-        assert!(partition.isr.iter().all(is_replica), "{at}: only replicas are in sync");
+        assert!(partition.isr.iter().all(is_replica), "{label}: only replicas are in sync");
         assert!(
             elr.iter().all(|id| is_replica(id) && !partition.is_in_sync(*id)),
-            "{at}: only replicas outside the ISR are eligible"
+            "{label}: only replicas outside the ISR are eligible"
         );
         assert!(
             elr.is_empty() || !self.may_commit(topic, partition),
-            "{at}: replicas are eligible only while the high watermark stands still"
+            "{label}: replicas are eligible only while the high watermark stands still"
         );
         standby::invariants::check_partition(topic, index, partition);
         if let Some(reassignment) = &partition.reassignment {
             let mut moving = reassignment.adding.iter().chain(&reassignment.removing);
-            assert!(moving.all(is_replica), "{at}: a reassignment moves only replicas");
+            assert!(moving.all(is_replica), "{label}: a reassignment moves only replicas");
             assert!(
                 partition.replication_factor() > 0 && !partition.target_replicas().is_empty(),
-                "{at}: a reassignment leaves a replica, whether it completes or not"
+                "{label}: a reassignment leaves a replica, whether it completes or not"
             );
         }
         if let Some(leader) = partition.leader {
-            assert!(partition.is_in_sync(leader), "{at}: the leader is in sync");
-            assert!(self.cluster.is_active(leader), "{at}: the leader's broker is active");
+            assert!(partition.is_in_sync(leader), "{label}: the leader is in sync");
+            assert!(self.cluster.is_active(leader), "{label}: the leader's broker is active");
         }
     }
 
@@ -121,22 +125,22 @@ impl MetadataImage {
     ) {
         let Some(old) = old_topic.partitions.get(&index) else { return };
         let new = &topic.partitions[&index];
-        let at = format_args!("{}-{index}", topic.name);
+        let label = format_args!("{}-{index}", topic.name);
         assert!(
             new.leader_epoch >= old.leader_epoch && new.partition_epoch >= old.partition_epoch,
-            "{at}: epochs never fall"
+            "{label}: epochs never fall"
         );
         let has_same_replicas = new.replicas.len() == old.replicas.len()
             && new.replicas.iter().all(|id| old.is_replica(*id));
         if new.leader != old.leader || !has_same_replicas {
             assert!(
                 new.leader_epoch.0 >= old.leader_epoch.0.saturating_add(1),
-                "{at}: another leader or set of replicas gets a new leader epoch"
+                "{label}: another leader or set of replicas gets a new leader epoch"
             );
         }
         assert!(
             new.isr.iter().all(|id| old.is_in_sync(*id) || self.cluster.is_active(*id)),
-            "{at}: only active brokers join the ISR"
+            "{label}: only active brokers join the ISR"
         );
         standby::invariants::check_swap(old_topic, topic, index);
         if old_topic.mirror_role(old).is_read_only()
@@ -145,11 +149,11 @@ impl MetadataImage {
             let raised = old.leader_epoch.0.saturating_add(epochs::STOP_INCREMENT);
             assert!(
                 new.leader_epoch.0 >= raised.min(epochs::BUMP_MAX),
-                "{at}: a stop raises the leader epoch far above the source's"
+                "{label}: a stop raises the leader epoch far above the source's"
             );
             assert!(
                 new.eligibility.survivors.is_empty(),
-                "{at}: a replica that can miss acknowledged writes is no survivor"
+                "{label}: a replica that can miss acknowledged writes is no survivor"
             );
         }
     }

@@ -58,9 +58,9 @@ impl MetadataImage {
         partition.isr.len() >= if self.has_elr() { self.min_isr(topic, partition) } else { 1 }
     }
 
-    /// Completes the records of a decision on this image with `ClearElr`, if they may lower a
-    /// minimum and lack it. The controller passes every decision through here; one that goes on to
-    /// elect leaders must call it before that.
+    /// Appends `ClearElr` to a decision's records if they may lower a minimum ISR and do not have
+    /// it yet. The controller passes every decision through here; a decision that also elects
+    /// leaders must call this before the elections.
     #[must_use]
     pub fn with_clear_elr(&self, mut records: Vec<MetadataRecord>) -> Vec<MetadataRecord> {
         if records.iter().any(|record| self.may_lower_min_isr(record))
@@ -75,10 +75,10 @@ impl MetadataImage {
     /// Whether the record changes what [`Self::may_commit`] takes as a minimum.
     fn may_lower_min_isr(&self, record: &MetadataRecord) -> bool {
         if let MetadataRecord::Config(config) = record {
-            let exists = || self.topics.by_name(&config.name).is_some();
             [MIN_ISR, config::standby::MIRROR_WRITES].contains(&config.key.as_str())
                 && self.has_elr()
-                && (config.resource != ResourceKind::Topic || exists())
+                && (config.resource != ResourceKind::Topic
+                    || self.topics.by_name(&config.name).is_some())
         } else if let MetadataRecord::MirrorTopicState(state) = record {
             // From its start until it is stopped, a mirror partition commits with one replica.
             let before = self.topics.by_id(state.topic_id).and_then(|topic| topic.mirror.as_ref());

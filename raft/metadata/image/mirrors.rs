@@ -22,7 +22,8 @@ use crate::metadata::standby::records::{MirrorStatus, MirrorTopicLoss};
 pub struct MirrorsImage {
     mirrors: OrdMap<MirrorName, Arc<MirrorImage>>,
     deleted_topics: DeletedMirrorTopics,
-    /// The source's ids by the ids here, where they differ. They outlast a stop and the mirror.
+    /// Maps a topic's local id to its id on the source, where the two differ. They outlast a stop
+    /// and the mirror.
     source_topic_ids: OrdMap<TopicId, TopicId>,
     /// What the sources have lost. It outlasts a stop, but not a swap.
     losses: OrdMap<TopicId, TopicLoss>,
@@ -193,9 +194,9 @@ impl MetadataImage {
         &'a self,
         mirror: &'a str,
     ) -> impl Iterator<Item = &'a Arc<TopicImage>> + 'a {
-        self.topics
-            .iter_by_name()
-            .filter(move |topic| topic.mirror.as_ref().is_some_and(|m| *m.mirror == *mirror))
+        self.topics.iter_by_name().filter(move |topic| {
+            topic.mirror.as_ref().is_some_and(|member| *member.mirror == *mirror)
+        })
     }
 
     /// The topics a mirror should copy: those neither paused nor stopped, sorted by name.

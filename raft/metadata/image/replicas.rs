@@ -42,8 +42,8 @@ impl PartitionImage {
     }
 
     /// Whether the broker's replica can take over once its broker is active and it has caught up.
-    /// After a restart of the cluster, both may be only a moment away. Of the faults, only damage
-    /// does not pass by itself.
+    /// After a restart of the cluster, both may be only a moment away. Damage is the only fault
+    /// that does not clear by itself.
     pub fn can_take_over_later(&self, broker: NodeId) -> bool {
         self.is_replica(broker) && self.fault_of(broker) != Some(ReplicaFault::Damaged)
     }
@@ -64,7 +64,8 @@ impl PartitionImage {
             )
     }
 
-    /// The eligibility once the leader's log no longer has all committed records.
+    /// The eligibility that lets all followers truncate committed records, because the leader's
+    /// log no longer has them all.
     pub(crate) fn allowing_truncation(&self, cause: TruncationCause) -> Eligibility {
         let followers = self.replicas.iter().copied().filter(|id| self.leader != Some(*id));
         let with_cause = |id| (id, self.truncation_cause(id).map_or(cause, |old| old.max(cause)));
@@ -74,8 +75,8 @@ impl PartitionImage {
         }
     }
 
-    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
-    /// damaged leader.
+    /// Whether no fault keeps the broker's replica out of the ISR. A damaged replica may join only
+    /// if the leader is damaged too.
     pub fn may_join_isr(&self, broker: NodeId) -> bool {
         match self.fault_of(broker) {
             None | Some(ReplicaFault::DiskFull) => true,

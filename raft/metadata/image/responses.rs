@@ -20,7 +20,7 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResponsesImage {
     by_request: OrdMap<Uuid, Arc<RequestCompleted>>,
-    /// The same, oldest first.
+    /// The same responses, oldest first.
     in_order: Vector<Arc<RequestCompleted>>,
     bytes: usize,
 }

@@ -41,7 +41,9 @@ impl MetadataImage {
         self.push_mirrors(&mut records);
         records.extend(self.acls.to_records());
         let responses = self.responses.iter();
-        records.extend(responses.map(|a| MetadataRecord::RequestCompleted((**a).clone())));
+        records.extend(
+            responses.map(|response| MetadataRecord::RequestCompleted((**response).clone())),
+        );
         if *self != Self::default() {
             records.push(MetadataRecord::ProducerIds(ProducerIds {
                 broker: NodeId::NONE,

@@ -79,7 +79,7 @@ pub struct MirrorTopic {
 }
 
 impl MirrorTopic {
-    /// The desired state as text. Only a partition's own state says how far it has come.
+    /// The desired state as text. A partition's actual state may lag behind it.
     pub fn state_name(&self) -> &'static str {
         match self.desired {
             MirrorDesired::Active => "ACTIVE",
@@ -110,9 +110,9 @@ pub struct PartitionImage {
     pub reassignment: Option<Box<Reassignment>>,
     /// How its last mirroring ended, and whether it has started again since.
     pub stop: StopState,
-    /// What mirroring has done to it.
+    /// Its truncations and other mirroring events.
     pub history: Arc<MirrorHistory>,
-    /// Its backfill while it is frozen. A stop takes that over.
+    /// Its backfill while it is frozen. A stop moves it into the [`MirrorStop`].
     pub restore: Option<Box<Backfill>>,
 }
 
@@ -201,8 +201,8 @@ impl TopicsImage {
     }
 
     /// A partition.
-    pub fn partition(&self, at: TopicIdPartition) -> Option<&Arc<PartitionImage>> {
-        self.by_id.get(&at.topic_id).and_then(|topic| topic.partitions.get(&at.partition))
+    pub fn partition(&self, id: TopicIdPartition) -> Option<&Arc<PartitionImage>> {
+        self.by_id.get(&id.topic_id).and_then(|topic| topic.partitions.get(&id.partition))
     }
 
     /// An existing topic whose metrics would collide with those of a topic called `name`.
@@ -284,8 +284,9 @@ impl TopicsImage {
 impl TopicImage {
     /// A partition that a request names, or the error for its response.
     pub(crate) fn partition(&self, index: PartitionIndex) -> Result<&Arc<PartitionImage>, Error> {
-        let unknown = || Error::UnknownPartition { topic: self.name.clone(), partition: index };
-        self.partitions.get(&index).ok_or_else(unknown)
+        self.partitions
+            .get(&index)
+            .ok_or_else(|| Error::UnknownPartition { topic: self.name.clone(), partition: index })
     }
 
     /// Its partitions with their ids.
@@ -294,7 +295,7 @@ impl TopicImage {
     ) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
         let partitions = self.partitions.iter();
         partitions
-            .map(|(&partition, one)| (TopicIdPartition { topic_id: self.id, partition }, one))
+            .map(|(&partition, image)| (TopicIdPartition { topic_id: self.id, partition }, image))
     }
 
     /// The number of partitions.
@@ -304,8 +305,10 @@ impl TopicImage {
 
     /// Whether this mirror should copy the topic: it is neither paused nor stopped there.
     pub fn is_active_in(&self, mirror: &str) -> bool {
-        let held = self.mirror.as_ref();
-        held.is_some_and(|held| *held.mirror == *mirror && held.desired == MirrorDesired::Active)
+        let member = self.mirror.as_ref();
+        member.is_some_and(|member| {
+            *member.mirror == *mirror && member.desired == MirrorDesired::Active
+        })
     }
 
     /// Whether it is in a mirror, and no stop of it has been requested.
@@ -323,7 +326,7 @@ impl TopicImage {
     /// The role of one of the topic's partitions in mirroring.
     pub fn mirror_role(&self, partition: &PartitionImage) -> MirrorRole {
         let last_stop = partition.stop.last().filter(|_| !partition.history.is_swapped).cloned();
-        let local = last_stop.as_ref().is_some_and(|stop| !stop.was_mirrored());
+        let was_never_mirrored = last_stop.as_ref().is_some_and(|stop| !stop.was_mirrored());
         let last_stop = last_stop.filter(|stop| stop.was_mirrored() || stop.backfill.is_some());
         let Some(topic) = &self.mirror else { return MirrorRole::Ordinary { last_stop } };
         let mirror = topic.mirror.clone();
@@ -332,7 +335,7 @@ impl TopicImage {
             StopState::Never | StopState::Restarted(_) => MirrorRole::Mirroring {
                 mirror,
                 desired: topic.desired,
-                adopted: topic.adopted || local,
+                adopted: topic.adopted || was_never_mirrored,
                 keeps_local_records: topic.keeps_local_records,
                 last_stop,
             },
@@ -350,7 +353,7 @@ impl TopicImage {
         &self,
         broker: NodeId,
     ) -> impl Iterator<Item = (TopicIdPartition, &Arc<PartitionImage>)> {
-        self.partitions_by_id().filter(move |(_, one)| one.leader == Some(broker))
+        self.partitions_by_id().filter(move |(_, image)| image.leader == Some(broker))
     }
 
     /// The role that one of the topic's partitions will have once a mirror starts the topic.
@@ -375,13 +378,14 @@ impl TopicImage {
 
     /// Whether a partition was ever in a mirror, even in one that is deleted.
     pub fn was_mirrored(&self) -> bool {
-        self.mirror.is_some() || self.partitions.values().any(|one| one.stop != StopState::Never)
+        self.mirror.is_some()
+            || self.partitions.values().any(|image| image.stop != StopState::Never)
     }
 
     /// Whether the topic is in a mirror and one of its partitions is not STOPPED yet.
     pub fn is_read_only(&self) -> bool {
         self.mirror.is_some()
-            && self.partitions.values().any(|one| !matches!(one.stop, StopState::Stopped(_)))
+            && self.partitions.values().any(|image| !matches!(image.stop, StopState::Stopped(_)))
     }
 }
 
@@ -474,7 +478,8 @@ impl MetadataImage {
             let epochs = topic.partitions.values().map(|partition| partition.leader_epoch);
             let membership = topic.mirror.as_ref();
             self.mirrors.note_deleted(DeletedMirrorTopics {
-                last_incarnation: membership.map_or(topic.log_incarnation, |m| m.incarnation),
+                last_incarnation: membership
+                    .map_or(topic.log_incarnation, |member| member.incarnation),
                 last_leader_epoch: epochs.max().unwrap_or(LeaderEpoch::NONE),
             });
         }

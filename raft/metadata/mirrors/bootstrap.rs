@@ -1,4 +1,4 @@
-//! A mirror's bootstrap port: its number on each broker, and the record that turns it.
+//! A mirror's bootstrap port: its number on each broker, and the record that redirects it.
 
 use config::BOOTSTRAP_PORT;
 use protocol::ids::NodeId;
@@ -7,6 +7,13 @@ use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{AdvertisedListener, MetadataRecord, MirrorClientsRedirected};
+
+/// The cluster to which a mirror's bootstrap port directs clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RedirectTarget {
+    Source,
+    Destination,
+}
 
 impl MetadataImage {
     /// A mirror's `mirror.bootstrap.port`.
@@ -22,8 +29,8 @@ impl MetadataImage {
         listeners.filter(|other| other.host == listener.host).count()
     }
 
-    /// Refuses a new port that another mirror has on some broker: its clients could be led to the
-    /// wrong cluster.
+    /// Refuses a new port that another mirror already uses on some broker: clients could be sent
+    /// to the wrong cluster.
     pub(crate) fn check_bootstrap_port(
         &self,
         mirror: &str,
@@ -36,7 +43,8 @@ impl MetadataImage {
         });
         let width = offsets.max().unwrap_or(0) + 1;
         for other in self.mirror_names().filter(|other| **other != *mirror) {
-            if let Some(taken @ 1..) = self.bootstrap_port(&other)
+            if let Some(taken) = self.bootstrap_port(&other)
+                && taken > 0
                 && usize::from(taken.abs_diff(port)) < width
             {
                 let reason = format!(
@@ -61,12 +69,13 @@ impl MetadataImage {
         Err(Error::InvalidRequest { reason })
     }
 
-    /// The record that turns a mirror's port, given the error codes of the command's topics. There
-    /// is none unless it has topics and all of them succeed: clients must find their topics.
+    /// The record that redirects a mirror's port, given the error codes of the command's topics.
+    /// There is none unless the command has topics and all of them succeed: clients must find
+    /// their topics.
     pub(super) fn redirect_clients(
         &self,
         mirror: &MirrorName,
-        leads_to_destination: bool,
+        target: RedirectTarget,
         mut codes: impl ExactSizeIterator<Item = i16>,
     ) -> Result<Option<MetadataRecord>, Error> {
         if self.bootstrap_port(mirror).is_none() {
@@ -77,6 +86,7 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         }
         let succeeds = codes.len() > 0 && codes.all(|code| code == 0);
+        let leads_to_destination = target == RedirectTarget::Destination;
         let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_to_destination };
         Ok((succeeds && self.mirrors.port_leads_to_destination(mirror) != leads_to_destination)
             .then_some(MetadataRecord::MirrorClientsRedirected(record)))

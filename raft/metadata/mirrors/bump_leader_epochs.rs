@@ -34,8 +34,8 @@ impl PartitionChange {
 }
 
 impl MetadataImage {
-    /// Raises leader epochs above what their partitions' logs hold. One that is high enough
-    /// already succeeds unchanged.
+    /// Raises leader epochs above those in the partitions' logs. A partition whose epoch is
+    /// already high enough succeeds unchanged.
     pub fn decide_bump_leader_epochs(
         &self,
         request: &BumpLeaderEpochsRequest,

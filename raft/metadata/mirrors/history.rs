@@ -34,7 +34,7 @@ const TRANSLATIONS_BYTES_MAX: usize = 2 * TRANSLATION_BYTES_MAX;
 pub(crate) const RECENT_SWAP_MS: i64 = 300_000;
 
 impl Truncation {
-    /// Adds this truncation's effect to what the earlier ones have made of a group's offset.
+    /// Applies this truncation to a group's offset, after the earlier ones have been applied.
     fn apply(&self, group: &str, change: &mut OffsetChange) {
         let before = change.offset;
         change.equal_end = change.equal_end.min(self.equal_end().0);
@@ -84,13 +84,13 @@ pub enum MirrorEventKind {
     OffsetCopy = 1,
     /// The leader fetched from the source.
     Fetch = 2,
-    /// It did so after an interruption longer than `delete.retention.ms`.
+    /// The leader fetched after an interruption longer than `delete.retention.ms`.
     LateFetch = 3,
-    /// It did so into an empty log.
+    /// The leader fetched into an empty log.
     FirstFetch = 4,
     /// The leader is about to empty the log, and to copy the same records again.
     CopyAgain = 5,
-    /// The leader is about to truncate a swapped log, which loses no committed record by that.
+    /// The leader is about to truncate a swapped log, without losing a committed record.
     LosslessTruncation = 6,
 }
 
@@ -110,10 +110,10 @@ impl MirrorEventKind {
     }
 
     /// An event of this kind at a wall time.
-    pub fn event(self, at: TopicIdPartition, time: TimestampMs) -> PartitionEvent {
+    pub fn event(self, partition_id: TopicIdPartition, time: TimestampMs) -> PartitionEvent {
         PartitionEvent {
-            topic_id: at.topic_id.0,
-            partition: at.partition.0,
+            topic_id: partition_id.topic_id.0,
+            partition: partition_id.partition.0,
             kind: self as i8,
             time_ms: time.0,
             ..PartitionEvent::default()
@@ -127,7 +127,7 @@ impl MirrorHistory {
         self.truncations.last().map_or(0, |truncation| truncation.number)
     }
 
-    /// What has become of an offset that a group stored after the truncation with this number.
+    /// How later truncations affect an offset that a group committed after truncation `number`.
     /// Returns `None` if there was no truncation, stop or swap since.
     pub fn change_after(&self, number: i32, group: &str, offset: i64) -> Option<OffsetChange> {
         let mut change = OffsetChange {
@@ -146,8 +146,10 @@ impl MirrorHistory {
 
     /// The truncations after both the last stop and a wall time.
     pub fn truncations_since(&self, time: TimestampMs) -> &[Truncation] {
-        let is_earlier = |one: &Truncation| one.time <= time.max(TimestampMs::NONE);
-        &self.truncations[self.truncations.iter().rposition(is_earlier).map_or(0, |at| at + 1)..]
+        let since = time.max(TimestampMs::NONE);
+        let last_earlier =
+            self.truncations.iter().rposition(|truncation| truncation.time <= since);
+        &self.truncations[last_earlier.map_or(0, |index| index + 1)..]
     }
 
     /// The history after a stop that left the log with this end.
@@ -212,7 +214,7 @@ impl MirrorHistory {
     }
 
     /// Keeps the history within its bounds by simplifying the oldest entries. A group that has
-    /// been idle for so long may read records again, but skips none.
+    /// been idle since then may read records again, but skips none.
     pub(crate) fn push(&mut self, truncation: Truncation) {
         debug_assert!(truncation.offset <= truncation.equal_end());
         self.truncations.push(truncation);
@@ -236,7 +238,8 @@ impl MirrorHistory {
 }
 
 impl MetadataImage {
-    /// The number of a recent truncation or swap, if only the log before it had this leader epoch.
+    /// The number of a recent truncation or swap, if this leader epoch occurred only in the
+    /// records that it discarded.
     /// The epochs of an outage lie far above the source's.
     pub fn truncation_of_epoch(
         &self,
@@ -279,9 +282,12 @@ impl MetadataImage {
         for event in &request.events {
             let error_code = match self.check_event(NodeId(request.broker_id), event) {
                 Ok((kind, history)) => {
-                    let at = (TopicId(event.topic_id), PartitionIndex(event.partition));
-                    histories.entry(at).or_insert_with(|| history.clone()).add(kind, event);
-                    shortened.extend(kind.shortens_log().then_some(at));
+                    let partition_id = (TopicId(event.topic_id), PartitionIndex(event.partition));
+                    histories
+                        .entry(partition_id)
+                        .or_insert_with(|| history.clone())
+                        .add(kind, event);
+                    shortened.extend(kind.shortens_log().then_some(partition_id));
                     0
                 }
                 Err(error) => error.code(),

@@ -1,8 +1,8 @@
 //! Holds mirrors after a rebuild of the quorum, until an operator resumes them or fails over. A
-//! backup may predate a failover, so nobody else knows whether the source is still in use.
+//! backup may predate a failover, so only an operator knows whether the source is still in use.
 //!
-//! A held mirror has its topics paused. It also copies no new topics, ACLs or quotas, and its
-//! bootstrap port leads no client to the source.
+//! The topics of a held mirror are paused. It also copies no new topics, ACLs or quotas, and its
+//! bootstrap port sends no client to the source.
 
 use super::stop::desired_record;
 use crate::metadata::image::{MetadataImage, MirrorTopic};
@@ -32,7 +32,7 @@ impl MetadataImage {
         pauses.chain(holds.map(MetadataRecord::MirrorHold)).collect()
     }
 
-    /// For a decision that pauses topics: a hold that a failover has ended must not return then.
+    /// Removes a hold that a failover has ended. Pausing topics would otherwise revive it.
     pub(crate) fn release_ended_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
         self.release_hold(mirror).filter(|_| !self.is_mirror_held(mirror))
     }

@@ -56,6 +56,12 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
     compile(&split_list(value)).map(|_| ())
 }
 
+/// The default of a mirror's setting; empty if it has none.
+fn default_value(name: &str) -> &'static str {
+    let keys = config::mirror_keys().iter();
+    keys.filter(|key| key.name == name).find_map(|key| key.default).unwrap_or_default()
+}
+
 impl MetadataImage {
     /// The topics that a mirror discovers; `None` if it does not exist or has invalid settings.
     #[must_use]
@@ -64,7 +70,7 @@ impl MetadataImage {
         TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
     }
 
-    /// The same for the groups whose offsets it copies.
+    /// The groups whose offsets a mirror copies; `None` as for [`Self::topic_patterns`].
     #[must_use]
     pub fn group_patterns(&self, mirror: &str) -> Option<TopicPatterns> {
         let config = self.mirror_config(mirror).ok()?;
@@ -90,7 +96,8 @@ impl MetadataImage {
 
         let mut stopped = removed.clone();
         stopped.extend(self.stopped_patterns_except(mirror, &removed));
-        // A stop must not fail, so a list that no start could restore forgets the earlier stops.
+        // A stop must not fail, so if the list gets too long for a start to restore, the patterns
+        // of earlier stops are dropped.
         let stopped = if check_length(&stopped).is_ok() { stopped } else { removed };
         records.extend(self.stopped_patterns_change(mirror, stopped));
         records
@@ -138,14 +145,12 @@ impl MetadataImage {
         include: &[String],
         exclude: &[String],
     ) -> ExplicitSettings {
-        let mut settings =
-            self.configs.mirror(mirror).map_or_else(ExplicitSettings::new, |s| (**s).clone());
-        let default = |name: &str| {
-            let keys = config::mirror_keys().iter();
-            keys.filter(|key| key.name == name).find_map(|key| key.default).unwrap_or_default()
-        };
+        let mut settings = self
+            .configs
+            .mirror(mirror)
+            .map_or_else(ExplicitSettings::new, |stored| (**stored).clone());
         for (name, added, removed) in [(INCLUDE, include, exclude), (EXCLUDE, exclude, include)] {
-            let stored = settings.get(name).map_or_else(|| default(name), String::as_str);
+            let stored = settings.get(name).map_or_else(|| default_value(name), String::as_str);
             let before = split_list(stored);
             let removed: BTreeSet<&String> = removed.iter().collect();
             let mut after = before.clone();

@@ -15,6 +15,7 @@ use protocol::messages::{
     StartMirroringResponse,
 };
 
+use super::bootstrap::RedirectTarget;
 use super::source_ids::no_source_id;
 use super::stop::desired_record;
 use super::{patterns, topic_name};
@@ -56,9 +57,10 @@ struct StartedTopic {
 }
 
 impl MetadataImage {
-    /// Decides a client's start as it stands. Topics that a mirror has discovered start only if
-    /// they are still new and still match its patterns: an operator may have stopped a pattern, or
-    /// created a topic, since the mirror compared them. The others get no result.
+    /// Decides a start on behalf of a client or a mirror. A client's request is taken unchanged.
+    /// Topics that a mirror has discovered start only if they are still new and still match its
+    /// patterns: an operator may have stopped a pattern, or created a topic, since the mirror
+    /// compared them. The others get no result.
     ///
     /// # Errors
     /// As [`MetadataImage::decide_start_mirror_topics`].
@@ -113,7 +115,9 @@ impl MetadataImage {
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after =
             self.with_patterns(&mirror, &request.include_patterns, &request.exclude_patterns);
-        after.iter().try_for_each(|(name, value)| check_length(name, before.get(name), value))?;
+        for (name, value) in &after {
+            check_length(name, before.get(name), value)?;
+        }
         let changed = after.iter().filter(|(name, value)| before.get(*name) != Some(*value));
         for (name, value) in changed {
             patterns::check_setting(name, value)?;
@@ -158,7 +162,7 @@ impl MetadataImage {
         }
         if request.redirect_clients {
             let codes = response.topics.iter().map(|topic| topic.error_code);
-            records.extend(self.redirect_clients(&mirror, false, codes)?);
+            records.extend(self.redirect_clients(&mirror, RedirectTarget::Source, codes)?);
         }
         Ok(Decision::new(records, response))
     }
@@ -215,11 +219,12 @@ impl MetadataImage {
         self.check_new_name(&name)?;
         let source_id = TopicId(requested.topic_id);
         let topic_id = if source_id.is_zero() { fresh_id } else { self.free_id(source_id)? };
-        let factor = self.mirror_replication_factor(start.replication_factor);
+        let replication_factor = self.mirror_replication_factor(start.replication_factor);
         // Unlike in KIP-1279, a replica may be down, so that mirroring continues through an
-        // outage. If it returns with an earlier log of this topic id, that has another
-        // incarnation.
-        let assignments = self.place_partitions(requested.num_partitions, factor, seed)?;
+        // outage. If the replica returns with an earlier log of this topic id, that log has
+        // another incarnation.
+        let assignments =
+            self.place_partitions(requested.num_partitions, replication_factor, seed)?;
         let (configs, note) = start.copied_settings(&name);
         let new = NewTopic { topic_id, name, configs, assignments };
         let mut records = new.records();
@@ -267,8 +272,7 @@ impl MetadataImage {
         let mut records = Vec::new();
         if let Some(membership) = &topic.mirror {
             if membership.mirror == *mirror && membership.desired == MirrorDesired::Active {
-                // A partition that failed to keep local records may truncate them now, or the
-                // reverse.
+                // A repeated start can change whether partitions may truncate local records.
                 if membership.keeps_local_records != start.keeps_local_records {
                     let keeps_local_records = start.keeps_local_records;
                     let member = MirrorTopic { keeps_local_records, ..membership.clone() };
@@ -302,7 +306,7 @@ impl MetadataImage {
                     topic_id: topic.id,
                     partition: *partition,
                 }));
-                records.extend(next_epoch(topic.id, *partition, image));
+                records.extend(raise_leader_epoch(topic.id, *partition, image));
             }
         }
         // Add partitions after the start, so that the new ones do not count as stopped.
@@ -375,9 +379,9 @@ impl StartContext<'_> {
 }
 
 /// Raises the leader epoch by one. Logs are compared by epochs, and a replica that is offline now
-/// may still have records that were written here after the last stop: those written after the next
-/// one need another epoch.
-fn next_epoch(
+/// may still have records that were written here after the last stop: records written after the
+/// next stop need a different epoch.
+fn raise_leader_epoch(
     topic_id: TopicId,
     partition: PartitionIndex,
     image: &PartitionImage,

@@ -11,6 +11,7 @@ use protocol::messages::{
     resume_mirror_topics_response, stop_mirror_topics_response,
 };
 
+use super::bootstrap::RedirectTarget;
 use super::{patterns, topic_name};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -53,7 +54,8 @@ impl MetadataImage {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
         patterns::check_length(&request.patterns)?;
         let patterns = patterns::compile(&request.patterns)?;
-        let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
+        let named =
+            request.topics.iter().map(|topic| (topic.topic_name.clone(), TopicId(topic.topic_id)));
         // After a disaster, nobody knows which of the missing topics were deleted on purpose.
         let has_lost_data = self.has_lost_data(&mirror);
         let matching = self
@@ -85,7 +87,7 @@ impl MetadataImage {
             let codes = outcomes
                 .iter()
                 .map(|(_, outcome)| outcome.as_ref().map_or_else(Error::code, |()| 0));
-            records.extend(self.redirect_clients(&mirror, true, codes)?);
+            records.extend(self.redirect_clients(&mirror, RedirectTarget::Destination, codes)?);
         }
         let topics = results!(outcomes, stop_mirror_topics_response, Default::default());
         Ok(Decision::new(records, StopMirroringResponse { topics, ..Default::default() }))
@@ -112,7 +114,8 @@ impl MetadataImage {
         request: &PauseMirrorTopicsRequest,
     ) -> Result<Decision<PauseMirrorTopicsResponse>, Error> {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
-        let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
+        let named =
+            request.topics.iter().map(|topic| (topic.topic_name.clone(), TopicId(topic.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
                 MirrorDesired::Active | MirrorDesired::Paused => Ok(MirrorDesired::Paused),
@@ -136,7 +139,8 @@ impl MetadataImage {
         request: &ResumeMirrorTopicsRequest,
     ) -> Result<Decision<ResumeMirrorTopicsResponse>, Error> {
         let mirror = self.enabled_mirror(&request.mirror_name)?;
-        let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
+        let named =
+            request.topics.iter().map(|topic| (topic.topic_name.clone(), TopicId(topic.topic_id)));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named, |topic, member| match member.desired {
                 MirrorDesired::Active => topic.check_not_frozen().map(|()| MirrorDesired::Active),

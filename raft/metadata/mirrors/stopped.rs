@@ -15,7 +15,7 @@ use crate::metadata::image::{MetadataImage, PartitionImage, StopState};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
     Eligibility, Failover, MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
-    PartitionChange, Truncation,
+    PartitionChange,
 };
 
 impl MetadataImage {
@@ -83,14 +83,9 @@ impl MetadataImage {
                 remedy: "it is no longer being stopped",
             });
         }
-        // A start that never changed the log does not make the stop before it more recent.
-        let repeated = image.stop.last().filter(|last| {
-            let is_that_stop =
-                |at: &Truncation| at.offset == last.log_end && at.time == TimestampMs::NONE;
-            last.was_mirrored()
-                && last.last_mirrored_offset.0 == stopped.last_mirrored_offset
-                && image.history.truncations.last().is_some_and(is_that_stop)
-        });
+        // If the mirror was started again but never changed the log, the earlier stop still
+        // applies.
+        let repeated = image.stop.last().filter(|last| is_repeated_stop(last, stopped, image));
         let source = match repeated {
             Some(last) => last.source_cluster_id.as_deref(),
             None => self.mirrors.source_cluster_id(mirror),
@@ -122,6 +117,19 @@ impl MetadataImage {
         records.extend(image.restore.is_some().then(|| topic.restore_record(partition, None)));
         Ok(records)
     }
+}
+
+/// Whether the log is still as the `last` stop left it.
+fn is_repeated_stop(
+    last: &MirrorStop,
+    stopped: &StoppedPartition,
+    image: &PartitionImage,
+) -> bool {
+    last.was_mirrored()
+        && last.last_mirrored_offset.0 == stopped.last_mirrored_offset
+        && image.history.truncations.last().is_some_and(|truncation| {
+            truncation.offset == last.log_end && truncation.time == TimestampMs::NONE
+        })
 }
 
 fn check_epoch(request: LeaderEpoch, current: LeaderEpoch) -> Result<(), Error> {

@@ -93,7 +93,8 @@ impl MetadataImage {
     pub fn decide_preferred_leaders(&self, limit: usize) -> Decision<usize> {
         let led =
             self.topics.partitions_with_staging().filter(|(_, image)| image.leader.is_some());
-        let moves = led.filter_map(|(at, image)| self.preferred_election(at, image));
+        let moves =
+            led.filter_map(|(partition_id, image)| self.preferred_election(partition_id, image));
         let moves = moves.map(MetadataRecord::PartitionChange);
         let records: Vec<MetadataRecord> = moves.take(limit).collect();
         let moved = records.len();
@@ -103,13 +104,13 @@ impl MetadataImage {
     /// The change that makes the preferred replica lead, if it is healthy and does not lead yet.
     fn preferred_election(
         &self,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
         image: &PartitionImage,
     ) -> Option<PartitionChange> {
         let preferred = image.replicas.first().copied().filter(|id| {
             image.leader != Some(*id) && image.can_take_over(*id, |id| self.cluster.is_active(id))
         })?;
-        let unchanged = PartitionChange::new(at.topic_id, at.partition);
+        let unchanged = PartitionChange::new(partition_id.topic_id, partition_id.partition);
         self.settle(PartitionChange { leader: Some(Some(preferred)), ..unchanged }, None)
     }
 
@@ -177,15 +178,15 @@ impl Elections {
         topic: &TopicImage,
         partition: PartitionIndex,
     ) -> Result<(), Error> {
-        let known = topic.partition(partition)?;
-        let at = TopicIdPartition { topic_id: topic.id, partition };
+        let current = topic.partition(partition)?;
+        let partition_id = TopicIdPartition { topic_id: topic.id, partition };
         let name = topic.name.clone();
-        let preferred = known.replicas.first().copied();
+        let preferred = current.replicas.first().copied();
         let needed = match self.election {
-            Election::Preferred => known.leader != preferred,
-            Election::Unclean => known.leader.is_none(),
+            Election::Preferred => current.leader != preferred,
+            Election::Unclean => current.leader.is_none(),
         };
-        if !needed || self.done.contains(&at) {
+        if !needed || self.done.contains(&partition_id) {
             return Err(Error::ElectionNotNeeded { topic: name, partition });
         }
         if self.records.len() >= REQUESTED_MAX {
@@ -193,16 +194,16 @@ impl Elections {
         }
         let change = match self.election {
             Election::Preferred => image
-                .preferred_election(at, known)
+                .preferred_election(partition_id, current)
                 .ok_or(Error::PreferredLeaderNotAvailable { topic: name, partition })?,
             Election::Unclean => image
                 .settle_uncleanly(PartitionChange::new(topic.id, partition))
-                .ok_or_else(|| match image.missing_log_ends(at).first() {
+                .ok_or_else(|| match image.missing_log_ends(partition_id).first() {
                     Some(broker) => Error::LogEndNotReported { broker: *broker },
                     None => Error::EligibleLeadersNotAvailable { topic: name, partition },
                 })?,
         };
-        self.done.insert(at);
+        self.done.insert(partition_id);
         self.records.push(MetadataRecord::PartitionChange(change));
         Ok(())
     }

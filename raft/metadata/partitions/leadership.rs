@@ -1,4 +1,4 @@
-//! Who leads a partition, and who may (KIP-966). Every change of replicas, ISR or leader passes
+//! Leader election and eligibility (KIP-966). Every change of replicas, ISR or leader passes
 //! through [`MetadataImage::settle`].
 //!
 //! A leader stays while it can. Otherwise the first of these that can lead is elected:
@@ -40,7 +40,7 @@ pub(crate) enum BrokerStatus {
     Active(NodeId),
     /// It has restarted and lost nothing: it stays in sync, but does not lead until it is active.
     Restarted(NodeId),
-    /// It is away: it leaves the ISR, and may stay eligible.
+    /// It is fenced or shutting down: it leaves the ISR, and may stay eligible.
     Inactive(NodeId),
     /// It may have lost records: it leaves the ISR and the ELR.
     Unclean(NodeId),
@@ -50,40 +50,42 @@ pub(crate) enum BrokerStatus {
 
 impl MetadataImage {
     /// Completes a change of a partition with the ISR, the eligible replicas and the leader that
-    /// follow from it and from `status`. Returns `None` if nothing changes. A leader that `wanted`
-    /// names gets a new epoch, even if it leads already; so does the leader of another set of
-    /// replicas.
+    /// follow from it and from `status`. Returns `None` if nothing changes. The leader epoch rises
+    /// if `requested` names a leader, even the current one, or if the set of replicas changes.
     pub(crate) fn settle(
         &self,
-        wanted: PartitionChange,
+        requested: PartitionChange,
         status: Option<BrokerStatus>,
     ) -> Option<PartitionChange> {
-        let mut draft = Draft::new(self, &wanted, status)?;
+        let mut draft = Draft::new(self, &requested, status)?;
         draft.elect();
-        draft.into_change(wanted)
+        draft.into_change(requested)
     }
 
     /// The unclean election that an operator requests: the most complete running replica leads,
     /// unless a clean election is possible.
-    pub(super) fn settle_uncleanly(&self, wanted: PartitionChange) -> Option<PartitionChange> {
-        let mut draft = Draft::new(self, &wanted, None)?;
+    pub(super) fn settle_uncleanly(&self, requested: PartitionChange) -> Option<PartitionChange> {
+        let mut draft = Draft::new(self, &requested, None)?;
         draft.elect();
         draft.requester = Requester::Operator;
         draft.elect_uncleanly(|_, _| true);
-        draft.into_change(wanted)
+        draft.into_change(requested)
     }
 
     /// The unclean election that a topic allows, however many replicas are missing.
-    pub(super) fn settle_without_missing(&self, at: TopicIdPartition) -> Option<PartitionChange> {
-        let wanted = PartitionChange::new(at.topic_id, at.partition);
-        let mut draft = Draft::new(self, &wanted, None)?;
+    pub(super) fn settle_without_missing(
+        &self,
+        partition_id: TopicIdPartition,
+    ) -> Option<PartitionChange> {
+        let requested = PartitionChange::new(partition_id.topic_id, partition_id.partition);
+        let mut draft = Draft::new(self, &requested, None)?;
         draft.elect_uncleanly_if_allowed();
-        draft.into_change(wanted).filter(|change| change.leader.is_some())
+        draft.into_change(requested).filter(|change| change.leader.is_some())
     }
 
     /// The brokers whose reports an operator's unclean election still waits for.
-    pub fn missing_log_ends(&self, at: TopicIdPartition) -> Vec<NodeId> {
-        let unchanged = PartitionChange::new(at.topic_id, at.partition);
+    pub fn missing_log_ends(&self, partition_id: TopicIdPartition) -> Vec<NodeId> {
+        let unchanged = PartitionChange::new(partition_id.topic_id, partition_id.partition);
         let draft = Draft::new(self, &unchanged, None).filter(|draft| draft.next.leader.is_none());
         let draft = draft.map(|draft| Draft { requester: Requester::Operator, ..draft });
         draft.map(|draft| draft.unreported(|_| true)).unwrap_or_default()
@@ -92,11 +94,11 @@ impl MetadataImage {
     /// Elects the most complete survivor that has reported its log's end, if there is one.
     pub(super) fn settle_with_survivor(
         &self,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
         is_stopping: bool,
     ) -> Option<PartitionChange> {
-        let wanted = PartitionChange::new(at.topic_id, at.partition);
-        let mut draft = Draft::new(self, &wanted, None)?;
+        let requested = PartitionChange::new(partition_id.topic_id, partition_id.partition);
+        let mut draft = Draft::new(self, &requested, None)?;
         let next = &draft.next;
         // A replica that has missed a mirror's truncation still has the discarded records. Below
         // the verified end of a swap are records that clients wrote here.
@@ -107,7 +109,7 @@ impl MetadataImage {
                 && next.truncation_cause(id) != Some(TruncationCause::Mirror)
         };
         let is_survivor = |id| next.eligibility.survivors.contains(&id);
-        draft.able(|id| is_survivor(id) && is_candidate(id)).next()?;
+        draft.electable(|id| is_survivor(id) && is_candidate(id)).next()?;
         // A replica on a new disk may have copied more than the survivors have.
         let leader = draft.most_complete(|id| {
             is_candidate(id) && (is_survivor(id) || draft.has_lost_disk(id) && !draft.is_new(id))
@@ -122,29 +124,29 @@ impl MetadataImage {
         if is_stopping {
             draft.next.eligibility = draft.next.giving_up_passed_over();
         }
-        draft.into_change(wanted)
+        draft.into_change(requested)
     }
 
     /// Replaces a leader that lacks committed records which `reporter` has. The reporter becomes
     /// the last resort in its place: it may lack later records, which the others would report too.
     pub(super) fn replace_incomplete_leader(
         &self,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
         reporter: NodeId,
     ) -> Option<PartitionChange> {
-        let partition = self.topics.partition(at)?;
+        let partition = self.topics.partition(partition_id)?;
         let broker = self.cluster.broker(reporter)?;
         let leader = partition.leader?;
-        let wanted = PartitionChange::new(at.topic_id, at.partition);
-        let mut draft = Draft::new(self, &wanted, Some(BrokerStatus::Unclean(leader)))?;
+        let requested = PartitionChange::new(partition_id.topic_id, partition_id.partition);
+        let mut draft = Draft::new(self, &requested, Some(BrokerStatus::Unclean(leader)))?;
         if partition.eligibility.passed_over.contains(&reporter)
             && self.is_only_a_copy(draft.topic, partition)
         {
             // The whole ISR has copied from the survivor, so no member has more. The report is
             // repeated until the reporter can lead.
-            draft.able(|id| id == reporter).next()?;
+            draft.electable(|id| id == reporter).next()?;
             draft.lead_in_place_of_eligible(reporter);
-            return draft.into_change(wanted);
+            return draft.into_change(requested);
         }
         let last_known = &mut draft.next.eligibility.last_known_elr;
         last_known.retain(|known| known.broker != leader);
@@ -155,7 +157,7 @@ impl MetadataImage {
                 .push(LastKnownReplica { broker: reporter, directory_id: broker.directory_id });
         }
         draft.elect();
-        draft.into_change(wanted)
+        draft.into_change(requested)
     }
 
     /// Whether a topic allows leaders that may lack committed records. A staging topic does:
@@ -169,7 +171,7 @@ impl MetadataImage {
     }
 }
 
-/// Who wants a partition to have a leader.
+/// Who asks for the election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Requester {
     Controller,
@@ -190,13 +192,13 @@ struct Draft<'a> {
 impl<'a> Draft<'a> {
     fn new(
         image: &'a MetadataImage,
-        wanted: &PartitionChange,
+        requested: &PartitionChange,
         status: Option<BrokerStatus>,
     ) -> Option<Self> {
-        let topic = image.topics.by_id(wanted.topic_id)?;
-        let before = topic.partitions.get(&wanted.partition)?;
+        let topic = image.topics.by_id(requested.topic_id)?;
+        let before = topic.partitions.get(&requested.partition)?;
         let mut next = PartitionImage::clone(before);
-        next.apply(wanted);
+        next.apply(requested);
         next.eligibility.faults.retain(|(id, _)| next.replicas.contains(id));
         let requester = Requester::Controller;
         let mut draft = Draft { image, topic, status, requester, before, next };
@@ -226,16 +228,18 @@ impl<'a> Draft<'a> {
             }
     }
 
-    /// Whether a damaged member may leave the ISR to be repaired: a healthy one stays, and the
-    /// minimum is still met, unless that takes all replicas. Of several, the first ones leave.
+    /// Whether a damaged member may leave the ISR to be repaired: a healthy one stays, and
+    /// `min.insync.replicas` is still met, unless that needs all replicas. If several are damaged,
+    /// the first ones leave.
     fn can_spare(&self, damaged: NodeId) -> bool {
         let next = &self.next;
         let healthy = self.healthy_members();
         let later = next.isr.iter().copied().skip_while(|id| *id != damaged).skip(1);
-        let stand_ins = later
+        let remaining_damaged = later
             .filter(|id| self.is_active(*id) && next.fault_of(*id) == Some(ReplicaFault::Damaged));
         let min_isr = self.image.min_isr(self.topic, next);
-        healthy > 0 && (min_isr >= next.replicas.len() || healthy + stand_ins.count() >= min_isr)
+        healthy > 0
+            && (min_isr >= next.replicas.len() || healthy + remaining_damaged.count() >= min_isr)
     }
 
     fn healthy_members(&self) -> usize {
@@ -259,13 +263,13 @@ impl<'a> Draft<'a> {
         };
         let last_in_sync = before.isr.iter().filter(|_| next.isr.is_empty());
         // The last leader stays first. Behind it, a replica that left later has more records.
-        let earlier = || before.eligibility.last_known_elr.iter().copied();
+        let earlier = &before.eligibility.last_known_elr;
         let mut last_known: Vec<LastKnownReplica> = Vec::new();
         for replica in last_in_sync
             .filter_map(with_directory)
-            .chain(earlier().take(usize::from(before.isr.is_empty())))
+            .chain(earlier.iter().copied().take(usize::from(before.isr.is_empty())))
             .chain(doubtful.iter().filter_map(with_directory))
-            .chain(earlier())
+            .chain(earlier.iter().copied())
         {
             let is_listed = last_known.iter().any(|known| known.broker == replica.broker);
             if is_outside(&replica.broker) && !is_listed {
@@ -287,13 +291,16 @@ impl<'a> Draft<'a> {
 
     fn elect(&mut self) {
         let next = &self.next;
-        let gives_way = |id| match next.fault_of(id) {
-            Some(ReplicaFault::Damaged) => self.able(|id| next.is_healthy(id)).next().is_some(),
+        let should_step_down = |id| match next.fault_of(id) {
+            Some(ReplicaFault::Damaged) => {
+                self.electable(|id| next.is_healthy(id)).next().is_some()
+            }
             Some(ReplicaFault::DiskFull) => self.healthy_members() > 0,
             Some(ReplicaFault::Offline | ReplicaFault::Incomplete) | None => false,
         };
-        let current =
-            next.leader.filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !gives_way(*id));
+        let current = next
+            .leader
+            .filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !should_step_down(*id));
         self.next.leader = current.or_else(|| self.best(|id| next.is_in_sync(id)));
         if self.next.isr.is_empty()
             && let Some(leader) = self.best_former_member()
@@ -318,14 +325,14 @@ impl<'a> Draft<'a> {
             // After a rebuild of the quorum, the first replica to start may be an old backup.
             && self.next.eligibility.awaited.is_empty()
             // Only an operator may choose among replicas that can all be empty.
-            && self.able(|id| !self.has_lost_disk(id) && !self.is_new(id)).next().is_some()
+            && self.electable(|id| !self.has_lost_disk(id) && !self.is_new(id)).next().is_some()
         {
             self.elect_uncleanly(|draft, id| !draft.is_new(id));
         }
     }
 
     /// Whether a mirror restores what an empty replica lacks. Any other partition waits for an
-    /// operator, because the disk may only not be mounted. The mirrors' states are worked out
+    /// operator, because the disk may merely be unmounted. The mirrors' states are worked out
     /// again, and nothing is copied without them. Forwarded writes were acknowledged as being
     /// here, and their source may be gone.
     fn can_be_copied_again(&self) -> bool {
@@ -385,30 +392,31 @@ impl<'a> Draft<'a> {
     }
 
     fn lead_alone(&mut self, leader: NodeId) {
-        (self.next.leader, self.next.isr) = (Some(leader), vec![leader]);
+        self.next.leader = Some(leader);
+        self.next.isr = vec![leader];
         self.next.eligibility.elr.retain(|id| *id != leader);
         self.next.eligibility.last_known_elr.retain(|known| known.broker != leader);
     }
 
     /// The selected replicas that can lead.
-    fn able(&self, selects: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
+    fn electable(&self, selects: impl Fn(NodeId) -> bool) -> impl Iterator<Item = NodeId> {
         self.next.replicas.iter().copied().filter(move |id| selects(*id) && self.can_lead(*id))
     }
 
     /// The selected replicas whose log ends must be known before they can be compared.
     fn unreported(&self, selects: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
-        let mut able: Vec<_> = self.able(selects).collect();
-        let has_choice = able.len() > 1;
-        able.retain(|id| has_choice && self.next.eligibility.log_end_of(*id).is_none());
-        able
+        let mut electable: Vec<_> = self.electable(selects).collect();
+        let has_choice = electable.len() > 1;
+        electable.retain(|id| has_choice && self.next.eligibility.log_end_of(*id).is_none());
+        electable
     }
 
     /// The first of the selected replicas that can lead, preferably one with most records.
     fn best(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        self.able(selects).min_by_key(|id| self.preference(*id))
+        self.electable(selects).min_by_key(|id| self.preference(*id))
     }
 
-    /// Orders replicas by what their history says about their logs; the least is the best.
+    /// A sort key from what a replica's history says about its log; lower is better.
     fn preference(&self, id: NodeId) -> impl Ord {
         let last_known = &self.next.eligibility.last_known_elr;
         let rank = last_known.iter().position(|known| known.broker == id);
@@ -437,12 +445,12 @@ impl<'a> Draft<'a> {
             )
         };
         if self.requester == Requester::Operator {
-            return self.able(selects).min_by_key(rank);
+            return self.electable(selects).min_by_key(rank);
         }
-        let undamaged = self.able(|id| selects(id) && !is_damaged(id)).min_by_key(rank);
+        let undamaged = self.electable(|id| selects(id) && !is_damaged(id)).min_by_key(rank);
         undamaged
             .filter(|id| !is_empty(*id) && !self.has_lost_disk(*id) && !self.is_new(*id))
-            .or_else(|| self.able(&selects).min_by_key(rank))
+            .or_else(|| self.electable(&selects).min_by_key(rank))
     }
 
     /// Whether a reassignment adds the replica, and it may not have caught up yet.
@@ -471,18 +479,18 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether a replica must not lead, because it has lost records. A mirror copies them from its
-    /// source again, but only if no other replica here may have them. Any other replica needs an
-    /// operator's election.
+    /// Whether a replica is barred from leading because it has lost records. A mirror copies them
+    /// from its source again, but only if no other replica here may have them. Any other replica
+    /// needs an operator's election.
     fn is_incomplete(&self, id: NodeId) -> bool {
-        let has_lost = |id| self.next.fault_of(id) == Some(ReplicaFault::Incomplete);
+        let has_lost_records = |id| self.next.fault_of(id) == Some(ReplicaFault::Incomplete);
         let last_known = self.next.eligibility.last_known_elr.iter().map(|known| known.broker);
         let mut former = last_known.chain(self.next.eligibility.elr.iter().copied());
-        if !has_lost(id) || self.requester == Requester::Operator {
+        if !has_lost_records(id) || self.requester == Requester::Operator {
             return false;
         }
         if self.topic.mirror_role(&self.next).is_read_only() {
-            return former.any(|other| !has_lost(other) && !self.has_lost_disk(other));
+            return former.any(|other| !has_lost_records(other) && !self.has_lost_disk(other));
         }
         // A leader that was elected in spite of its loss has yet to withdraw the report.
         let before = self.before;
@@ -524,7 +532,7 @@ impl<'a> Draft<'a> {
         next.replicas.iter().copied().filter(survives).collect()
     }
 
-    fn into_change(mut self, wanted: PartitionChange) -> Option<PartitionChange> {
+    fn into_change(mut self, requested: PartitionChange) -> Option<PartitionChange> {
         self.complete_reassignment();
         self.next.eligibility.survivors = self.survivors();
         debug_assert!(
@@ -535,8 +543,9 @@ impl<'a> Draft<'a> {
         if image.may_commit(topic, &next) {
             next.eligibility.elr.clear();
             // After a power cut, the rest of the ISR may be dead or turn out incomplete. Those
-            // that left it remain the last resort until a leader changes the ISR or a broker goes.
-            if wanted.isr.is_some() || matches!(status, Some(BrokerStatus::Inactive(_))) {
+            // that left it remain the last resort until a leader changes the ISR or a broker
+            // becomes inactive.
+            if requested.isr.is_some() || matches!(status, Some(BrokerStatus::Inactive(_))) {
                 next.eligibility.last_known_elr.clear();
             }
         }
@@ -558,12 +567,12 @@ impl<'a> Draft<'a> {
             replicas: (next.replicas != before.replicas).then_some(next.replicas),
             isr: (next.isr != before.isr).then_some(next.isr),
             leader: (next.leader != before.leader
-                || wanted.leader.is_some()
+                || requested.leader.is_some()
                 || has_other_replicas)
                 .then_some(next.leader),
             eligibility: (next.eligibility != before.eligibility).then_some(next.eligibility),
             reassignment: (next.reassignment != before.reassignment).then_some(next.reassignment),
-            ..wanted
+            ..requested
         };
         (!change.is_empty()).then_some(change)
     }

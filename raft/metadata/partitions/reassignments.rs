@@ -76,17 +76,18 @@ impl PartitionImage {
         self.eligibility.elr.retain(|id| target.contains(id));
         self.eligibility.last_known_elr.retain(|known| target.contains(&known.broker));
         self.eligibility.faults.retain(|(id, _)| target.contains(id));
-        (self.replicas, self.reassignment) = (target, None);
+        self.replicas = target;
+        self.reassignment = None;
     }
 
     /// The replicas that the next leader would be chosen from.
     fn best_replicas(&self) -> Vec<NodeId> {
         let last_known = self.eligibility.last_known_elr.iter().map(|known| known.broker);
-        let (short, whole): (Vec<NodeId>, Vec<NodeId>) = last_known.partition(|id| {
+        let (incomplete, complete): (Vec<NodeId>, Vec<NodeId>) = last_known.partition(|id| {
             self.eligibility.emptied.contains(id)
                 || self.fault_of(*id) == Some(crate::ReplicaFault::Incomplete)
         });
-        let ranks = [self.isr.clone(), self.eligibility.elr.clone(), whole, short];
+        let ranks = [self.isr.clone(), self.eligibility.elr.clone(), complete, incomplete];
         ranks.into_iter().find(|rank| !rank.is_empty()).unwrap_or_default()
     }
 
@@ -98,7 +99,7 @@ impl PartitionImage {
     ) -> (Vec<NodeId>, Option<Box<Reassignment>>) {
         let original = without(&self.replicas, self.adding());
         let best = self.best_replicas();
-        // A replica that only the replaced reassignment wanted is dropped at once, unless the
+        // A replica that only the replaced reassignment added is dropped at once, unless the
         // partition may depend on it.
         let mut removing = without(&self.replicas, &target);
         removing.retain(|id| original.contains(id) || best.contains(id));

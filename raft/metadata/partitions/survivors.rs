@@ -29,8 +29,9 @@ pub struct SurvivorProposal {
 }
 
 impl MetadataImage {
-    /// Whether a partition takes only records that no client has been promised to find here.
-    /// Forwarding makes that promise, and so do a drain and a stop that commits transactions.
+    /// Whether a partition only receives copies: no client has been promised that its records are
+    /// on this cluster. Forwarding makes that promise, and so do a drain and a stop that commits
+    /// transactions.
     pub(super) fn is_only_a_copy(&self, topic: &TopicImage, partition: &PartitionImage) -> bool {
         let Some(member) = &topic.mirror else { return &*topic.name == MIRROR_STATE };
         topic.mirror_role(partition).is_read_only()
@@ -44,27 +45,32 @@ impl MetadataImage {
     pub fn survivor_proposals(&self, now: TimestampMs) -> impl Iterator<Item = SurvivorProposal> {
         let leaderless =
             self.topics.partitions_with_staging().filter(|(_, image)| image.isr.is_empty());
-        leaderless.filter_map(move |(at, partition)| {
-            self.propose_survivor(at, partition, now).or_else(|| {
-                let change = MetadataRecord::PartitionChange(self.settle_without_missing(at)?);
-                Some(SurvivorProposal { partition: at, is_final: false, records: vec![change] })
+        leaderless.filter_map(move |(partition_id, partition)| {
+            self.propose_survivor(partition_id, partition, now).or_else(|| {
+                let change =
+                    MetadataRecord::PartitionChange(self.settle_without_missing(partition_id)?);
+                Some(SurvivorProposal {
+                    partition: partition_id,
+                    is_final: false,
+                    records: vec![change],
+                })
             })
         })
     }
 
     fn propose_survivor(
         &self,
-        at: TopicIdPartition,
+        partition_id: TopicIdPartition,
         partition: &PartitionImage,
         now: TimestampMs,
     ) -> Option<SurvivorProposal> {
-        let topic = self.topics.by_id(at.topic_id)?;
+        let topic = self.topics.by_id(partition_id.topic_id)?;
         if !self.is_only_a_copy(topic, partition) {
             return None;
         }
         let is_stopping =
             topic.mirror.as_ref().is_some_and(|member| member.desired == MirrorDesired::Stopped);
-        let change = self.settle_with_survivor(at, is_stopping)?;
+        let change = self.settle_with_survivor(partition_id, is_stopping)?;
         let log_end = partition.eligibility.log_end_of(change.leader??)?.offset;
         let history = MirrorHistory {
             survivor_election: Some(SurvivorElection { time: now, log_end }),
@@ -74,11 +80,11 @@ impl MetadataImage {
             self.cluster.is_active(*id) && partition.eligibility.log_end_of(*id).is_some()
         };
         Some(SurvivorProposal {
-            partition: at,
+            partition: partition_id,
             is_final: partition.eligibility.elr.is_empty()
                 && partition.replicas.iter().all(is_compared),
             records: vec![
-                history.into_record(at.topic_id, at.partition),
+                history.into_record(partition_id.topic_id, partition_id.partition),
                 MetadataRecord::PartitionChange(change),
             ],
         })
@@ -86,16 +92,17 @@ impl MetadataImage {
 
     /// Whether the stored mirror state of a partition may be older or newer than its log, because
     /// a survivor was elected for one of the two.
-    pub fn may_state_differ_from_log(&self, at: TopicIdPartition) -> bool {
+    pub fn may_state_differ_from_log(&self, partition_id: TopicIdPartition) -> bool {
         let states = self.topics.by_name(MIRROR_STATE).into_iter();
         let states = states.flat_map(|topic| topic.partitions.values());
-        let mut both = states.chain(self.topics.partition(at));
+        let mut both = states.chain(self.topics.partition(partition_id));
         both.any(|partition| partition.history.survivor_election.is_some())
     }
 }
 
 impl TopicImage {
-    /// The records with which a failover gives up what elected survivors still lack.
+    /// The records that make survivor elections final at a failover. Whatever the elected
+    /// survivors still lack is given up.
     pub(crate) fn records_confirming_survivors(&self) -> impl Iterator<Item = MetadataRecord> {
         let partitions = self.partitions.iter();
         let unconfirmed =
@@ -110,7 +117,7 @@ impl TopicImage {
 }
 
 impl PartitionImage {
-    /// The eligibility with which replicas that were passed over set aside what the leader lacks.
+    /// The eligibility that allows passed-over replicas to truncate what the leader lacks.
     pub(super) fn giving_up_passed_over(&self) -> Eligibility {
         let mut eligibility = self.eligibility.clone();
         let passed_over = eligibility.passed_over.drain(..);

@@ -23,28 +23,28 @@ use crate::metadata::records::{MetadataRecord, ResourceKind};
 impl TryFrom<&SourceQuota> for ClientQuota {
     type Error = Error;
 
-    fn try_from(at_source: &SourceQuota) -> Result<ClientQuota, Error> {
-        let parts = at_source.entity.iter().cloned();
+    fn try_from(source_quota: &SourceQuota) -> Result<ClientQuota, Error> {
+        let parts = source_quota.entity.iter().cloned();
         let parts = parts.map(|part| EntityData {
             entity_type: part.entity_type,
             entity_name: part.entity_name,
         });
         let entity = alter::entity(&parts.collect::<Vec<_>>())?;
-        let key = alter::key(&entity, &at_source.key)?;
-        Ok(ClientQuota { entity, key, value: Some(alter::value(key, at_source.value)?) })
+        let key = alter::key(&entity, &source_quota.key)?;
+        Ok(ClientQuota { entity, key, value: Some(alter::value(key, source_quota.value)?) })
     }
 }
 
 impl QuotasImage {
     /// Whether a source's quota is set here, to the same value.
-    pub fn contains(&self, at_source: &SourceQuota) -> bool {
-        ClientQuota::try_from(at_source)
+    pub fn contains(&self, source_quota: &SourceQuota) -> bool {
+        ClientQuota::try_from(source_quota)
             .is_ok_and(|quota| self.get(&quota.entity, quota.key) == quota.value)
     }
 
     /// Whether this cluster has a value for a source's quota that `mirror` may not replace.
-    pub fn overrides(&self, mirror: &str, at_source: &SourceQuota) -> bool {
-        ClientQuota::try_from(at_source).is_ok_and(|ClientQuota { entity, key, .. }| {
+    pub fn overrides(&self, mirror: &str, source_quota: &SourceQuota) -> bool {
+        ClientQuota::try_from(source_quota).is_ok_and(|ClientQuota { entity, key, .. }| {
             self.get(&entity, key).is_some()
                 && self.copiers.get(&(entity, key)).is_none_or(|copier| **copier != *mirror)
         })
@@ -151,9 +151,9 @@ mod tests {
         let all = include(Some(".*".into()));
         let local = ClientQuota::try_from(&quota("local", 1.0)).unwrap().into_record(None);
         image.replay_batch(&[all.clone(), local]).unwrap();
-        let at_source =
+        let source_quota =
             [quota("local", 2.0), quota("a", 2.0), quota("b", 2.0), quota("bad", -1.0)];
-        assert_eq!([sync(&mut image, &at_source), sync(&mut image, &at_source)], [2, 0]);
+        assert_eq!([sync(&mut image, &source_quota), sync(&mut image, &source_quota)], [2, 0]);
         assert_eq!(sync(&mut image, &[quota("a", 3.0)]), 2);
         let probes = [quota("local", 1.0), quota("a", 3.0), quota("b", 2.0)];
         assert_eq!(probes.map(|probe| image.quotas.contains(&probe)), [true, true, false]);

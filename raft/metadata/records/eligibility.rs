@@ -31,7 +31,7 @@ pub struct Eligibility {
     /// The replicas whose log ends the first election after a rebuild of the quorum waits for.
     pub awaited: Vec<NodeId>,
     /// The replicas that have not been in sync since a rebuild of the quorum. They set aside
-    /// whatever they truncate, because nobody knows any more what was committed.
+    /// whatever they truncate, because it is no longer known what was committed.
     pub from_before_rebuild: Vec<NodeId>,
 }
 
@@ -60,7 +60,7 @@ pub struct SurvivorElection {
     pub log_end: Offset,
 }
 
-/// Why a partition has given up committed records. If both apply, the greater one counts.
+/// Why a partition has given up committed records. If both apply, the later variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum TruncationCause {
     /// A mirror has truncated the log to match its source.

@@ -1,4 +1,4 @@
-//! What is recorded of the past of a mirror partition's log.
+//! The recorded history of a mirror partition's log.
 
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
@@ -25,8 +25,8 @@ pub struct MirrorHistory {
     pub truncations: Vec<Truncation>,
     /// The wall time of the last stop; `NONE` without one.
     pub stopped_at: TimestampMs,
-    /// Whether the offsets of the source's groups were copied since then. Not recorded for a
-    /// partition that was never writable.
+    /// Whether the offsets of the source's groups were copied since the last stop. Not recorded
+    /// for a partition that was never writable.
     pub has_copied_offsets: bool,
     /// A recent wall time at which the partition was fetched; only kept for compacted topics.
     pub fetched_at: TimestampMs,
@@ -37,8 +37,8 @@ pub struct MirrorHistory {
     pub copy_start: Offset,
     /// The last election of a replica that may have lacked copied records.
     pub survivor_election: Option<SurvivorElection>,
-    /// Whether the log came from a staging topic after the last stop, which therefore says nothing
-    /// about it.
+    /// Whether the log was swapped in from a staging topic after the last stop. If so, that stop
+    /// does not describe this log.
     pub is_swapped: bool,
     /// How far the last swap found the log committed and synced; 0 without a swap. Clients were
     /// promised the records below, although they are copies. Later truncations lower it.
@@ -64,7 +64,8 @@ impl Default for MirrorHistory {
     }
 }
 
-/// A point from which the offsets of a mirror partition were given to other records.
+/// A truncation of a mirror partition: from this point on, its offsets were reused for other
+/// records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Truncation {
     /// Counts the partition's truncations from 1.
@@ -75,7 +76,7 @@ pub struct Truncation {
     pub leader_epoch: LeaderEpoch,
     /// The lowest leader epoch of the discarded records; `NONE` without any.
     pub first_discarded_epoch: LeaderEpoch,
-    /// The highest one.
+    /// The highest leader epoch of the discarded records.
     pub last_discarded_epoch: LeaderEpoch,
     /// The wall time at which the leader announced it; `NONE` for a stop.
     pub time: TimestampMs,

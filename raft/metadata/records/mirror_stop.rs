@@ -1,4 +1,4 @@
-//! What is recorded of a partition's stop.
+//! The record of how a mirror partition was stopped.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::messages::describe_mirror_details_response::FailoverPoint;
@@ -23,7 +23,7 @@ pub struct MirrorStop {
     /// The offset of the last mirrored record; −1 for none, [`mirror::NEVER_COMPARED`] if the log
     /// was never compared.
     pub last_mirrored_offset: Offset,
-    /// Where the source's log ended, as far as was known then; [`Offset::NONE`] if it was not.
+    /// The source's last known log end offset at the stop; [`Offset::NONE`] if unknown.
     pub source_end: Offset,
     /// Where the log started; [`Offset::NONE`] for a partition that was never mirrored.
     pub log_start: Offset,

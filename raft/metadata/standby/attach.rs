@@ -66,8 +66,10 @@ impl MetadataImage {
         requested: &AttachedTopic,
     ) -> Result<Vec<MetadataRecord>, Error> {
         let name = topic_name(&requested.topic_name)?;
-        let unknown = || Error::UnknownTopic { topic: name.to_string() };
-        let topic = self.topics.by_name(&name).ok_or_else(unknown)?;
+        let topic = self
+            .topics
+            .by_name(&name)
+            .ok_or_else(|| Error::UnknownTopic { topic: name.to_string() })?;
         if topic.is_attached(mirror) {
             return Ok(Vec::new());
         }

@@ -94,13 +94,14 @@ impl MetadataImage {
         // Two sources would issue the same producer ids. In `__consumer_offsets`, the marker of
         // one producer would then commit the offsets of another.
         let mut others = self.mirror_names().filter(|other| **other != *mirror);
-        others.find(|other| self.has_transactional_ids(other)).map_or(Ok(()), |other| {
-            let reason = format!(
-                "Only one mirror of a cluster can forward transactions, and '{other}' does. Make \
+        let Some(other) = others.find(|other| self.has_transactional_ids(other)) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "Only one mirror of a cluster can forward transactions, and '{other}' does. Make \
                  {TRANSACTIONAL_IDS} empty for one of the two mirrors."
-            );
-            Err(Error::InvalidConfig { reason })
-        })
+        );
+        Err(Error::InvalidConfig { reason })
     }
 
     /// A stop that no longer waited for a coordinator could abort half of a committed transaction.

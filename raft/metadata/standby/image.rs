@@ -140,10 +140,15 @@ pub(crate) fn on_config_replayed(image: &mut MetadataImage, record: &ConfigRecor
 
 /// Replicas outside the ISR miss acknowledged writes once a mirror forwards them.
 fn forget_survivors_of_forwarding(image: &mut MetadataImage) {
-    for (at, partition) in image.topics.clone().partitions() {
-        if !partition.eligibility.survivors.is_empty() && image.forwards_writes(at.topic_id) {
-            let forget = |partition: &mut PartitionImage| partition.eligibility.survivors.clear();
-            let edited = image.topics.edit_partition(at.topic_id, at.partition, forget);
+    for (partition_id, partition) in image.topics.clone().partitions() {
+        if !partition.eligibility.survivors.is_empty()
+            && image.forwards_writes(partition_id.topic_id)
+        {
+            let edited = image.topics.edit_partition(
+                partition_id.topic_id,
+                partition_id.partition,
+                |partition| partition.eligibility.survivors.clear(),
+            );
             edited.expect("the partition was just listed");
         }
     }

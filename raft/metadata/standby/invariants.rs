@@ -24,23 +24,23 @@ pub(crate) fn check_partition(
     index: PartitionIndex,
     partition: &PartitionImage,
 ) {
-    let at = format_args!("{}-{index}", topic.name);
+    let label = format_args!("{}-{index}", topic.name);
     assert!(
         partition.restore.is_none()
             || matches!(topic.mirror_role(partition), MirrorRole::Mirroring { desired, .. }
                 if desired != MirrorDesired::Active),
-        "{at}: a partition that is being restored neither copies nor accepts records"
+        "{label}: a partition that is being restored neither copies nor accepts records"
     );
 }
 
 /// Checks a partition of `topic` if a decision has just swapped that topic.
 pub(crate) fn check_swap(old_topic: &TopicImage, topic: &TopicImage, index: PartitionIndex) {
     let new = &topic.partitions[&index];
-    let at = format_args!("{}-{index}", topic.name);
+    let label = format_args!("{}-{index}", topic.name);
     if topic.swap != old_topic.swap && topic.swap.is_some() {
         assert!(
             new.leader.is_some() && !new.tracks_elr() && new.eligibility.survivors.is_empty(),
-            "{at}: only verified replicas can lead after a swap"
+            "{label}: only verified replicas can lead after a swap"
         );
     }
 }

@@ -246,10 +246,10 @@ impl MetadataImage {
         let name = staging_name(&live.name, incarnation);
         let mut records = vec![MetadataRecord::Topic(TopicRecord { name, topic_id })];
         for (&partition, image) in &live.partitions {
-            let offline =
-                || Error::EligibleLeadersNotAvailable { topic: live.name.clone(), partition };
             let record =
-                self.new_staging_partition(topic_id, partition, image).ok_or_else(offline)?;
+                self.new_staging_partition(topic_id, partition, image).ok_or_else(|| {
+                    Error::EligibleLeadersNotAvailable { topic: live.name.clone(), partition }
+                })?;
             records.push(MetadataRecord::Partition(record));
         }
         records.push(MetadataRecord::Staging(StagingRecord { topic_id, staging }));

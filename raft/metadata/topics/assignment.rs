@@ -54,7 +54,8 @@ impl MetadataImage {
     ) -> Result<Vec<ReplicaAssignment>, Error> {
         check_new_partitions(i64::from(partitions))?;
         let mut placement = ReplicaPlacer::new(&self.cluster, seed)?;
-        let place = |_| {
+        let mut assignments = Vec::new();
+        for _ in 0..partitions {
             let replicas = placement.place(replication_factor)?;
             let isr = self.active(&replicas);
             if isr.is_empty() {
@@ -64,9 +65,9 @@ impl MetadataImage {
                 );
                 return Err(Error::InvalidReplicationFactor { reason });
             }
-            Ok(ReplicaAssignment { replicas, isr })
-        };
-        (0..partitions).map(place).collect()
+            assignments.push(ReplicaAssignment { replicas, isr });
+        }
+        Ok(assignments)
     }
 
     fn manual_assignments(&self, topic: &CreatableTopic) -> Result<Vec<ReplicaAssignment>, Error> {
@@ -154,12 +155,13 @@ impl MetadataImage {
         assignments: &[ReplicaAssignment],
         manual: bool,
     ) -> Result<(), Error> {
-        let away =
-            assignments.iter().flat_map(|a| &a.replicas).find(|id| !self.cluster.is_active(**id));
-        let Some(away) = away else { return Ok(()) };
+        let mut replicas = assignments.iter().flat_map(|assignment| &assignment.replicas);
+        let Some(inactive) = replicas.find(|id| !self.cluster.is_active(**id)) else {
+            return Ok(());
+        };
         let reason = format!(
             "Every replica of a mirrored topic must be active when it is created, but broker \
-             {away} is fenced or in controlled shutdown."
+             {inactive} is fenced or in controlled shutdown."
         );
         Err(if manual { invalid(reason) } else { Error::InvalidReplicationFactor { reason } })
     }

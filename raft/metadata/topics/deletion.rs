@@ -59,8 +59,9 @@ impl MetadataImage {
             };
             if let Ok(topic) = &outcome {
                 records.extend(self.staging_removal(topic.id));
-                let is_gone = authority == Authority::Mirror || self.is_gone_at_source(topic.id);
-                records.extend(removal(topic, is_gone));
+                let is_gone_at_source =
+                    authority == Authority::Mirror || self.is_gone_at_source(topic.id);
+                records.extend(removal_records(topic, is_gone_at_source));
             }
             response.responses.push(result(mention, &outcome));
         }
@@ -73,19 +74,20 @@ impl MetadataImage {
         &'a self,
         request: &'a DeleteTopicsRequest,
     ) -> Vec<RequestedTopic<'a>> {
-        let by_state = request
+        let by_name_or_id = request
             .topics
             .iter()
             .map(|topic| Mention { name: topic.name.as_deref(), id: TopicId(topic.topic_id) });
         let names = request.topic_names.iter();
         let by_name = names.map(|name| Mention { name: Some(name.as_str()), id: TopicId::ZERO });
         let mut requested: Vec<RequestedTopic<'a>> = Vec::new();
-        let mut places: BTreeMap<Mention<'a>, usize> = BTreeMap::new();
-        for mention in by_state.chain(by_name) {
+        let mut indexes: BTreeMap<Mention<'a>, usize> = BTreeMap::new();
+        for mention in by_name_or_id.chain(by_name) {
             let found = self.find_topic(mention);
-            let topic = found.as_ref().map_or(mention, |t| Mention { name: None, id: t.id });
-            let place = *places.entry(topic).or_insert(requested.len());
-            match requested.get_mut(place) {
+            let topic =
+                found.as_ref().map_or(mention, |topic| Mention { name: None, id: topic.id });
+            let index = *indexes.entry(topic).or_insert(requested.len());
+            match requested.get_mut(index) {
                 None => requested.push(RequestedTopic { mention, times: 1, found }),
                 Some(earlier) => {
                     earlier.times += 1;
@@ -125,7 +127,7 @@ impl MetadataImage {
     }
 }
 
-fn removal(topic: &TopicImage, is_gone_at_source: bool) -> Vec<MetadataRecord> {
+fn removal_records(topic: &TopicImage, is_gone_at_source: bool) -> Vec<MetadataRecord> {
     let mut records = vec![MetadataRecord::RemoveTopic(RemoveTopic { topic_id: topic.id })];
     records.extend(topic.mirror.as_ref().filter(|_| !is_gone_at_source).map(|mirror| {
         MetadataRecord::MirrorTopicListing(MirrorTopicListing {

@@ -126,7 +126,7 @@ impl MetadataImage {
                 ),
             });
         }
-        let expected = usize::try_from(topic.replication_factor()).ok().filter(|rf| *rf > 0);
+        let expected = usize::try_from(topic.replication_factor()).ok().filter(|count| *count > 0);
         let checked = chosen.iter().zip(current..).map(|(assignment, partition)| {
             self.checked_assignment(partition, &assignment.broker_ids, expected)
         });
@@ -134,7 +134,8 @@ impl MetadataImage {
         Ok(new_partition_records(topic, &assignments))
     }
 
-    /// Grows a topic to `partitions`, placed automatically. Does nothing if it has as many.
+    /// Grows a topic to `partitions`, placed automatically. Does nothing if it already has that
+    /// many.
     pub(crate) fn growth_records(
         &self,
         topic: &TopicImage,
@@ -156,7 +157,8 @@ fn new_partition_records(
 ) -> Vec<MetadataRecord> {
     let first = topic.partition_count();
     let mut records = partition_records(topic.id, first, assignments);
-    let Some(mirror) = topic.mirror.as_ref().filter(|m| m.desired == MirrorDesired::Stopped)
+    let Some(mirror) =
+        topic.mirror.as_ref().filter(|mirror| mirror.desired == MirrorDesired::Stopped)
     else {
         return records;
     };

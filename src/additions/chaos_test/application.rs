@@ -95,8 +95,10 @@ impl Application {
     /// Kills the newest instance for good.
     pub fn remove_instance(&mut self) -> Result<()> {
         let Some(mut instance) = self.instances.pop() else { return Ok(()) };
-        instance.state.process().map_or(Ok(()), RunningInstance::kill)?;
-        self.note(instance.number, Change::Killed);
+        if let Some(process) = instance.state.process() {
+            process.kill()?;
+        }
+        self.record_change(instance.number, Change::Killed);
         Ok(())
     }
 
@@ -106,7 +108,7 @@ impl Application {
             let Instance { number, state } = &self.instances[index];
             if matches!(state, State::Due(time) if *time <= Instant::now()) {
                 let number = *number;
-                self.note(number, Change::Started);
+                self.record_change(number, Change::Started);
                 let log =
                     self.logs.open(number).context("cannot save the application's output")?;
                 self.instances[index].state = State::Running(self.launcher.start(number, log)?);
@@ -139,7 +141,9 @@ impl Application {
             ended.push((*number, change));
         }
         let has_ended = !ended.is_empty();
-        ended.into_iter().for_each(|(number, change)| self.note(number, change));
+        for (number, change) in ended {
+            self.record_change(number, change);
+        }
         has_ended
     }
 
@@ -168,7 +172,9 @@ impl Application {
     pub fn kill(&mut self) -> Result<()> {
         // Dropping a process waits for its end, during which the others would go on.
         for index in self.targeted() {
-            self.instances[index].state.process().map_or(Ok(()), RunningInstance::kill)?;
+            if let Some(process) = self.instances[index].state.process() {
+                process.kill()?;
+            }
         }
         self.change(usize::MAX, |mut state| {
             (State::Down, Ok(state.process().map(|_| Change::Killed)))
@@ -222,7 +228,9 @@ impl Application {
             let Instance { number, ref mut state } = self.instances[index];
             let (next_state, change) = next(std::mem::replace(state, State::Down));
             *state = next_state;
-            change?.into_iter().for_each(|change| self.note(number, change));
+            if let Some(change) = change? {
+                self.record_change(number, change);
+            }
         }
         Ok(())
     }
@@ -232,8 +240,8 @@ impl Application {
         self.instances.iter().all(|instance| matches!(instance.state, State::Due(_) | State::Down))
     }
 
-    fn note(&mut self, instance: usize, change: Change) {
-        self.logs.note(instance, &format!("{} {change}", time_of_day(now_ms())));
+    fn record_change(&mut self, instance: usize, change: Change) {
+        self.logs.append_note(instance, &format!("{} {change}", time_of_day(now_ms())));
         self.recorder.record(Event::Instance { instance, change });
     }
 }

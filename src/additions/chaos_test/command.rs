@@ -67,7 +67,9 @@ fn judge(
     work: impl FnOnce(&Rc<Recorder>, &mut Option<PathBuf>) -> Result<()>,
 ) -> (u8, String) {
     let recorder = Rc::new(Recorder::new(Box::new(move |event, judge| {
-        format.progress(event, judge).iter().for_each(|text| tools::say(text));
+        if let Some(text) = &format.progress(event, judge) {
+            tools::say(text);
+        }
     })));
     let mut directory = report.clone();
     if let Err(error) = work(&recorder, &mut directory) {

@@ -76,13 +76,12 @@ impl Dependency {
     /// Fails unless the real service accepts connections.
     pub async fn check(&self) -> Result<()> {
         let Some(address) = self.planned.kind.address() else { return Ok(()) };
-        let advice = || {
+        connect(address).await.map(drop).with_context(|| {
             format!(
                 "{address} cannot be reached: start it, or fix --dependency {}",
                 self.planned.name
             )
-        };
-        connect(address).await.map(drop).with_context(advice)
+        })
     }
 
     /// Whether the application's work has not reached its relay or stub.

@@ -14,7 +14,7 @@ use client::admin::offsets::OffsetMap;
 use protocol::ids::TopicPartition;
 
 use crate::ids::{Ids, Number};
-use crate::plan::{Plan, Sink};
+use crate::plan::Plan;
 use event::{Call, Change, Entry, Event, FaultKind, InputKind, ResultPlace};
 use habits::Habits;
 use requests::{ended_ms, entries_for, is_commit, is_delivery};
@@ -158,8 +158,9 @@ impl History {
         let time_ms = entry.time_ms;
         match entry.event.clone() {
             Event::Offered { kind, at, key } => {
-                let attempts = || Attempts { number: self.inputs.len(), ..Attempts::default() };
-                let request = self.plan.requests.as_ref().map(|_| Box::new(attempts()));
+                let request = self.plan.requests.as_ref().map(|_| {
+                    Box::new(Attempts { number: self.inputs.len(), ..Attempts::default() })
+                });
                 return self.inputs.push(Input { key, request, ..Input::new(kind, at, time_ms) });
             }
             Event::Stored { record, offset } => return self.store(record, offset, time_ms),
@@ -168,13 +169,16 @@ impl History {
                 return self.inputs[record].parts.push(part);
             }
             Event::Declined { record, outcome } => {
-                let attempts = self.inputs[record].request.iter_mut();
-                return attempts
-                    .for_each(|own| _ = own.declined.get_or_insert((time_ms, outcome.clone())));
+                if let Some(request) = &mut self.inputs[record].request {
+                    request.declined.get_or_insert((time_ms, outcome.clone()));
+                }
+                return;
             }
             Event::Resent(record) => {
-                let attempts = self.inputs[record].request.iter_mut();
-                return attempts.for_each(|own| own.resent_ms = Some(time_ms));
+                if let Some(request) = &mut self.inputs[record].request {
+                    request.resent_ms = Some(time_ms);
+                }
+                return;
             }
             Event::Results { sink, record, count, first } => {
                 return self.set_results(sink, record, (count, first), time_ms);
@@ -212,7 +216,8 @@ impl History {
             Event::Sighted { topic, records, places } => self.sight(topic, records, &places),
             Event::Verified { failure } => {
                 self.is_invariant_void |= failure.is_some();
-                (self.round.is_verified, self.round.verify_failure) = (true, failure);
+                self.round.is_verified = true;
+                self.round.verify_failure = failure;
             }
             Event::Printed { record, lines } => _ = self.round.printed.insert(record, lines),
             Event::Fault { kind, .. } => _ = self.faults.insert(kind),
@@ -239,15 +244,20 @@ impl History {
     }
 
     fn begin(&mut self, plan: Plan, ids: Ids, samples: usize) {
-        let empty = |sink: &Sink| Results {
-            sink: sink.clone(),
-            by_record: BTreeMap::new(),
-            grown_ms: 0.0,
-            has_shared_line: false,
-            expected: None,
-        };
-        self.results = plan.sinks.iter().map(empty).collect();
-        (self.plan, self.ids, self.samples) = (plan, ids, samples);
+        self.results = plan
+            .sinks
+            .iter()
+            .map(|sink| Results {
+                sink: sink.clone(),
+                by_record: BTreeMap::new(),
+                grown_ms: 0.0,
+                has_shared_line: false,
+                expected: None,
+            })
+            .collect();
+        self.plan = plan;
+        self.ids = ids;
+        self.samples = samples;
     }
 
     fn begin_round(&mut self, began_ms: f64) {
@@ -268,8 +278,9 @@ impl History {
     fn sight(&mut self, topic: String, records: Vec<Number>, places: &[ResultPlace]) {
         if self.passages().any(|passage| *passage == topic) {
             for (record, (partition, offset)) in records.iter().zip(places) {
-                let at = TopicPartition::new(&*topic, *partition);
-                let hop = self.inputs.get(*record).map(|input| input.copy_at(at, *offset));
+                let destination = TopicPartition::new(&*topic, *partition);
+                let hop =
+                    self.inputs.get(*record).map(|input| input.copy_at(destination, *offset));
                 self.round.hops.entry(*record).or_default().extend(hop);
             }
         }
@@ -279,9 +290,9 @@ impl History {
     /// The topics outside the plan that the application writes to, and reads with a group, even
     /// without faults. Such a topic usually joins two services.
     pub fn passages(&self) -> impl Iterator<Item = &String> {
-        let is_consumed =
-            |topic: &&String| self.commits.keys().any(|at| at.topic.as_str() == *topic);
-        self.habits.usual_topics.iter().filter(is_consumed)
+        self.habits.usual_topics.iter().filter(|topic| {
+            self.commits.keys().any(|partition| partition.topic.as_str() == *topic)
+        })
     }
 
     /// The group that reads the input, and those that commit in a passage.
@@ -328,7 +339,9 @@ impl History {
     }
 
     fn set_excused(&mut self, records: &[Number], is_excused: bool) {
-        records.iter().for_each(|record| self.inputs[*record].is_excused = is_excused);
+        for record in records {
+            self.inputs[*record].is_excused = is_excused;
+        }
     }
 
     fn learn(&mut self) {
@@ -340,7 +353,8 @@ impl History {
             self.results[index].expected =
                 counts.map(|counts| counts.into_iter().map(|count| count.min(most)).collect());
         }
-        let times = self.current().filter_map(|number| self.committed_ms(&self.inputs[number]));
+        let times =
+            self.round_inputs().filter_map(|number| self.committed_ms(&self.inputs[number]));
         let first_ms = times.reduce(f64::min);
         let began_ms = self.round.began_ms;
         self.habits.commit_delay_ms = first_ms.map(|first_ms| first_ms - began_ms);
@@ -360,14 +374,18 @@ impl History {
     fn skip(&mut self, offsets: &OffsetMap) {
         let is_skipped =
             |number: Number| self.inputs[number].is_below(offsets) && !self.is_committed(number);
-        let has_skipped_valid = self.current().any(is_skipped);
+        let has_skipped_valid = self.round_inputs().any(is_skipped);
         self.is_invariant_void |= has_skipped_valid;
     }
 
     fn leave_cluster(&mut self) {
-        self.inputs.iter_mut().for_each(|input| input.offset = None);
+        for input in &mut self.inputs {
+            input.offset = None;
+        }
         let topics = self.results.iter_mut().filter(|results| results.sink.topic().is_some());
-        topics.for_each(|results| results.by_record.clear());
+        for results in topics {
+            results.by_record.clear();
+        }
         (self.commits, self.positions, self.furthest, self.requests) = Default::default();
         self.entries.retain(|entry| !matches!(entry.event, Event::Commits(_)));
         self.is_invariant_void = true;
@@ -449,17 +467,17 @@ impl History {
         })
     }
 
-    /// Those of the current round.
-    pub fn current(&self) -> impl Iterator<Item = Number> {
+    /// The inputs of the current round.
+    pub fn round_inputs(&self) -> impl Iterator<Item = Number> {
         self.valid_from(self.round.first)
     }
 
-    /// Those of the current round that lack a result.
+    /// The inputs of the current round that lack a result.
     pub fn missing(&self) -> impl Iterator<Item = Number> {
-        self.current().filter(|number| self.lacking_sink(*number).is_some())
+        self.round_inputs().filter(|number| self.lacking_sink(*number).is_some())
     }
 
-    /// Those that were written after the current round's fault.
+    /// The inputs that were written after the current round's fault.
     pub fn after_fault(&self) -> impl Iterator<Item = Number> {
         self.valid_from(self.round.fault_end.map_or(self.inputs.len(), |(_, first)| first))
     }
@@ -536,9 +554,10 @@ impl Input {
 
     /// Whether it is among the records that a fetch has returned.
     pub fn is_in(&self, fetch: &RequestEntry) -> bool {
-        let has =
-            |offset| entries_for(fetch, &self.at).any(|entry| entry.offsets().contains(&offset));
-        is_delivery(fetch) && self.offset.is_some_and(has)
+        is_delivery(fetch)
+            && self.offset.is_some_and(|offset| {
+                entries_for(fetch, &self.at).any(|entry| entry.offsets().contains(&offset))
+            })
     }
 
     fn is_below(&self, offsets: &OffsetMap) -> bool {
@@ -553,6 +572,9 @@ impl fmt::Display for Input {
             return write!(f, "request {}", attempts.number + 1);
         }
         write!(f, "{}", self.at)?;
-        self.offset.map_or(Ok(()), |offset| write!(f, "@{offset}"))
+        if let Some(offset) = self.offset {
+            write!(f, "@{offset}")?;
+        }
+        Ok(())
     }
 }

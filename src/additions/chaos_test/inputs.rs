@@ -62,7 +62,7 @@ impl Stage<'_> {
         });
         partitions.sort();
         partitions.dedup();
-        orders.extend(partitions.into_iter().filter_map(|at| writer.valid_in(at)));
+        orders.extend(partitions.into_iter().filter_map(|partition| writer.valid_in(partition)));
         writer.write(&orders).await
     }
 }

@@ -88,12 +88,12 @@ impl Judge {
         findings::find(&self.history, &self.reported)
     }
 
-    /// Those of them that would fail the round, or be accepted.
+    /// The findings that would fail the round, or be accepted.
     pub fn bugs(&self) -> Vec<TestFinding> {
-        let is_new = |finding: &TestFinding| {
-            finding.is_bug(&self.history.plan) && !self.is_known(finding.kind)
-        };
-        self.findings().into_iter().filter(is_new).collect()
+        self.findings()
+            .into_iter()
+            .filter(|finding| finding.is_bug(&self.history.plan) && !self.is_known(finding.kind))
+            .collect()
     }
 
     /// Whether this needs no fault, and has already failed the run.
@@ -113,7 +113,7 @@ impl Judge {
         let bugs = self.bugs();
         let history = &self.history;
         let Some(result) = &mut self.current else { return };
-        result.records += history.current().count();
+        result.records += history.round_inputs().count();
         result.warnings.extend(warnings(history, &findings, &result.scenario.name));
         if let Some(id) = &history.round.open_transaction {
             result.unchecked = Some(format!(
@@ -234,11 +234,12 @@ fn warnings(history: &History, findings: &[TestFinding], scenario: &str) -> Vec<
     let has = |kind| findings.iter().any(|finding| finding.kind == kind);
     let mut warnings = Vec::new();
     let late = history.round.overdue.iter().filter(|record| history.has_results(**record));
-    if let count @ 1.. = late.count() {
+    let count = late.count();
+    if count > 0 {
         warnings.push(lateness(scenario, count));
     }
     if !has(FindingKind::DeadLetters)
-        && history.current().any(|record| history.is_given_up(record))
+        && history.round_inputs().any(|record| history.is_given_up(record))
     {
         warnings.push(format!("In {scenario}, valid records became dead letters."));
     }

@@ -98,8 +98,12 @@ impl RunningInstance {
     /// Sends SIGTERM, or the signal that a container has chosen for its stop.
     pub fn ask_to_stop(&mut self) -> Result<()> {
         let format = r#"{{or .Config.StopSignal "SIGTERM"}}"#;
-        let inspect = |name: &String| docker(&["inspect", "--format", format], name);
-        let chosen = self.container.as_ref().map(inspect).transpose()?.unwrap_or_default();
+        let chosen = self
+            .container
+            .as_ref()
+            .map(|name| docker(&["inspect", "--format", format], name))
+            .transpose()?
+            .unwrap_or_default();
         self.send(Signal::TERM, &["kill", "--signal", chosen.trim()])
     }
 
@@ -156,14 +160,16 @@ impl Addresses {
         dependencies: &[Dependency],
         address: fn(&Dependency) -> Option<String>,
     ) -> Addresses {
-        let named = |dependency: &Dependency| {
-            Some((dependency.planned.name.clone(), address(dependency)?))
-        };
         Addresses {
             bootstrap: cluster.bootstrap().to_owned(),
             schema_registry: cluster.schema_registry().map(str::to_owned),
             ca_certificate: cluster.ca_certificate().map(|path| path.display().to_string()),
-            dependencies: dependencies.iter().filter_map(named).collect(),
+            dependencies: dependencies
+                .iter()
+                .filter_map(|dependency| {
+                    Some((dependency.planned.name.clone(), address(dependency)?))
+                })
+                .collect(),
         }
     }
 
@@ -171,13 +177,7 @@ impl Addresses {
     pub fn fill(&self, text: &str) -> String {
         let url = self.schema_registry.as_deref().unwrap_or_default();
         let text = text.replace("{bootstrap}", &self.bootstrap).replace(REGISTRY_PLACEHOLDER, url);
-        let fill = |text: String, (name, address): &(String, String)| {
-            let (host, port) = address.rsplit_once(':').unwrap_or_default();
-            let text = text.replace(&format!("{{{name}.host}}"), host);
-            text.replace(&format!("{{{name}.port}}"), port)
-                .replace(&format!("{{{name}}}"), address)
-        };
-        self.dependencies.iter().fold(text, fill)
+        self.dependencies.iter().fold(text, fill_dependency)
     }
 
     fn fill_for(&self, text: &str, instance: usize) -> String {
@@ -194,7 +194,7 @@ impl Addresses {
         variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.clone())))
     }
 
-    /// Those, and what else an instance of the application gets.
+    /// All environment variables of an instance of the application.
     pub fn environment(
         &self,
         plan: &Plan,
@@ -208,4 +208,11 @@ impl Addresses {
             .map(move |(name, value)| (name.clone(), self.fill_for(value, instance)));
         self.variables().chain([unbuffered]).chain(given)
     }
+}
+
+/// Replaces the placeholders for one dependency's address, host and port.
+fn fill_dependency(text: String, (name, address): &(String, String)) -> String {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let text = text.replace(&format!("{{{name}.host}}"), host);
+    text.replace(&format!("{{{name}.port}}"), port).replace(&format!("{{{name}}}"), address)
 }

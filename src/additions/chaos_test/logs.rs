@@ -49,7 +49,7 @@ impl Logs {
     }
 
     /// Adds a line of our own, so that the reader finds the place.
-    pub fn note(&mut self, instance: usize, text: &str) {
+    pub fn append_note(&mut self, instance: usize, text: &str) {
         self.open(instance).and_then(|mut file| writeln!(file, "{MARK} {text}")).ok();
     }
 

@@ -16,8 +16,8 @@ use crate::cluster_file;
 use crate::inputs::requests;
 use crate::inputs::samples::InputSample;
 use crate::plan::{
-    DependencyKind, FanOut, FindingKind, InputTopic, Plan, PlannedDependency, PlannedScenario,
-    Requests, Sink,
+    BREAK_DEPENDENCY, DependencyKind, FanOut, FindingKind, InputTopic, Plan, PlannedDependency,
+    PlannedScenario, Requests, Sink,
 };
 use crate::scenarios::{self, ScenarioKind, ScenarioTarget};
 use settings::{Declared, GivenOptions};
@@ -307,14 +307,14 @@ impl Options {
         }
         let path = std::path::absolute(path)?;
         std::env::set_current_dir(path.parent().context("--file needs a file")?)?;
-        let plan = |test: &Declared| {
-            let settings = self.given.over(&test.settings).with("file", &path.to_string_lossy());
-            self.plan(&settings, Some(test)).map_err(|error| test.locate(&error))
-        };
         declared
             .iter()
             .filter(|test| names.is_empty() || names.contains(&test.name))
-            .map(plan)
+            .map(|test| {
+                let settings =
+                    self.given.over(&test.settings).with("file", &path.to_string_lossy());
+                self.plan(&settings, Some(test)).map_err(|error| test.locate(&error))
+            })
             .collect()
     }
 
@@ -327,8 +327,8 @@ impl Options {
         plan.validate()?;
         InputSample::read_all(&plan)?;
         cluster_file::read(&plan)?;
-        (plan.name, plan.checks_only_setup) =
-            (name.map(str::to_owned), self.invocation.check_setup);
+        plan.name = name.map(str::to_owned);
+        plan.checks_only_setup = self.invocation.check_setup;
         plan.scenarios.retain(|_| !plan.checks_only_setup);
         plan.duration.take_if(|_| plan.checks_only_setup);
         Ok(plan)
@@ -343,14 +343,6 @@ impl TestOptions {
         repeat: &dyn Fn(&str) -> String,
         reasons: &BTreeMap<String, String>,
     ) -> Result<Plan> {
-        let variable = |text: &String| {
-            let (name, value) = text.split_once('=').context("write --env as NAME=VALUE")?;
-            anyhow::Ok((name.to_owned(), value.to_owned()))
-        };
-        let input = |text: &String| match text.split_once('=') {
-            Some((topic, path)) => InputTopic { topic: topic.into(), samples: Some(path.into()) },
-            None => InputTopic { topic: text.clone(), samples: None },
-        };
         let topics = self.output.iter().cloned().map(Sink::Topic);
         let stubs = self.stub.iter().cloned().map(Sink::Stub);
         let mut plan = Plan {
@@ -359,11 +351,15 @@ impl TestOptions {
             command: self.command.clone(),
             compose: self.compose.clone(),
             services: self.service.clone(),
-            environment: self.env.iter().map(variable).collect::<Result<_>>()?,
+            environment: self
+                .env
+                .iter()
+                .map(|text| parse_variable(text))
+                .collect::<Result<_>>()?,
             instances: self.instances,
             file: self.file.clone().map(PathBuf::from),
             port: self.port,
-            inputs: self.input.iter().map(input).collect(),
+            inputs: self.input.iter().map(|text| parse_input(text)).collect(),
             has_same_ids: self.same_ids,
             requests: self.requests()?,
             samples: self.samples.clone(),
@@ -409,7 +405,10 @@ impl TestOptions {
             .collect::<Result<Vec<_>>>()?;
         all.extend(self.stub.iter().map(|name| (name.clone(), DependencyKind::Stub)));
         if let Some((breaking, mending)) = self.breaking.clone().zip(self.mend.clone()) {
-            all.push(("break".to_owned(), DependencyKind::Commands { breaking, mending }));
+            all.push((
+                BREAK_DEPENDENCY.to_owned(),
+                DependencyKind::Commands { breaking, mending },
+            ));
         }
         ensure!(
             all.iter().all(|(name, _)| !name.is_empty() && name.chars().all(is_plain)),
@@ -460,5 +459,17 @@ impl TestOptions {
             }
         }
         Ok(planned)
+    }
+}
+
+fn parse_variable(text: &str) -> Result<(String, String)> {
+    let (name, value) = text.split_once('=').context("write --env as NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+fn parse_input(text: &str) -> InputTopic {
+    match text.split_once('=') {
+        Some((topic, path)) => InputTopic { topic: topic.into(), samples: Some(path.into()) },
+        None => InputTopic { topic: text.to_owned(), samples: None },
     }
 }

@@ -18,6 +18,9 @@ const CONTAINER_COMMANDS: [&str; 5] =
 const PLACEHOLDERS: [&str; 7] =
     ["bootstrap", "schema_registry", "instance", "id", "sample", "records", "input"];
 
+/// The name of the dependency that `--break` and `--mend` declare.
+pub const BREAK_DEPENDENCY: &str = "break";
+
 /// The options with the same names explain its fields.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -303,7 +306,7 @@ impl Plan {
 }
 
 impl DependencyKind {
-    /// That of the real service behind a relay.
+    /// The address of the real service behind a relay.
     pub fn address(&self) -> Option<&str> {
         match self {
             DependencyKind::Tcp(address) | DependencyKind::Http(address) => Some(address),

@@ -99,7 +99,9 @@ impl ChildProcess {
     pub async fn run_and_leave(command: &mut Command) -> Result<Finished> {
         let (finished, mut process) =
             ChildProcess::run_to_end(command, b"", COMMAND_TIMEOUT).await?;
-        process.guard.take().iter_mut().for_each(end);
+        if let Some(mut guard) = process.guard.take() {
+            end(&mut guard);
+        }
         Ok(finished)
     }
 
@@ -122,7 +124,9 @@ impl ChildProcess {
     pub fn signal(&self, signal: Signal) {
         // It fails only if the group has already ended.
         kill_process_group(Pid::from_child(&self.child), signal).ok();
-        self.strays().into_iter().for_each(|stray| _ = kill_process(stray, signal));
+        for stray in self.strays() {
+            _ = kill_process(stray, signal);
+        }
     }
 
     /// Its children in other groups, as `timeout` starts them.
@@ -159,7 +163,10 @@ impl Drop for ChildProcess {
         if self.guard.is_some() {
             self.signal(Signal::KILL);
         }
-        self.guard.iter_mut().chain([&mut self.child]).for_each(end);
+        if let Some(guard) = &mut self.guard {
+            end(guard);
+        }
+        end(&mut self.child);
     }
 }
 
@@ -200,8 +207,7 @@ fn end(child: &mut Child) {
 async fn await_end(child: &mut Child, timeout: Duration) -> Result<ExitStatus> {
     let wait = Wait::new(timeout, POLL_INTERVAL);
     while child.try_wait()?.is_none() && wait.pause().await {}
-    let late = || format!("it has not ended within {} s", timeout.as_secs());
-    child.try_wait()?.with_context(late)
+    child.try_wait()?.with_context(|| format!("it has not ended within {} s", timeout.as_secs()))
 }
 
 fn read(mut file: &File) -> io::Result<Vec<u8>> {
@@ -226,9 +232,7 @@ impl Finished {
 /// The last lines of a process's output, marked as a quotation.
 pub fn last_lines(output: &[u8]) -> Vec<String> {
     let text = String::from_utf8_lossy(output);
-    // The frames of a Java or JavaScript stack trace would hide its message.
-    let is_shown = |line: &&str| !line.trim().is_empty() && !line.trim_start().starts_with("at ");
-    let lines = text.lines().rev().filter(is_shown).take(LAST_LINES);
+    let lines = text.lines().rev().filter(|line| is_worth_showing(line)).take(LAST_LINES);
     let mut lines: Vec<_> = lines.map(quoted).collect();
     lines.reverse();
     lines
@@ -238,4 +242,9 @@ pub fn quoted(line: &str) -> String {
     // A password that was cut short would no longer be recognised.
     let line = without_passwords(&terminal::strip_ansi_codes(line));
     format!("| {}", line.chars().take(LINE_CHARS_MAX).collect::<String>())
+}
+
+/// The frames of a Java or JavaScript stack trace would hide its message.
+fn is_worth_showing(line: &str) -> bool {
+    !line.trim().is_empty() && !line.trim_start().starts_with("at ")
 }

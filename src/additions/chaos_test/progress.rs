@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use chaos_api::{PartitionEntry, RequestEntry};
+
 use crate::history::requests::is_delivery;
 use crate::history::results::Results;
 use crate::history::{Attempts, History, Input};
@@ -53,7 +55,7 @@ impl History {
     }
 
     pub fn progress(&self) -> RoundProgress {
-        if self.current().any(|number| !self.is_passed(number)) {
+        if self.round_inputs().any(|number| !self.is_passed(number)) {
             return RoundProgress::Behind;
         }
         if self.missing().next().is_none() {
@@ -72,7 +74,9 @@ impl History {
     /// Whether it fetches beyond all records that lack a result, as if it had nothing to do.
     pub fn has_fetched_everything(&self) -> bool {
         let mut missing = self.missing().map(|number| &self.inputs[number]);
-        missing.all(|input| self.positions.get(&input.at).is_some_and(|at| *at > input.offset))
+        missing.all(|input| {
+            self.positions.get(&input.at).is_some_and(|position| *position > input.offset)
+        })
     }
 
     /// Whether a fetch's response with some of this round's input has been sent since a time, or
@@ -80,11 +84,12 @@ impl History {
     pub fn has_delivery_since(&self, time_ms: f64) -> bool {
         if self.plan.requests.is_some() {
             return self
-                .current()
+                .round_inputs()
                 .any(|number| self.committed_ms(&self.inputs[number]) > Some(time_ms));
         }
         let mut requests = self.requests_since(time_ms).rev();
-        requests.any(|request| self.current().any(|number| self.inputs[number].is_in(request)))
+        requests
+            .any(|request| self.round_inputs().any(|number| self.inputs[number].is_in(request)))
     }
 
     /// A number that grows whenever the application gets further in the current round. Results
@@ -98,7 +103,7 @@ impl History {
                 self.results.iter().map(|results| results.count(number).min(limit(results)));
             counts.sum::<u32>() as usize + usize::from(self.is_committed(number))
         };
-        self.current().map(steps).sum()
+        self.round_inputs().map(steps).sum()
     }
 
     /// Whether a group assigns the application's partitions.
@@ -127,7 +132,7 @@ impl History {
     }
 
     pub fn is_round_committed(&self) -> bool {
-        self.current().all(|number| self.is_committed(number))
+        self.round_inputs().all(|number| self.is_committed(number))
     }
 
     /// How long the application usually takes to commit; `None` if it does not.
@@ -152,7 +157,7 @@ impl History {
     /// Whether it has received a record of this round that it has not committed. Requests are
     /// always on their way.
     pub fn is_in_batch(&self) -> bool {
-        let open = self.current().filter(|number| !self.is_committed(*number));
+        let open = self.round_inputs().filter(|number| !self.is_committed(*number));
         self.plan.requests.is_some()
             || open.map(|number| &self.inputs[number]).any(|input| {
                 self.deliveries(input).next().is_some()
@@ -188,20 +193,24 @@ impl History {
 
     /// Whether a record was delivered in this round before a time, and again after it.
     pub fn has_redelivery_across(&self, time_ms: f64) -> bool {
-        let fetched = |is_earlier: bool| {
-            let fetches = self.requests_since(self.round.began_ms).filter(move |request| {
-                is_delivery(request) && (request.time_ms < time_ms) == is_earlier
-            });
-            fetches.flat_map(|fetch| &fetch.partitions).filter(|entry| !entry.offsets().is_empty())
-        };
-        fetched(true).any(|first| {
-            fetched(false).any(|again| {
-                let one = first.offsets();
-                let other = again.offsets();
+        let (earlier, later): (Vec<_>, Vec<_>) = self
+            .requests_since(self.round.began_ms)
+            .filter(|request| is_delivery(request))
+            .partition(|fetch| fetch.time_ms < time_ms);
+        entries_with_records(&earlier).any(|first| {
+            entries_with_records(&later).any(|again| {
+                let first_offsets = first.offsets();
+                let later_offsets = again.offsets();
                 (&first.topic, first.partition) == (&again.topic, again.partition)
-                    && one.start < other.end
-                    && other.start < one.end
+                    && first_offsets.start < later_offsets.end
+                    && later_offsets.start < first_offsets.end
             })
         })
     }
+}
+
+fn entries_with_records<'a>(
+    fetches: &'a [&'a RequestEntry],
+) -> impl Iterator<Item = &'a PartitionEntry> {
+    fetches.iter().flat_map(|fetch| &fetch.partitions).filter(|entry| !entry.offsets().is_empty())
 }

@@ -71,8 +71,8 @@ impl Recorder {
     /// Records the events that a run has saved.
     pub fn replay(&self, saved: impl BufRead) -> Result<()> {
         for (line, number) in saved.lines().zip(1..) {
-            let invalid = || format!("line {number} is no event of `chaos test`");
-            let Entry { time_ms, event } = serde_json::from_str(&line?).with_context(invalid)?;
+            let Entry { time_ms, event } = serde_json::from_str(&line?)
+                .with_context(|| format!("line {number} is no event of `chaos test`"))?;
             let is_last = matches!(event, Event::Ended { .. });
             ensure!(self.record_at(time_ms, event), "line {number} does not fit the earlier ones");
             if is_last {

@@ -80,12 +80,15 @@ impl Format {
         verdicts: impl Iterator<Item = (&'a str, &'a str)>,
         tests: usize,
     ) -> String {
-        let line = |(name, verdict): (&str, &str)| {
-            wrapped(&format!("{name}: {}", verdict.lines().next().unwrap_or_default()))
-        };
         match self {
             Format::Text if tests > 1 => {
-                format!("== All tests\n{}", verdicts.map(line).collect::<String>())
+                let lines: String = verdicts
+                    .map(|(name, verdict)| {
+                        let first_line = verdict.lines().next().unwrap_or_default();
+                        wrapped(&format!("{name}: {first_line}"))
+                    })
+                    .collect();
+                format!("== All tests\n{lines}")
             }
             Format::Text | Format::Json => String::new(),
         }
@@ -250,14 +253,15 @@ pub fn minutes(time: Duration) -> String {
 /// Wraps the lines that are too wide, except those that quote a program's output.
 fn wrapped(text: &str) -> String {
     let width = terminal_width().unwrap_or(COLUMNS);
-    let wrap = |line: &str| {
-        let is_kept = line.chars().count() <= width || line.trim_start().starts_with('|');
-        let indent = &line[..line.len() - line.trim_start().len()];
-        let lines =
-            paragraph(line.trim_start(), (!is_kept).then(|| width.saturating_sub(indent.len())));
-        lines.lines().map(|line| format!("{indent}{line}\n")).collect::<String>()
-    };
-    text.lines().map(wrap).collect()
+    text.lines().map(|line| wrapped_line(line, width)).collect()
+}
+
+fn wrapped_line(line: &str, width: usize) -> String {
+    let is_kept = line.chars().count() <= width || line.trim_start().starts_with('|');
+    let indent = &line[..line.len() - line.trim_start().len()];
+    let lines =
+        paragraph(line.trim_start(), (!is_kept).then(|| width.saturating_sub(indent.len())));
+    lines.lines().map(|line| format!("{indent}{line}\n")).collect()
 }
 
 /// Text for HTML or XML, which allows no control characters.

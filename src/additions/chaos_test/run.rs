@@ -58,8 +58,8 @@ pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<
     let interrupt = runtime.block_on(async { Interrupt::listen(|| {}) })?;
     let driver = Driver { runtime, interrupt };
     let has_containers = plan.has_containers();
-    let prepare = || driver.run(Project::prepare(&mut plan, directory));
-    let mut project = has_containers.then(prepare).transpose()?;
+    let mut project =
+        has_containers.then(|| driver.run(Project::prepare(&mut plan, directory))).transpose()?;
     let launcher = Launcher::new(&plan, project.as_ref().map(|project| project.name.clone()));
     let subject = TestSubject {
         application: RefCell::new(Application::new(
@@ -109,7 +109,9 @@ fn with_clusters(
     let (mut file, warning) = cluster_file::read(&subject.plan)?;
     let warnings =
         warning.into_iter().chain(project.iter().flat_map(|project| project.warnings()));
-    warnings.for_each(|warning| subject.recorder.record(Event::Warning(warning)));
+    for warning in warnings {
+        subject.recorder.record(Event::Warning(warning));
+    }
     file.schema_registry |= project.as_ref().is_some_and(|project| project.has_registry());
     let builder = |file| Cluster::builder().parsed_file(file);
     let host = project.as_ref().map(|_| compose::HOST.to_owned());

@@ -15,6 +15,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use chaos_api::{Effect, RequestEntry, Rule};
 use futures_util::future::LocalBoxFuture;
+use protocol::api::ApiKey;
 
 use crate::dependencies::Dependency;
 use crate::history::event::{Event, FaultKind};
@@ -142,13 +143,17 @@ impl Scenario {
         } else {
             vec![None]
         };
-        let with_services = |dependency| {
-            services.iter().map(move |service| ScenarioTarget { dependency, service: *service })
-        };
         if targets.is_empty() {
             Err(option)
         } else {
-            Ok(targets.into_iter().flat_map(with_services).collect())
+            Ok(targets
+                .into_iter()
+                .flat_map(|dependency| {
+                    services
+                        .iter()
+                        .map(move |service| ScenarioTarget { dependency, service: *service })
+                })
+                .collect())
         }
     }
 }
@@ -157,10 +162,12 @@ impl Choice<'_> {
     /// Why it cannot be exercised with this application.
     pub fn unmet_need(&self, stage: &Stage<'_>) -> Option<&'static str> {
         let is_uncalled = self.dependency(stage).is_some_and(Dependency::is_uncalled);
-        let lack = |history: &History| {
+        if is_uncalled {
+            return Some("its dependency was never called");
+        }
+        stage.history(|history| {
             self.row.needs.iter().find_map(|need| need.lack(stage.subject, history))
-        };
-        is_uncalled.then_some("its dependency was never called").or_else(|| stage.history(lack))
+        })
     }
 
     fn dependency<'a>(&self, stage: &Stage<'a>) -> Option<&'a Dependency> {
@@ -300,20 +307,21 @@ fn request_timeout(stage: &Stage<'_>) -> Duration {
 }
 
 /// The API whose request makes a commit count, and that of the one that carries the offsets.
-fn commit_apis(stage: &Stage<'_>) -> Result<(&'static str, &'static str), Miss> {
+fn commit_apis(stage: &Stage<'_>) -> Result<(ApiKey, ApiKey), Miss> {
     if let Some(reason) = stage.history(|history| Need::Commits.lack(stage.subject, history)) {
         return Err(Miss::NoMoment(reason));
     }
     Ok(if stage.history(|history| history.habits.commits_in_transactions) {
-        ("EndTxn", "TxnOffsetCommit")
+        (ApiKey::EndTxn, ApiKey::TxnOffsetCommit)
     } else {
-        ("OffsetCommit", "OffsetCommit")
+        (ApiKey::OffsetCommit, ApiKey::OffsetCommit)
     })
 }
 
 async fn await_delivery(stage: &Stage<'_>, since_ms: f64) -> Result<()> {
-    let has_delivery = || stage.history(|history| history.has_delivery_since(since_ms));
-    let is_delivered = stage.until(stage.plan.stuck_after, has_delivery).await;
+    let is_delivered = stage
+        .until_history(stage.plan.stuck_after, |history| history.has_delivery_since(since_ms))
+        .await;
     ensure!(is_delivered, Miss::NoMoment("it has received no input"));
     Ok(())
 }
@@ -336,7 +344,7 @@ pub async fn catch_in_batch(stage: &Stage<'_>) -> Result<Vec<String>> {
 
 /// Applies an effect to the writes of results, and waits until it has hit. Returns its rules.
 async fn hit_output(stage: &Stage<'_>, topics: &[String], effect: Effect) -> Result<Vec<String>> {
-    hit_writes(stage, topics, Rule::new("Produce", effect)).await
+    hit_writes(stage, topics, Rule::new(ApiKey::Produce.name(), effect)).await
 }
 
 async fn hit_writes(stage: &Stage<'_>, topics: &[String], rule: Rule) -> Result<Vec<String>> {
@@ -347,7 +355,7 @@ async fn hit_writes(stage: &Stage<'_>, topics: &[String], rule: Rule) -> Result<
 }
 
 /// Applies an effect to an API of commits, and waits until it has hit. Returns its rule.
-async fn hit_commit(stage: &Stage<'_>, api: &str, effect: Effect) -> Result<Vec<String>> {
+async fn hit_commit(stage: &Stage<'_>, api: ApiKey, effect: Effect) -> Result<Vec<String>> {
     let rules = stage.inject(api, effect).await?;
     let is_hit = stage.await_hit(&rules, request_timeout(stage)).await;
     ensure!(is_hit, Miss::NoMoment("it has sent no commit"));

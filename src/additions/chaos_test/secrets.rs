@@ -51,15 +51,21 @@ impl Secrets {
         match event {
             Event::Began { plan, .. } => {
                 if let Some(Requests::Post { headers, .. }) = &mut plan.requests {
-                    headers.iter_mut().for_each(|(_, value)| MASK.clone_into(value));
+                    for (_, value) in headers {
+                        MASK.clone_into(value);
+                    }
                 }
-                plan.environment.iter_mut().for_each(|(_, value)| MASK.clone_into(value));
+                for (_, value) in &mut plan.environment {
+                    MASK.clone_into(value);
+                }
                 let mut value = serde_json::json!(plan);
                 for_each_text(&mut value, &mut |text| *text = without_passwords(text));
                 *plan = serde_json::from_value(value).expect("only texts have changed");
             }
             Event::Printed { lines, .. } | Event::Verified { failure: Some(lines) } => {
-                lines.iter_mut().for_each(|line| self.hide(line));
+                for line in lines {
+                    self.hide(line);
+                }
             }
             Event::Ended { error: Some(text) } | Event::Declined { outcome: text, .. } => {
                 self.hide(text);
@@ -77,18 +83,24 @@ impl Secrets {
 pub fn without_passwords(text: &str) -> String {
     static COMPILED: LazyLock<[Regex; 5]> =
         LazyLock::new(|| PATTERNS.map(|pattern| Regex::new(pattern).expect("it is valid")));
-    let hide =
-        |text: String, pattern: &Regex| pattern.replace_all(&text, "${1}HIDDEN${2}").into_owned();
-    COMPILED.iter().fold(text.to_owned(), hide)
+    COMPILED.iter().fold(text.to_owned(), |text, pattern| {
+        pattern.replace_all(&text, "${1}HIDDEN${2}").into_owned()
+    })
 }
 
 /// Changes each string in a value of JSON.
 pub fn for_each_text(value: &mut Value, change: &mut dyn FnMut(&mut String)) {
     match value {
         Value::String(text) => change(text),
-        Value::Array(items) => items.iter_mut().for_each(|item| for_each_text(item, change)),
+        Value::Array(items) => {
+            for item in items {
+                for_each_text(item, change);
+            }
+        }
         Value::Object(fields) => {
-            fields.values_mut().for_each(|field| for_each_text(field, change))
+            for field in fields.values_mut() {
+                for_each_text(field, change);
+            }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }

@@ -16,10 +16,12 @@ use client::settings::ClientSettings;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
 use futures_util::future::select_ok;
+use protocol::api::ApiKey;
 
 use crate::application::Application;
 use crate::dependencies::Dependency;
 use crate::history::event::{Event, FaultKind};
+use crate::history::requests::is_api;
 use crate::history::{History, now_ms};
 use crate::ids::Ids;
 use crate::inputs::samples::InputSample;
@@ -96,8 +98,9 @@ impl TestSubject {
 
 impl<'a> Stage<'a> {
     pub fn new(subject: &'a TestSubject, cluster: &'a Cluster) -> Stage<'a> {
-        let relay = |dependency: &Dependency| Some(dependency.address?.to_string());
-        let addresses = Addresses::of(cluster, &subject.dependencies, relay);
+        let addresses = Addresses::of(cluster, &subject.dependencies, |dependency| {
+            Some(dependency.address?.to_string())
+        });
         subject.application.borrow_mut().launcher.addresses = addresses;
         Stage {
             subject,
@@ -150,7 +153,7 @@ impl<'a> Stage<'a> {
         wait.until(|| std::future::ready(is_true()), |is_true| *is_true).await
     }
 
-    /// The same for a condition of the history.
+    /// Waits for a condition of the history.
     pub async fn until_history(
         &self,
         timeout: Duration,
@@ -164,12 +167,13 @@ impl<'a> Stage<'a> {
     }
 
     /// Adds a rule for an API of the commits of each group, and returns their names.
-    pub async fn inject(&self, api: &str, effect: Effect) -> Result<Vec<String>> {
+    pub async fn inject(&self, api: ApiKey, effect: Effect) -> Result<Vec<String>> {
         let groups = self.history(|history| history.committing_groups());
-        let groups: Vec<_> = groups.into_iter().filter(|_| api != "EndTxn").map(Some).collect();
+        let groups: Vec<_> =
+            groups.into_iter().filter(|_| api != ApiKey::EndTxn).map(Some).collect();
         let mut names = Vec::new();
         for group in if groups.is_empty() { vec![None] } else { groups } {
-            let rule = Rule { group, ..Rule::new(api, effect.clone()) };
+            let rule = Rule { group, ..Rule::new(api.name(), effect.clone()) };
             names.extend(self.execute(Command::Inject(rule)).await?.hit);
         }
         Ok(names)
@@ -188,14 +192,11 @@ impl<'a> Stage<'a> {
     /// Waits until one of some rules has hit a request, and returns whether that has happened.
     pub async fn await_hit(&self, rules: &[String], timeout: Duration) -> bool {
         let timeout_ms = Some(timeout.as_millis().try_into().unwrap_or(u32::MAX));
-        let wait = |rule: &String| {
-            Box::pin(self.execute(Command::AwaitRule {
-                rule: rule.clone(),
-                hits: None,
-                timeout_ms,
-            }))
-        };
-        !rules.is_empty() && select_ok(rules.iter().map(wait)).await.is_ok()
+        let hits = rules.iter().map(|rule| {
+            let command = Command::AwaitRule { rule: rule.clone(), hits: None, timeout_ms };
+            Box::pin(self.execute(command))
+        });
+        !rules.is_empty() && select_ok(hits).await.is_ok()
     }
 
     /// Lets held requests continue, without waiting for their effect.
@@ -280,9 +281,10 @@ impl<'a> Stage<'a> {
         let since_ms = now_ms();
         let is_alive = |request: &RequestEntry| {
             let is_input = |entry: &PartitionEntry| self.plan.is_input(&entry.topic);
-            let works = request.group.is_some() || request.api == "Produce";
+            let works = request.group.is_some() || is_api(request, ApiKey::Produce);
             request.time_ms > since_ms
-                && (works || request.api == "Fetch" && request.partitions.iter().any(is_input))
+                && (works
+                    || is_api(request, ApiKey::Fetch) && request.partitions.iter().any(is_input))
         };
         let is_served = matches!(self.plan.requests, Some(Requests::Post { .. }));
         let has_survived = |history: &History| {
@@ -312,7 +314,8 @@ impl<'a> Stage<'a> {
         loop {
             let now = self.history(History::steps);
             if now > steps {
-                (steps, since) = (now, Instant::now());
+                steps = now;
+                since = Instant::now();
             }
             if self.history(|history| is_done(history, since.elapsed())) {
                 return;
@@ -323,8 +326,9 @@ impl<'a> Stage<'a> {
 
     /// A command of the user's, with the cluster's addresses. It bypasses the relays.
     pub fn shell(&self, text: &str) -> ShellCommand {
-        let real = |dependency: &Dependency| dependency.planned.kind.address().map(str::to_owned);
-        let addresses = Addresses::of(self.cluster, &self.subject.dependencies, real);
+        let addresses = Addresses::of(self.cluster, &self.subject.dependencies, |dependency| {
+            dependency.planned.kind.address().map(str::to_owned)
+        });
         let mut command = ShellCommand::new("/bin/sh");
         command.args(["-c", &addresses.fill(text)]);
         command.envs(addresses.variables()).envs(self.subject.compose_environment.clone());

@@ -163,22 +163,30 @@ async fn nodes(chaos: &Chaos, image: &MetadataImage) -> Vec<NodeOverview> {
     let mut nodes: BTreeMap<i32, NodeOverview> = BTreeMap::new();
     let newest =
         chaos.cluster().brokers().into_values().max_by_key(|broker| broker.host.image_version());
-    let listed = || members.values().flat_map(|member| member.config.voters.clone()).collect();
-    for voter in newest.map_or_else(listed, |node| node.host.voter_addresses()) {
+    let voter_addresses = match newest {
+        Some(node) => node.host.voter_addresses(),
+        None => members.values().flat_map(|member| member.config.voters.clone()).collect(),
+    };
+    for voter in voter_addresses {
         nodes.entry(voter.node_id).or_default().voter = true;
     }
     for broker in image.cluster.brokers.values() {
         let node = nodes.entry(broker.id.0).or_default();
-        (node.broker, node.fenced, node.rack) = (true, broker.fenced, broker.rack.clone());
+        node.broker = true;
+        node.fenced = broker.fenced;
+        node.rack = broker.rack.clone();
         node.state = if broker.fenced { NodeCondition::Fenced } else { NodeCondition::Running };
         let listener = broker.listeners.first();
-        node.address = listener.map(|at| HostPort::new(&at.host, at.port).to_string());
+        node.address =
+            listener.map(|endpoint| HostPort::new(&endpoint.host, endpoint.port).to_string());
     }
     for info in local {
         let Some(member) = members.get(&NodeId(info.id)) else { continue };
         let node = nodes.entry(info.id).or_default();
-        (node.local, node.broker) = (true, member.config.roles.broker);
-        (node.address, node.failure) = (info.address, info.failure);
+        node.local = true;
+        node.broker = member.config.roles.broker;
+        node.address = info.address;
+        node.failure = info.failure;
         node.state = match info.state {
             NodeState::Running => NodeCondition::Running,
             NodeState::Frozen => NodeCondition::Frozen,

@@ -72,8 +72,11 @@ impl PayloadDecoder {
             return self.decode(bytes);
         };
         let guid = header.guid;
-        let find = move |state: &RegistryState| state.id_of_guid(guid);
-        let id = *self.ids.lock().entry(guid).or_insert_with(|| self.read(find).ok()?);
+        let id = *self
+            .ids
+            .lock()
+            .entry(guid)
+            .or_insert_with(|| self.read(move |state| state.id_of_guid(guid)).ok()?);
         self.decode(&header.with_id(id?, bytes))
     }
 
@@ -87,8 +90,10 @@ impl PayloadDecoder {
             let decoded = schema.decode_text(bytes, &mut |message| self.payload_schema(message));
             decoded.map_err(|error| error.to_string())
         });
-        let abridge = |why: &String| why[..why.floor_char_boundary(FAILURE_BYTES_MAX)].to_owned();
-        let failure = json.as_ref().err().map(abridge);
+        let failure = json
+            .as_ref()
+            .err()
+            .map(|why| why[..why.floor_char_boundary(FAILURE_BYTES_MAX)].to_owned());
         Some(DecodedPayload { schema: SchemaUse { id, format, failure }, json: json.ok() })
     }
 
@@ -113,8 +118,9 @@ impl PayloadDecoder {
         }
         // A shutdown cancels a task, whereas a timer that this thread polls would panic.
         let lookup = tokio::spawn(async move { subjects::read(&registry, query).await });
-        let cancelled = |_| Err(ErrorKind::Failed.because("the cluster is stopping"));
-        let found = Handle::current().block_on(lookup).unwrap_or_else(cancelled);
+        let found = Handle::current()
+            .block_on(lookup)
+            .unwrap_or_else(|_| Err(ErrorKind::Failed.because("the cluster is stopping")));
         found.map_err(|outage| self.outage.get_or_init(|| outage).message.clone())
     }
 }

@@ -2,6 +2,7 @@
 //! accepts it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use client::admin::offsets::{OffsetSpec, topic_names};
 use client::text::plural;
 use futures_util::future::BoxFuture;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use registry::{Registry, RegistryState};
 use schemas::Schema;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -81,11 +83,38 @@ pub enum ResetTarget {
     TimeMs(i64),
 }
 
+#[derive(Clone, Copy)]
+enum RecordPart {
+    Key,
+    Value,
+}
+
+impl fmt::Display for RecordPart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            RecordPart::Key => "key",
+            RecordPart::Value => "value",
+        })
+    }
+}
+
+struct RegisteredSchema {
+    id: i32,
+    schema: Arc<Schema>,
+}
+
+/// The schemas that the registry has for either the keys or the values of a topic.
+#[derive(Default)]
+struct SchemaLookup {
+    latest: Option<RegisteredSchema>,
+    /// One of the subjects `TOPIC-RECORD`, if the values have such subjects.
+    record_subject: Option<String>,
+}
+
 /// Encodes either the keys or the values of a topic.
 struct Encoder {
-    /// `key` or `value`.
-    part: &'static str,
-    schema: Option<(i32, Arc<Schema>)>,
+    part: RecordPart,
+    schema: Option<RegisteredSchema>,
     message: Option<String>,
     /// One of the subjects `TOPIC-RECORD`, if the values have such subjects.
     record_subject: Option<String>,
@@ -127,32 +156,58 @@ fn carry_out(console: &Console, edit: Edit) -> BoxFuture<'_, Result<Report, Erro
             key_message,
             value_message,
         } => Box::pin(async move {
-            let registry = console.registry().filter(|_| !raw);
-            let keys = Encoder::new(registry, &topic, "key", key_subject, key_message).await?;
+            let registry = if raw { None } else { console.registry() };
+            let keys =
+                Encoder::new(registry, &topic, RecordPart::Key, key_subject, key_message).await?;
             let values =
-                Encoder::new(registry, &topic, "value", value_subject, value_message).await?;
-            let records = run_blocking(move || encode(records, &keys, &values)).await??;
-            console.chaos.execute(Command::Produce { topic, records, base64: true }).await
+                Encoder::new(registry, &topic, RecordPart::Value, value_subject, value_message)
+                    .await?;
+            write_records(console, topic, records, keys, values).await
         }),
-        Edit::CreateTopic { topic, partitions, replicas, settings } => Box::pin(async move {
-            let setting = |(name, value)| CreatableTopicConfig { name, value: Some(value) };
-            let creatable = CreatableTopic {
-                name: topic.clone(),
-                num_partitions: partitions.unwrap_or(-1),
-                replication_factor: replicas.unwrap_or(-1),
-                configs: settings.into_iter().map(setting).collect(),
-                ..CreatableTopic::default()
-            };
-            let created = Box::pin(admin(console).create_topic(creatable)).await;
-            if let Err(client::Error::Refused { message: Some(message), .. }) = created {
-                return Err(failed(message));
-            }
-            created.map_err(failed)?;
-            Ok(vec![format!("topic/{topic}")].into())
-        }),
+        Edit::CreateTopic { topic, partitions, replicas, settings } => {
+            Box::pin(create_topic(console, topic, partitions, replicas, settings))
+        }
         Edit::EmptyTopic { topic } => console.chaos.empty_topic(topic),
-        Edit::ResetOffsets { group, topic, to } => Box::pin(reset(console, group, topic, to)),
+        Edit::ResetOffsets { group, topic, to } => {
+            Box::pin(reset_offsets(console, group, topic, to))
+        }
     }
+}
+
+async fn write_records(
+    console: &Console,
+    topic: String,
+    records: Vec<NewRecord>,
+    keys: Encoder,
+    values: Encoder,
+) -> Result<Report, Error> {
+    let records = run_blocking(move || encode(records, &keys, &values)).await??;
+    console.chaos.execute(Command::Produce { topic, records, base64: true }).await
+}
+
+async fn create_topic(
+    console: &Console,
+    topic: String,
+    partitions: Option<i32>,
+    replicas: Option<i16>,
+    settings: BTreeMap<String, String>,
+) -> Result<Report, Error> {
+    let creatable = CreatableTopic {
+        name: topic.clone(),
+        num_partitions: partitions.unwrap_or(-1),
+        replication_factor: replicas.unwrap_or(-1),
+        configs: settings
+            .into_iter()
+            .map(|(name, value)| CreatableTopicConfig { name, value: Some(value) })
+            .collect(),
+        ..CreatableTopic::default()
+    };
+    let created = Box::pin(admin(console).create_topic(creatable)).await;
+    if let Err(client::Error::Refused { message: Some(message), .. }) = created {
+        return Err(failed(message));
+    }
+    created.map_err(failed)?;
+    Ok(vec![format!("topic/{topic}")].into())
 }
 
 fn admin(console: &Console) -> Admin {
@@ -169,35 +224,60 @@ fn encode(
     for record in &mut records {
         record.key = record.key.as_ref().map(|text| keys.encode(text)).transpose()?;
         record.value = record.value.as_ref().map(|text| values.encode(text)).transpose()?;
-        record.headers.values_mut().for_each(|text| *text = STANDARD.encode(&text));
+        for text in record.headers.values_mut() {
+            *text = STANDARD.encode(&text);
+        }
     }
     Ok(records)
 }
 
+/// Returns the latest version of a subject, or `None` if there is no such subject.
+fn latest_schema(state: &RegistryState, subject: &str) -> Result<Option<RegisteredSchema>, Error> {
+    let Some(id) = state.versions(subject).last().map(|latest| latest.id) else {
+        return Ok(None);
+    };
+    let schema = state.schema(id).map_err(|error| failed(error.message))?;
+    Ok(Some(RegisteredSchema { id, schema }))
+}
+
+/// Returns one of the topic's subjects for values, if it has any.
+fn any_value_subject(state: &RegistryState, topic: &str) -> Option<String> {
+    let mut subjects = state.subjects().into_iter();
+    subjects.find(|subject| topic_of(subject) == Some(topic) && !subject.ends_with("-key"))
+}
+
+async fn look_up_schemas(
+    registry: &Registry,
+    topic: String,
+    part: RecordPart,
+    subject: String,
+) -> Result<SchemaLookup, Error> {
+    subjects::read(registry, move |state| -> Result<SchemaLookup, Error> {
+        let latest = latest_schema(state, &subject)?;
+        let record_subject = match part {
+            RecordPart::Key => None,
+            RecordPart::Value => any_value_subject(state, &topic),
+        };
+        Ok(SchemaLookup { latest, record_subject })
+    })
+    .await?
+}
+
 impl Encoder {
     async fn new(
-        registry: Option<&registry::Registry>,
+        registry: Option<&Registry>,
         topic: &str,
-        part: &'static str,
+        part: RecordPart,
         chosen_subject: Option<String>,
         message: Option<String>,
     ) -> Result<Encoder, Error> {
         let subject = chosen_subject.clone().unwrap_or_else(|| format!("{topic}-{part}"));
-        let name = subject.clone();
-        let topic = topic.to_owned();
-        let look_up = move |state: &registry::RegistryState| {
-            let id = state.versions(&name).last().map(|latest| latest.id);
-            let schema = id.map(|id| state.schema(id).map(|schema| (id, schema)));
-            let record_subject = state.subjects().into_iter().find(|other| {
-                part == "value" && topic_of(other) == Some(&topic) && !other.ends_with("-key")
-            });
-            (schema, record_subject)
+        let SchemaLookup { latest: schema, record_subject } = match registry {
+            Some(registry) => {
+                look_up_schemas(registry, topic.to_owned(), part, subject.clone()).await?
+            }
+            None => SchemaLookup::default(),
         };
-        let (schema, record_subject) = match registry {
-            Some(registry) => subjects::read(registry, look_up).await?,
-            None => (None, None),
-        };
-        let schema = schema.transpose().map_err(|error| failed(error.message))?;
         if schema.is_none() && chosen_subject.is_some() {
             let why = format!("there is no subject '{subject}', or 'raw' ignores it");
             return Err(ErrorKind::Invalid.because(why));
@@ -206,8 +286,8 @@ impl Encoder {
             let why = format!("the {part} is written without a schema: omit '{part}_message'");
             return Err(ErrorKind::Invalid.because(why));
         }
-        let message =
-            message.or_else(|| Some(schema.as_ref()?.1.message_of_subject(&subject)?.to_owned()));
+        let message = message
+            .or_else(|| Some(schema.as_ref()?.schema.message_of_subject(&subject)?.to_owned()));
         Ok(Encoder { part, schema, message, record_subject })
     }
 
@@ -217,7 +297,9 @@ impl Encoder {
                 format!("choose the value's subject, such as '{example}', or ignore the schemas");
             return Err(ErrorKind::Invalid.because(why));
         }
-        let Some((id, schema)) = &self.schema else { return Ok(STANDARD.encode(text)) };
+        let Some(RegisteredSchema { id, schema }) = &self.schema else {
+            return Ok(STANDARD.encode(text));
+        };
         let invalid = |why| ErrorKind::Invalid.because(format!("the {} {why}", self.part));
         match schema.encode_text(*id, self.message.as_deref(), text) {
             Ok(bytes) => Ok(STANDARD.encode(bytes)),
@@ -230,7 +312,7 @@ impl Encoder {
 }
 
 /// Returns the new offsets, such as `orders-0@42`.
-async fn reset(
+async fn reset_offsets(
     console: &Console,
     id: String,
     topic: Option<String>,
@@ -264,17 +346,19 @@ async fn reset(
     let ends = Box::pin(admin.offsets(&partitions, end)).await.map_err(failed)?;
     let targets = Box::pin(admin.offsets(&partitions, target)).await.map_err(failed)?;
     let mut commits = Commits::new();
-    for at in partitions {
-        let offline = || failed(format!("no offset was changed, because {at} has no leader"));
-        let (&offset, &end) = targets.get(&at).zip(ends.get(&at)).ok_or_else(offline)?;
+    for partition in partitions {
+        let no_leader =
+            || failed(format!("no offset was changed, because {partition} has no leader"));
+        let offset = *targets.get(&partition).ok_or_else(no_leader)?;
+        let end = *ends.get(&partition).ok_or_else(no_leader)?;
         let offset = if offset < 0 { end } else { offset };
-        commits.insert(at, GroupCommit { offset, leader_epoch: -1 });
+        commits.insert(partition, GroupCommit { offset, leader_epoch: -1 });
     }
     let handle = admin.group(&id).of_type(group.group_type);
     Box::pin(handle.commit(&Committer::OUTSIDER, &commits)).await.map_err(failed)?;
     Ok(commits
         .iter()
-        .map(|(at, commit)| format!("{at}@{}", commit.offset))
+        .map(|(partition, commit)| format!("{partition}@{}", commit.offset))
         .collect::<Vec<_>>()
         .into())
 }

@@ -43,7 +43,7 @@ impl FailbackProgress {
 /// Partitions in different phases count as read-only. Topics that are left behind do not count.
 fn overall_phase(rows: &[&PartitionRow]) -> Option<BackfillPhase> {
     let phases = rows.iter().filter(|row| row.is_failing_back()).filter_map(|row| row.backfill);
-    phases.reduce(|one, other| if one == other { one } else { BackfillPhase::ReadOnly })
+    phases.reduce(|common, phase| if common == phase { common } else { BackfillPhase::ReadOnly })
 }
 
 fn copied_range(row: &PartitionRow, image: &MetadataImage) -> Option<Range<i64>> {

@@ -113,9 +113,8 @@ pub async fn describe(
 /// a login, it is a placeholder for the operator's file.
 pub fn standby_endpoint(broker: &Broker) -> String {
     let listeners = client_listeners(broker);
-    let is_plain =
-        |listener: &&ClientListener| listener.protocol == SecurityProtocol::Plaintext.name();
-    let plain = listeners.iter().find(is_plain);
+    let plain =
+        listeners.iter().find(|listener| listener.protocol == SecurityProtocol::Plaintext.name());
     plain.map_or("STANDBY.properties", |listener| &listener.servers).to_owned()
 }
 

@@ -155,20 +155,20 @@ pub async fn describe(
     let found = scan.require("the group", Box::pin(read_group(&scan.admin, &name))).await?;
     let (group, commits) = found.ok_or_else(unknown)?;
     let mut owners: BTreeMap<&TopicPartition, Option<&String>> =
-        commits.keys().map(|at| (at, None)).collect();
+        commits.keys().map(|partition| (partition, None)).collect();
     for member in &group.members {
-        owners.extend(member.assignment.iter().map(|at| (at, Some(&member.id))));
+        owners.extend(member.assignment.iter().map(|partition| (partition, Some(&member.id))));
     }
     let used: Vec<TopicPartition> = owners.keys().copied().cloned().collect();
     let ends = scan.offsets(&used, END).await;
     let waiting = Box::pin(waiting(&scan, &group, &commits, None)).await;
     let (total, page) = paging.page(owners)?;
-    let partitions = page.into_iter().map(|(at, owner)| GroupPartition {
-        topic: at.topic.to_string(),
-        partition: at.partition.0,
-        committed: commits.get(at).map(|commit| commit.offset),
-        end_offset: ends.get(at).copied(),
-        lag: lag(at, &commits, &ends),
+    let partitions = page.into_iter().map(|(partition, owner)| GroupPartition {
+        topic: partition.topic.to_string(),
+        partition: partition.partition.0,
+        committed: commits.get(partition).map(|commit| commit.offset),
+        end_offset: ends.get(partition).copied(),
+        lag: lag(partition, &commits, &ends),
         member: owner.filter(|_| group.group_type != "share").cloned(),
     });
     let members = group.members.iter().map(|member| GroupMember {
@@ -222,7 +222,7 @@ async fn readers_of(
     let mut readers = read_groups(scan, &groups).await;
     readers.retain_mut(|(_, found)| {
         let Some((group, commits)) = found else { return false };
-        commits.retain(|at, _| at.topic.as_str() == topic);
+        commits.retain(|partition, _| partition.topic.as_str() == topic);
         topics_of(group, commits).contains(topic)
     });
     readers
@@ -232,7 +232,11 @@ async fn readers_of(
 fn topics_of<'a>(group: &'a GroupDescription, commits: &'a Commits) -> BTreeSet<&'a str> {
     let subscribed = group.members.iter().flat_map(|member| &member.topics).map(String::as_str);
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
-    assigned.chain(commits.keys()).map(|at| at.topic.as_str()).chain(subscribed).collect()
+    assigned
+        .chain(commits.keys())
+        .map(|partition| partition.topic.as_str())
+        .chain(subscribed)
+        .collect()
 }
 
 /// If a group has committed nothing: the offsets in its topics, or in `only` one of them.
@@ -248,7 +252,10 @@ async fn waiting(
     let all: Vec<_> = existing.flat_map(topics::partitions).collect();
     let starts = scan.offsets(&all, OffsetSpec::Earliest).await;
     let ends = scan.offsets(&all, END).await;
-    total(all.iter().map(|at| Some(ends.get(at)?.saturating_sub(*starts.get(at)?))))
+    total(
+        all.iter()
+            .map(|partition| Some(ends.get(partition)?.saturating_sub(*starts.get(partition)?))),
+    )
 }
 
 async fn read_groups(scan: &ClusterScan<'_>, groups: &[GroupListing]) -> Vec<ReadGroup> {
@@ -295,7 +302,7 @@ pub async fn read_group(
     let group = admin.group(id);
     let Some(description) = group.describe().await? else { return Ok(None) };
     let group = group.of_type(description.group_type);
-    Ok(Some((description, group.committed(false).await?)))
+    Ok(Some((description, group.committed().await?)))
 }
 
 /// An offset that a mirror has copied may be ahead of the records.
@@ -304,7 +311,7 @@ fn lag(partition: &TopicPartition, commits: &Commits, ends: &OffsetMap) -> Optio
 }
 
 fn total_lag(commits: &Commits, ends: &OffsetMap) -> Option<i64> {
-    total(commits.keys().map(|at| lag(at, commits, ends)))
+    total(commits.keys().map(|partition| lag(partition, commits, ends)))
 }
 
 /// `None` if there are no counts, or if one is unknown.

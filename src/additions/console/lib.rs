@@ -181,16 +181,15 @@ pub fn document() -> utoipa::openapi::OpenApi {
 /// The address of the console on an HTTP port. The token is in the fragment, which browsers do not
 /// send.
 pub fn address(http_url: &str, token: Option<&str>) -> String {
-    let encoded =
-        |token: &str| form_urlencoded::byte_serialize(token.as_bytes()).collect::<String>();
-    let fragment = token.map(|token| format!("#token={}", encoded(token)));
+    let fragment = token.map(|token| format!("#token={}", url_encoded(token)));
     format!("{http_url}/{}", fragment.unwrap_or_default())
 }
 
 async fn take_turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, Error> {
     let turn = tokio::time::timeout(TURN_TIMEOUT, turns.acquire()).await;
-    let busy = || ErrorKind::TimedOut.because("the console has too many requests: try again");
-    turn.ok().and_then(Result::ok).ok_or_else(busy)
+    turn.ok()
+        .and_then(Result::ok)
+        .ok_or_else(|| ErrorKind::TimedOut.because("the console has too many requests: try again"))
 }
 
 /// Runs work that is too slow for an async thread.
@@ -211,6 +210,10 @@ fn failed(why: impl Display) -> Error {
 
 fn now_ms() -> i64 {
     Clock::System.wall_time().0
+}
+
+fn url_encoded(token: &str) -> String {
+    form_urlencoded::byte_serialize(token.as_bytes()).collect()
 }
 
 #[cfg(test)]

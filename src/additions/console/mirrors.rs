@@ -13,13 +13,13 @@ use mirror::patterns::PatternSet;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
 use operations::description::{Description, MirrorStatus};
+use operations::note::Mode;
 use operations::request::TopicSelector;
 use operations::rows::{ListRow, PartitionRow};
 use operations::standby::check;
 use operations::{pause, resume};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-use wording::notes::Mode;
 use wording::problems;
 use wording::shell::shell_word;
 
@@ -339,8 +339,8 @@ fn summary(
 
 /// Leaves out what is normal after a failover: that the source is no longer heard.
 fn current_problems(mut description: Description) -> Vec<String> {
-    let is_stopped = |row: &mut PartitionRow| row.is(MirroringState::Stopped);
-    let stopped: Vec<_> = description.rows.extract_if(.., is_stopped).collect();
+    let stopped: Vec<_> =
+        description.rows.extract_if(.., |row| row.is(MirroringState::Stopped)).collect();
     if description.rows.is_empty() && !stopped.is_empty() {
         for status in description.mirrors.values_mut() {
             let bootstrap = status.bootstrap.clone();

@@ -18,10 +18,12 @@ impl From<String> for Paragraph {
 }
 
 pub fn paragraphs(lines: Vec<Line>) -> Vec<Paragraph> {
-    let paragraph = |line| match line {
-        Line::Plain(text) => text.into(),
-        Line::Item(text) => Paragraph { kind: "item", text },
-        Line::Warning(text) => Paragraph { kind: "warning", text },
-    };
-    lines.into_iter().map(paragraph).collect()
+    lines
+        .into_iter()
+        .map(|line| match line {
+            Line::Plain(text) => text.into(),
+            Line::Item(text) => Paragraph { kind: "item", text },
+            Line::Warning(text) => Paragraph { kind: "warning", text },
+        })
+        .collect()
 }

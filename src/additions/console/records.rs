@@ -170,17 +170,20 @@ pub async fn list(
     let decoder = Arc::new(PayloadDecoder::new(&console));
     let mut reads = Vec::new();
     for (leader, led) in scan.by_leader(&partitions) {
-        for at in led {
-            let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
+        for partition in led {
+            let Some((start, end)) = starts.get(partition).zip(ends.get(partition)) else {
+                continue;
+            };
             let offsets = match order {
                 Order::NewestFirst => (end - window).max(*start)..*end,
                 // No record is as late as the time.
                 Order::OldestFirst if *start < 0 => *end..*end,
                 Order::OldestFirst => query.from_offset.unwrap_or(0).max(*start)..*end,
             };
-            let position = ReadPosition { partition: at.clone(), topic_id: topic.id, offset: 0 };
+            let position =
+                ReadPosition { partition: partition.clone(), topic_id: topic.id, offset: 0 };
             let read = Box::pin(read(&scan, &decoder, leader, position, offsets, selection));
-            reads.push(scan.query(format!("the records of {at}"), read));
+            reads.push(scan.query(format!("the records of {partition}"), read));
         }
     }
     let mut records = Vec::new();
@@ -212,8 +215,9 @@ pub fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicParti
     let mut all = topics::partitions(topic);
     let Some(index) = index else { return Ok(all.take(PARTITIONS_MAX).collect()) };
     let unknown = format!("there is no partition {}-{index}", topic.name);
-    let found =
-        all.find(|at| at.partition.0 == index).ok_or(ErrorKind::NoMatch.because(unknown))?;
+    let found = all
+        .find(|partition| partition.partition.0 == index)
+        .ok_or(ErrorKind::NoMatch.because(unknown))?;
     Ok(vec![found])
 }
 
@@ -371,7 +375,6 @@ impl Excerpt {
     }
 
     fn new(bytes: &[u8], bytes_max: usize) -> Excerpt {
-        let is_binary = |letter: char| letter.is_control() && !letter.is_ascii_whitespace();
         let text = str::from_utf8(bytes).ok();
         let text = text.map(|text| &text[..text.floor_char_boundary(bytes_max)]);
         let (text, encoding) = match text.filter(|text| !text.contains(is_binary)) {
@@ -388,4 +391,8 @@ impl Excerpt {
             schema: None,
         }
     }
+}
+
+fn is_binary(letter: char) -> bool {
+    letter.is_control() && !letter.is_ascii_whitespace()
 }

@@ -113,8 +113,11 @@ impl ClusterScan<'_> {
     }
 
     pub fn topic(&self, name: &str) -> Result<&TopicImage, Error> {
-        let unknown = || ErrorKind::NoMatch.because(format!("there is no topic '{name}'"));
-        self.image.topics.by_name(name).map(Arc::as_ref).ok_or_else(unknown)
+        self.image
+            .topics
+            .by_name(name)
+            .map(Arc::as_ref)
+            .ok_or_else(|| ErrorKind::NoMatch.because(format!("there is no topic '{name}'")))
     }
 
     /// Groups partitions by their leader, and reports those without one.
@@ -150,8 +153,10 @@ impl ClusterScan<'_> {
 }
 
 pub fn check_mirror_exists(image: &MetadataImage, mirror: &str) -> Result<(), Error> {
-    let unknown = || ErrorKind::NoMatch.because(format!("there is no mirror '{mirror}'"));
-    image.mirror_exists(mirror).then_some(()).ok_or_else(unknown)
+    if !image.mirror_exists(mirror) {
+        return Err(ErrorKind::NoMatch.because(format!("there is no mirror '{mirror}'")));
+    }
+    Ok(())
 }
 
 /// The first problems, and a sentence on the rest.

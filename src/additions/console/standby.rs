@@ -9,6 +9,7 @@ use axum::extract::rejection::JsonRejection;
 use chaos_api::{Error, ErrorKind};
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
+use operations::note::Mode;
 use operations::standby::check::{self, Verdict};
 use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
@@ -17,7 +18,6 @@ use standby::codes::StandbyNotice;
 use standby::failover::{Assessment, Standby, allows_switchover};
 use utoipa::ToSchema;
 use wording::line::lay_out;
-use wording::notes::Mode;
 
 use crate::failover::{LossReport, client_listeners};
 use crate::mirrors::{admin_for_change, within_timeout};

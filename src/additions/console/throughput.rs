@@ -62,7 +62,8 @@ impl ThroughputMeter {
             self.on_high_watermark(partition, offset);
         }
         if let Some(image) = image {
-            self.high_watermarks.retain(|at, _| image.topics.by_id(at.topic_id).is_some());
+            self.high_watermarks
+                .retain(|partition, _| image.topics.by_id(partition.topic_id).is_some());
         }
         self.totals
     }

@@ -8,7 +8,7 @@ use client::admin::fetch::Isolation;
 use client::admin::offsets::{OffsetMap, OffsetSpec};
 use client::admin::replicas::Sizes;
 use futures_util::future::join_all;
-use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
+use protocol::ids::{NodeId, TopicPartition};
 use raft::{PartitionImage, TopicImage};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -154,17 +154,17 @@ pub async fn describe(
     let (total, page) = paging.page(partitions(topic))?;
     let all: Vec<_> = partitions(topic).collect();
     let ((starts, ends), sizes) = tokio::join!(bounds(&scan, &all), sizes(&scan, &page));
-    let partitions = page.iter().map(|at| {
-        let partition = &topic.partitions[&at.partition];
+    let partitions = page.iter().map(|id| {
+        let partition = &topic.partitions[&id.partition];
         PartitionDetails {
-            partition: at.partition.0,
+            partition: id.partition.0,
             leader: partition.leader.map(|leader| leader.0),
             leader_epoch: partition.leader_epoch.0,
             replicas: node_ids(&partition.replicas),
             isr: node_ids(&partition.isr),
-            start_offset: starts.get(at).copied(),
-            end_offset: ends.get(at).copied(),
-            size_bytes: sizes.get(at).copied(),
+            start_offset: starts.get(id).copied(),
+            end_offset: ends.get(id).copied(),
+            size_bytes: sizes.get(id).copied(),
         }
     });
     Ok(Json(TopicDetails {
@@ -191,9 +191,10 @@ pub fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
 }
 
 pub fn partitions(topic: &TopicImage) -> impl Iterator<Item = TopicPartition> {
-    let at =
-        |index: &PartitionIndex| TopicPartition { topic: topic.name.clone(), partition: *index };
-    topic.partitions.keys().map(at)
+    topic
+        .partitions
+        .keys()
+        .map(|index| TopicPartition { topic: topic.name.clone(), partition: *index })
 }
 
 fn mirror(topic: &TopicImage) -> Option<String> {
@@ -223,7 +224,7 @@ async fn bounds(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> (Offse
 }
 
 fn records_at_most(topic: &TopicImage, starts: &OffsetMap, ends: &OffsetMap) -> Option<i64> {
-    partitions(topic).map(|at| Some((ends.get(&at)? - starts.get(&at)?).max(0))).sum()
+    partitions(topic).map(|id| Some((ends.get(&id)? - starts.get(&id)?).max(0))).sum()
 }
 
 /// The sizes of those partitions whose leader responds.

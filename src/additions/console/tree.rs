@@ -88,8 +88,7 @@ pub async fn list(
         (tree.len(), outline(&tree, checked_limit(paging.limit, SIBLINGS_DEFAULT, SIBLINGS_MAX)?))
     } else {
         let matches = filter.matcher();
-        let is_child = |actor: &ActorInfo| actor.parent == parent;
-        let below = tree.iter().filter(|actor| parent.is_none() || is_child(actor));
+        let below = tree.iter().filter(|actor| parent.is_none() || actor.parent == parent);
         paging.page(below.filter(|actor| matches(&actor.path)))?
     };
     let mut children: BTreeMap<&str, usize> = BTreeMap::new();

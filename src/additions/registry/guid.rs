@@ -31,12 +31,16 @@ pub(crate) fn guid(text: &str, references: &[Reference], contract: &Object) -> G
     }
     if let Some(metadata) = contract.get("metadata") {
         bytes.push(1);
-        METADATA_FIELDS.iter().for_each(|name| append(&mut bytes, &metadata[name]));
+        for name in &METADATA_FIELDS {
+            append(&mut bytes, &metadata[name]);
+        }
     }
     if let Some(rules) = contract.get("ruleSet") {
         bytes.push(1);
         for rule in RULE_LISTS.iter().filter_map(|name| rules[name].as_array()).flatten() {
-            RULE_FIELDS.iter().for_each(|name| append(&mut bytes, &rule[name]));
+            for name in &RULE_FIELDS {
+                append(&mut bytes, &rule[name]);
+            }
         }
         append(&mut bytes, &rules["enableOnlyAt"]);
     }
@@ -49,10 +53,16 @@ fn append(bytes: &mut Vec<u8>, value: &Value) {
         Value::Bool(true) => bytes.push(1),
         Value::Number(number) => bytes.extend(number.to_string().as_bytes()),
         Value::String(text) => bytes.extend(text.as_bytes()),
-        Value::Array(items) => items.iter().for_each(|item| append(bytes, item)),
-        Value::Object(fields) => fields.iter().for_each(|(name, field)| {
-            bytes.extend(name.as_bytes());
-            append(bytes, field);
-        }),
+        Value::Array(items) => {
+            for item in items {
+                append(bytes, item);
+            }
+        }
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                bytes.extend(name.as_bytes());
+                append(bytes, field);
+            }
+        }
     }
 }

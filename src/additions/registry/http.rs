@@ -68,11 +68,14 @@ fn decode_utf16(body: &[u8]) -> Option<String> {
 
 /// The first of our content types that the client lists, or else the default. All are JSON.
 pub fn response_type(headers: &HeaderMap) -> &'static str {
-    let ours = |wanted| {
-        CONTENT_TYPES.into_iter().find(|content_type| content_type.eq_ignore_ascii_case(wanted))
-    };
     let mut listed = text(headers, header::ACCEPT).split(',').map(media_type);
-    listed.find_map(ours).unwrap_or(CONTENT_TYPES[0])
+    listed
+        .find_map(|wanted| {
+            CONTENT_TYPES
+                .into_iter()
+                .find(|content_type| content_type.eq_ignore_ascii_case(wanted))
+        })
+        .unwrap_or(CONTENT_TYPES[0])
 }
 
 pub fn response(content_type: &'static str, outcome: Result<String, Error>) -> Response {

@@ -139,7 +139,7 @@ impl Registry {
     /// Runs `decide` on the current state, on a blocking thread, and writes its records.
     ///
     /// # Errors
-    /// That of `decide`, or 42205 if it returns records while the topic is a read-only mirror.
+    /// `decide`'s error, or 42205 if it returns records while the topic is a read-only mirror.
     /// After a code from 50000 on, the records may or may not have been written.
     pub async fn change<T: Send + 'static>(
         &self,
@@ -158,7 +158,7 @@ impl Registry {
     /// Runs `read` on the current state, on a blocking thread.
     ///
     /// # Errors
-    /// That of `read`, or the actor or its topic is not available.
+    /// The error of `read`, or the actor or its topic is not available.
     pub async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&RegistryState) -> Result<T, Error> + Send + 'static,

@@ -14,7 +14,7 @@ use crate::error::{
     SCHEMA_NOT_FOUND,
 };
 use crate::record::Record;
-use crate::state::{LATEST, RegistryDecision, RegistryState, Version, split_context};
+use crate::state::{LATEST, RegistryDecision, RegistryState, SoftDeleted, Version, split_context};
 pub use request::RestRequest;
 use request::parse_version;
 
@@ -132,12 +132,14 @@ impl Handler<'_> {
     }
 
     fn find_guid(&self, guid: &str) -> Result<&Version, Error> {
-        let not_found = |_| Error::new(SCHEMA_NOT_FOUND, format!("Schema {guid} not found"));
-        self.state.find_guid(guid.parse().map_err(not_found)?)
+        let parsed = guid
+            .parse()
+            .map_err(|_| Error::new(SCHEMA_NOT_FOUND, format!("Schema {guid} not found")))?;
+        self.state.find_guid(parsed)
     }
 
     fn find_version(&self, subject: &str, version: &str) -> Result<&Version, Error> {
-        self.state.find_version(subject, parse_version(version)?, self.request.flag("deleted")?)
+        self.state.find_version(subject, parse_version(version)?, self.request.soft_deleted()?)
     }
 
     /// The schema in the requested `format`. Clients ask before they know the schema's type, so
@@ -181,10 +183,10 @@ impl Handler<'_> {
 
     fn list_uses(&self, id: &str, describe: fn(&Version) -> Value) -> Response {
         let schema = self.find_id(id)?;
-        let with_deleted = self.request.flag("deleted")?;
+        let soft_deleted = self.request.soft_deleted()?;
         let mut versions: Vec<_> = self.state.with_id(schema.id).collect();
         versions
-            .retain(|other| other.is_listed(with_deleted) && other.context() == schema.context());
+            .retain(|other| other.is_listed(soft_deleted) && other.context() == schema.context());
         let mut uses: Vec<_> = versions.into_iter().map(describe).collect();
         let mut seen = BTreeSet::new();
         uses.retain(|item| seen.insert(item.to_string()));
@@ -194,27 +196,31 @@ impl Handler<'_> {
     /// The id that a guid has in each context.
     fn list_ids(&self, guid: &str) -> Response {
         let found = self.find_guid(guid)?;
-        let all = self.state.all_versions(true).filter(|version| version.guid == found.guid);
-        let ids: BTreeMap<_, _> = all.chain([found]).map(|one| (one.context(), one.id)).collect();
-        let name =
-            |context: &str| format!(".{}", context.trim_start_matches(":.").trim_end_matches(':'));
+        let all = self
+            .state
+            .all_versions(SoftDeleted::Include)
+            .filter(|version| version.guid == found.guid);
+        let ids: BTreeMap<_, _> =
+            all.chain([found]).map(|version| (version.context(), version.id)).collect();
         Ok(ids
             .into_iter()
-            .map(|(context, id)| json!({"context": name(context), "id": id}))
+            .map(|(context, id)| json!({"context": context_name(context), "id": id}))
             .collect())
     }
 
     fn list_contexts(&self) -> Response {
         let prefix = self.request.parameter("contextPrefix");
-        let names =
-            self.state.all_versions(true).map(|version| version.context().trim_matches(':'));
+        let names = self
+            .state
+            .all_versions(SoftDeleted::Include)
+            .map(|version| version.context().trim_matches(':'));
         let names =
             names.chain(["."]).filter(|name| !name.is_empty() && name.starts_with(&prefix));
         self.request.page(names.collect::<BTreeSet<_>>().into_iter().map(Value::from).collect())
     }
 
     /// The versions that `subjectPrefix` selects. A prefix that begins with `:*:` spans contexts.
-    fn versions_with_prefix(&self, with_deleted: bool) -> Vec<&Version> {
+    fn versions_with_prefix(&self, soft_deleted: SoftDeleted) -> Vec<&Version> {
         let prefix = self.request.parameter("subjectPrefix");
         let (context, start) = split_context(&prefix);
         let is_selected = |version: &&Version| {
@@ -226,11 +232,11 @@ impl Handler<'_> {
                 }
             }
         };
-        self.state.all_versions(with_deleted).filter(is_selected).collect()
+        self.state.all_versions(soft_deleted).filter(is_selected).collect()
     }
 
     fn list_schemas(&self) -> Response {
-        let mut versions = self.versions_with_prefix(self.request.flag("deleted")?);
+        let mut versions = self.versions_with_prefix(self.request.soft_deleted()?);
         if self.request.flag("latestOnly")? {
             let subjects = versions.chunk_by(|a, b| a.subject == b.subject);
             versions = subjects.filter_map(|versions| versions.last().copied()).collect();
@@ -240,7 +246,8 @@ impl Handler<'_> {
 
     fn list_subjects(&self) -> Response {
         let only_deleted = self.request.flag("deletedOnly")?;
-        let versions = self.versions_with_prefix(only_deleted || self.request.flag("deleted")?);
+        let soft_deleted = SoftDeleted::include_if(only_deleted || self.request.flag("deleted")?);
+        let versions = self.versions_with_prefix(soft_deleted);
         let subjects = versions
             .chunk_by(|a, b| a.subject == b.subject)
             .filter(|versions| !only_deleted || versions.iter().all(|version| version.is_deleted));
@@ -251,8 +258,8 @@ impl Handler<'_> {
 
     fn list_versions(&self, subject: &str) -> Response {
         let only_deleted = self.request.flag("deletedOnly")?;
-        let with_deleted = only_deleted || self.request.flag("deleted")?;
-        let mut versions = self.state.versions_of(subject, with_deleted);
+        let soft_deleted = SoftDeleted::include_if(only_deleted || self.request.flag("deleted")?);
+        let mut versions = self.state.versions_of(subject, soft_deleted);
         if versions.is_empty() {
             return Err(Error::subject_not_found(subject));
         }
@@ -261,16 +268,17 @@ impl Handler<'_> {
     }
 
     fn list_referrers(&self, subject: &str, number: i32) -> Response {
-        let target = self.state.find_version(subject, number, number != LATEST)?;
-        let referrers = self.state.referrers(target, self.request.flag("deleted")?);
+        let target =
+            self.state.find_version(subject, number, SoftDeleted::include_if(number != LATEST))?;
+        let referrers = self.state.referrers(target, self.request.soft_deleted()?);
         let ids: BTreeSet<_> = referrers.iter().map(|version| version.id).collect();
         self.request.page(ids.into_iter().map(Value::from).collect())
     }
 
     fn look_up(&self, subject: &str) -> Response {
         let submission = self.request.submission()?;
-        let with_deleted = self.request.flag("deleted")?;
-        self.describe(self.state.look_up(subject, &submission, with_deleted)?)
+        let soft_deleted = self.request.soft_deleted()?;
+        self.describe(self.state.look_up(subject, &submission, soft_deleted)?)
     }
 
     fn register(&mut self, subject: &str) -> Response {
@@ -300,7 +308,7 @@ impl Handler<'_> {
     }
 
     fn check_compatibility_with(&self, subject: &str, number: i32) -> Response {
-        let version = self.state.find_version(subject, number, false).ok();
+        let version = self.state.find_version(subject, number, SoftDeleted::Exclude).ok();
         if version.is_none() && number != LATEST {
             return Err(Error::version_not_found(number));
         }
@@ -380,4 +388,9 @@ fn not_configured(code: u32, subject: &str, setting: &str) -> Error {
         code,
         format!("Subject '{subject}' does not have subject-level {setting} configured"),
     )
+}
+
+/// The name of a context in a response: `.orders` for the prefix `:.orders:`.
+fn context_name(context: &str) -> String {
+    format!(".{}", context.trim_start_matches(":.").trim_end_matches(':'))
 }

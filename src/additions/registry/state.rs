@@ -53,6 +53,19 @@ struct ParsedVersion {
     dependencies: BTreeSet<VersionKey>,
 }
 
+/// Whether a lookup also finds soft-deleted versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SoftDeleted {
+    Include,
+    Exclude,
+}
+
+impl SoftDeleted {
+    pub(crate) fn include_if(condition: bool) -> SoftDeleted {
+        if condition { SoftDeleted::Include } else { SoftDeleted::Exclude }
+    }
+}
+
 /// A schema to register.
 #[derive(Clone, Debug)]
 pub struct NewSchema {
@@ -93,12 +106,16 @@ impl RegistryState {
             RegistryChange::RemoveVersion { subject, version } => self.remove(&(subject, version)),
             RegistryChange::SoftDeleteSubject { subject, up_to_version } => {
                 let range = (subject.clone(), i32::MIN)..=(subject, up_to_version);
-                self.versions.range_mut(range).for_each(|(_, version)| version.is_deleted = true);
+                for (_, version) in self.versions.range_mut(range) {
+                    version.is_deleted = true;
+                }
             }
             RegistryChange::RemoveSoftDeleted { subject } => {
                 let versions = self.versions_in_scope(subject.as_deref()).into_iter();
                 let deleted = versions.filter(|version| version.is_deleted).map(Version::key);
-                deleted.collect::<Vec<_>>().iter().for_each(|key| self.remove(key));
+                for key in &deleted.collect::<Vec<_>>() {
+                    self.remove(key);
+                }
             }
             RegistryChange::SetConfig { subject, config } => {
                 set(&mut self.configs, subject, config)
@@ -152,40 +169,48 @@ impl RegistryState {
 
     /// The version that says what a guid means. One in the default context is preferred.
     pub fn find_guid(&self, guid: Guid) -> Result<&Version, Error> {
-        let versions = self.versions.values().filter(|one| one.guid == guid && !one.is_purged);
+        let versions =
+            self.versions.values().filter(|version| version.guid == guid && !version.is_purged);
         let found = versions.min_by_key(|version| (version.context(), version.is_archived()));
         found.ok_or_else(|| Error::new(SCHEMA_NOT_FOUND, format!("Schema {guid} not found")))
     }
 
     /// The subjects that have a version that is not deleted, sorted.
     pub fn subjects(&self) -> Vec<String> {
-        let mut subjects: Vec<_> = self.all_versions(false).map(|v| v.subject.clone()).collect();
+        let mut subjects: Vec<_> = self
+            .all_versions(SoftDeleted::Exclude)
+            .map(|version| version.subject.clone())
+            .collect();
         subjects.dedup();
         subjects
     }
 
     /// The subject's versions that are not deleted, oldest first.
     pub fn versions(&self, subject: &str) -> Vec<Version> {
-        self.versions_of(subject, false).into_iter().cloned().collect()
+        self.versions_of(subject, SoftDeleted::Exclude).into_iter().cloned().collect()
     }
 
     /// The versions of all subjects, sorted by subject and version.
-    pub(crate) fn all_versions(&self, with_deleted: bool) -> impl Iterator<Item = &Version> {
-        self.versions.values().filter(move |version| version.is_listed(with_deleted))
+    pub(crate) fn all_versions(
+        &self,
+        soft_deleted: SoftDeleted,
+    ) -> impl Iterator<Item = &Version> {
+        self.versions.values().filter(move |version| version.is_listed(soft_deleted))
     }
 
-    pub(crate) fn versions_of(&self, subject: &str, with_deleted: bool) -> Vec<&Version> {
+    pub(crate) fn versions_of(&self, subject: &str, soft_deleted: SoftDeleted) -> Vec<&Version> {
         let range = (subject.to_owned(), i32::MIN)..=(subject.to_owned(), i32::MAX);
         let versions = self.versions.range(range).map(|(_, version)| version);
-        versions.filter(|version| version.is_listed(with_deleted)).collect()
+        versions.filter(|version| version.is_listed(soft_deleted)).collect()
     }
 
     /// The versions of a subject, a context or the whole registry, including soft-deleted ones.
     fn versions_in_scope(&self, scope: Option<&str>) -> Vec<&Version> {
-        let is_in_scope = |version: &&Version| {
-            scope.is_none_or(|scope| scope == version.subject || scope == version.context())
-        };
-        self.all_versions(true).filter(is_in_scope).collect()
+        self.all_versions(SoftDeleted::Include)
+            .filter(|version| {
+                scope.is_none_or(|scope| scope == version.subject || scope == version.context())
+            })
+            .collect()
     }
 
     /// Finds a version by its number, which may be [`LATEST`].
@@ -193,15 +218,15 @@ impl RegistryState {
         &self,
         subject: &str,
         number: i32,
-        with_deleted: bool,
+        soft_deleted: SoftDeleted,
     ) -> Result<&Version, Error> {
         // Clients follow the references of an archived schema without asking for deleted ones.
         if let Some(version) = self.versions.get(&(subject.to_owned(), number))
-            && (version.is_listed(with_deleted) || version.is_archived())
+            && (version.is_listed(soft_deleted) || version.is_archived())
         {
             return Ok(version);
         }
-        match self.versions_of(subject, with_deleted).pop() {
+        match self.versions_of(subject, soft_deleted).pop() {
             Some(latest) if number == LATEST => Ok(latest),
             Some(_) => Err(Error::version_not_found(number)),
             None => Err(Error::subject_not_found(subject)),
@@ -249,8 +274,8 @@ impl Version {
         split_context(&self.subject).1 == ARCHIVE
     }
 
-    pub(crate) fn is_listed(&self, with_deleted: bool) -> bool {
-        (with_deleted || !self.is_deleted) && !self.is_archived()
+    pub(crate) fn is_listed(&self, soft_deleted: SoftDeleted) -> bool {
+        (soft_deleted == SoftDeleted::Include || !self.is_deleted) && !self.is_archived()
     }
 
     /// The fields that describe the schema. Defaults are left out, as old clients require.

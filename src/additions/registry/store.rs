@@ -152,7 +152,8 @@ impl Store {
             while let Err(error) = self.write(id, batch.clone()).await {
                 self.pause_after(error, wait).await?;
             }
-            (records, self.cache.is_complete) = (rest, false);
+            records = rest;
+            self.cache.is_complete = false;
         }
         if let Err(error) = self.catch_up().await {
             tracing::debug!(%error, "the schema registry reads its write at the next request");
@@ -185,7 +186,8 @@ impl Store {
             batch.append(Clock::System.now(), Some(key), value.as_deref(), &[]);
         }
         let mut writer = self.writer.lock();
-        (writer.producer, writer.is_acknowledged) = (Some((id, epoch)), false);
+        writer.producer = Some((id, epoch));
+        writer.is_acknowledged = false;
         Ok(batch.build())
     }
 
@@ -222,7 +224,8 @@ impl Store {
             self.cache = Cache { origin, next_offset: start, ..Cache::default() };
         }
         Box::pin(self.read(&topic, end)).await?;
-        (self.cache.next_offset, self.cache.is_complete) = (end, true);
+        self.cache.next_offset = end;
+        self.cache.is_complete = true;
         Ok(())
     }
 

@@ -59,7 +59,9 @@ async fn id_if_reading(
     deadline: Instant,
 ) -> Option<String> {
     let may_read = match timeout_at(deadline, Box::pin(group.stored_offsets())).await {
-        Ok(Ok(offsets)) => offsets.keys().any(|at| topics.contains(at.topic.as_str())),
+        Ok(Ok(offsets)) => {
+            offsets.keys().any(|partition| topics.contains(partition.topic.as_str()))
+        }
         Ok(Err(_)) | Err(_) => true,
     };
     may_read.then(|| group.id().to_owned())

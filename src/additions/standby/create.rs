@@ -193,10 +193,6 @@ async fn lacks_describe_configs(source: &Admin) -> bool {
 /// The running topics of a mirror that has caught up, or will do so by itself. If anything else is
 /// wrong with the copy, there are none, because a wait for them might never end.
 pub async fn copying_topics(admin: &MirrorAdmin, mirror: &str) -> client::Result<Vec<String>> {
-    let is_copying = |row: &PartitionRow| {
-        let cause = row.mirror_status.protection.as_ref().and_then(|protection| protection.cause);
-        row.is_running() && matches!(cause, None | Some(Cause::CatchingUp))
-    };
     let rows = admin.describe(Some(mirror)).await?.into_iter().filter(is_copying);
     Ok(rows.map(|row| row.topic).collect::<BTreeSet<_>>().into_iter().collect())
 }
@@ -491,6 +487,11 @@ impl CreatePlan {
         let request = TopicRequest::new(&self.mirror, &self.start);
         start::run(admin, &request, LocalRecordsPolicy::Keep).await
     }
+}
+
+fn is_copying(row: &PartitionRow) -> bool {
+    let cause = row.mirror_status.protection.as_ref().and_then(|protection| protection.cause);
+    row.is_running() && matches!(cause, None | Some(Cause::CatchingUp))
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub struct DropPlan {
     pub copies: BTreeMap<String, Count>,
     /// The topics to truncate, with the number of records that only the standby has.
     pub tails: BTreeMap<String, Count>,
-    /// Those of the above whose restore has begun.
+    /// The topics in `tails` whose restore has begun.
     pub frozen: BTreeSet<String>,
     /// The names and patterns that select no topic of which the source has lost anything.
     pub unmatched: Vec<String>,
@@ -61,7 +61,9 @@ impl DropPlan {
             .partition(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));
         let is_disaster = |row: &PartitionRow| row.loss.is_some_and(TopicLoss::is_disaster);
         plan.resumes_sync = selected.iter().any(is_disaster) && !others.iter().any(is_disaster);
-        selected.chunk_by(|a, b| a.topic == b.topic).for_each(|topic| plan.add(topic));
+        for topic in selected.chunk_by(|a, b| a.topic == b.topic) {
+            plan.add(topic);
+        }
         Ok(plan)
     }
 

@@ -43,7 +43,7 @@ pub struct Standby {
 pub struct Assessment {
     /// The partitions that would become writable, and can take writes at the source.
     pub working: Vec<TopicPartition>,
-    /// Those that cannot.
+    /// The partitions that would become writable, but cannot take writes at the source.
     pub unavailable: Vec<TopicPartition>,
     pub source: SourceHealth,
     pub preview: Stopped,
@@ -190,12 +190,12 @@ impl Standby {
             row.source.is_unavailable || below.contains(&(&row.topic, row.partition))
         }));
         let source = self.source_health(is_readable, unavailable.is_empty());
-        let names = |rows: Vec<&PartitionRow>| {
-            rows.iter()
-                .map(|row| TopicPartition::new(&row.topic, row.partition))
-                .collect::<Vec<_>>()
-        };
-        Assessment { working: names(working), unavailable: names(unavailable), source, preview }
+        Assessment {
+            working: partitions_of(&working),
+            unavailable: partitions_of(&unavailable),
+            source,
+            preview,
+        }
     }
 
     /// Removes and returns those of the `silent` partitions for which the source has responded to
@@ -242,4 +242,8 @@ async fn preview_in_time(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Sto
     let preview = timeout(PREVIEW_TIMEOUT, Box::pin(stop::preview_losses(admin, request))).await;
     let preview = preview.unwrap_or_else(|_| Err(Error::Failed("the count took too long".into())));
     preview.unwrap_or_else(|error| Stopped { check_error: Some(error), ..Stopped::default() })
+}
+
+fn partitions_of(rows: &[&PartitionRow]) -> Vec<TopicPartition> {
+    rows.iter().map(|row| TopicPartition::new(&row.topic, row.partition)).collect()
 }

@@ -10,7 +10,7 @@ use operations::admin::MirrorAdmin;
 
 /// The setting with the patterns of the topics that a mirror leaves out.
 pub const EXCLUDE: &str = "mirror.topics.exclude";
-/// The same for groups.
+/// The setting with the patterns of the groups that a mirror leaves out.
 pub const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 /// The default of [`EXCLUDE`], which covers Kafka's own topics.
 pub const INTERNAL_TOPICS: &str = "__.*";
@@ -89,10 +89,15 @@ impl StoredSettings {
     }
 }
 
-/// Suspends a mirror's automatic failover, or allows it again.
-pub async fn set_disarmed(admin: &MirrorAdmin, mirror: &str, is_disarmed: bool) -> Result<()> {
-    let change =
-        (config::standby::FAILOVER_DISARMED.to_owned(), is_disarmed.then(|| "true".to_owned()));
+/// Suspends a mirror's automatic failover.
+pub async fn disarm(admin: &MirrorAdmin, mirror: &str) -> Result<()> {
+    let change = (config::standby::FAILOVER_DISARMED.to_owned(), Some("true".to_owned()));
+    alter(admin, mirror, vec![change]).await
+}
+
+/// Allows a mirror's automatic failover again.
+pub async fn arm(admin: &MirrorAdmin, mirror: &str) -> Result<()> {
+    let change = (config::standby::FAILOVER_DISARMED.to_owned(), None);
     alter(admin, mirror, vec![change]).await
 }
 
@@ -108,18 +113,21 @@ pub(crate) async fn alter(
 
 /// The pattern that matches only this topic or group, and that can stand in a list.
 pub fn exact_pattern(name: &str) -> String {
-    let escape = |letter: char| match letter {
-        '.' => r"\.".to_owned(),
-        '-' | '_' => letter.to_string(),
-        _ if letter.is_ascii_punctuation() => format!(r"\x{:02x}", u32::from(letter)),
-        _ => letter.to_string(),
-    };
-    name.chars().map(escape).collect()
+    name.chars().map(escape_for_pattern).collect()
 }
 
 fn is_equivalent(key: &str, old: &str, new: &str) -> bool {
     let ignores_case = key == "security.protocol";
     split_list(old) == split_list(new) || ignores_case && old.eq_ignore_ascii_case(new)
+}
+
+fn escape_for_pattern(letter: char) -> String {
+    match letter {
+        '.' => r"\.".to_owned(),
+        '-' | '_' => letter.to_string(),
+        _ if letter.is_ascii_punctuation() => format!(r"\x{:02x}", u32::from(letter)),
+        _ => letter.to_string(),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use standby::codes::StandbyNotice;
-use standby::settings::{StoredSettings, set_disarmed};
+use standby::settings::{self, StoredSettings};
 
 use super::connection;
 use super::dialog::{self, Dialog, DialogResult, Halt};
@@ -55,7 +55,7 @@ async fn suspend(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         return Err(Halt::Skipped(StandbyNotice::NothingToDisarm.into()));
     }
     dialog.confirm(&format!("Disarm the standby at {}?", connection.servers)).await?;
-    set_disarmed(&connection.admin, &connection.mirror, true).await?;
+    settings::disarm(&connection.admin, &connection.mirror).await?;
     dialog.say(&format!(
         "Automatic failover is disarmed. While Kafka is down, writes through the standby wait. \
          After the maintenance, run:\n{}",
@@ -75,7 +75,7 @@ async fn allow(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     }
     let servers = &connection.servers;
     dialog.confirm(&format!("Let the standby at {servers} fail over by itself?")).await?;
-    set_disarmed(&connection.admin, &connection.mirror, false).await?;
+    settings::arm(&connection.admin, &connection.mirror).await?;
     dialog.say(&format!(
         "The standby arms itself within seconds if a failover would be safe. To check that, \
          run:\n{}",

@@ -182,8 +182,10 @@ fn with_hint(mut error: client::Error, security: &SourceSecurity, option: &str) 
 }
 
 fn endpoint_in_variable(machine: &dyn Machine, name: &str) -> Result<Option<Endpoint>> {
-    let parse = |text: String| Endpoint::parse(&text).with_context(|| format!("{name}={text}"));
-    machine.variable(name).map(parse).transpose()
+    machine
+        .variable(name)
+        .map(|text| Endpoint::parse(&text).with_context(|| format!("{name}={text}")))
+        .transpose()
 }
 
 fn choose_one<'a>(names: impl IntoIterator<Item = &'a String>) -> String {

@@ -14,6 +14,7 @@ use config::{Properties, StartPosition};
 use indicatif::DecimalBytes;
 use mirror::problem::Clusters;
 use operations::catch_up;
+use operations::note::Mode;
 use operations::outcome::RecordedChange;
 use operations::request::TopicSelector;
 use operations::source::OtherCluster;
@@ -25,14 +26,13 @@ use standby::settings::{ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS};
 use tools::progress::with_spinner;
 use tools::properties::providers::rotation_note;
 use tools::waiting::with_progress;
-use wording::notes::Mode;
 use wording::text::some_of;
 
 use super::connection::{self, Kafka, StandbyConnection};
 use super::dialog::{self, CodedError, Dialog, DialogResult, Halt};
 use super::endpoint::Endpoint;
 use super::machine::Machine;
-use super::status::{CHECK_TIMEOUT, StandbyStatus};
+use super::status::{CHECK_TIMEOUT, StandbyStatus, StatusLength};
 
 const HELP: &str = "\
 Examples:
@@ -413,20 +413,19 @@ fn inventory_line(plan: &CreatePlan, found: &Inventory, kafka: &Kafka) -> String
 fn difference_lines(plan: &CreatePlan) -> Vec<String> {
     let (secrets, certain): (Vec<&Difference>, Vec<&Difference>) =
         plan.differences.iter().partition(|difference| difference.is_uncertain);
-    let line = |Difference { key, old, new, .. }: &Difference| {
-        let shown = |value: &Option<String>| match value.as_deref() {
-            None | Some("") => "(none)".to_owned(),
-            Some(value) => config::loggable(key, value).to_owned(),
-        };
-        format!("- {key}: {} -> {}", shown(old), shown(new))
-    };
     let heading = if certain.is_empty() {
         "The standby exists, and no setting differs from what you asked for."
     } else {
         "The standby exists. These settings differ:"
     };
     let mut lines = vec![heading.to_owned()];
-    lines.extend(certain.into_iter().map(line));
+    lines.extend(certain.into_iter().map(|Difference { key, old, new, .. }| {
+        format!(
+            "- {key}: {} -> {}",
+            shown_value(key, old.as_deref()),
+            shown_value(key, new.as_deref())
+        )
+    }));
     if !plan.leaving_topics.is_empty() {
         let topics = some_of(&plan.leaving_topics.iter().map(String::as_str).collect::<Vec<_>>());
         lines.push(format!(
@@ -524,7 +523,15 @@ async fn finish(
     }
     dialog.say("");
     let status = StandbyStatus::check(connection, CHECK_TIMEOUT).await?;
-    status.show(dialog, false)?;
+    status.show(dialog, StatusLength::OneScreen)?;
     dialog.say_all(status.notes());
     Ok(())
+}
+
+/// A setting's value in a list of changes, with secrets hidden.
+fn shown_value(key: &str, value: Option<&str>) -> String {
+    match value {
+        None | Some("") => "(none)".to_owned(),
+        Some(value) => config::loggable(key, value).to_owned(),
+    }
 }

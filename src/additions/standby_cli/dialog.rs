@@ -150,7 +150,9 @@ impl Dialog {
 
     /// Prints each of the lines.
     pub fn say_all(&self, lines: impl IntoIterator<Item = impl ToString>) {
-        lines.into_iter().for_each(|line| self.say(&line.to_string()));
+        for line in lines {
+            self.say(&line.to_string());
+        }
     }
 
     /// Adds a field to the result that `--json` prints.
@@ -216,14 +218,16 @@ impl Dialog {
 }
 
 fn fit_text(text: &str) -> String {
-    let line = |line: &str| {
-        if line.starts_with("  ") {
-            fit(line, None)
-        } else if line.is_empty() {
-            "\n".to_owned()
-        } else {
-            fit(line, terminal_width())
-        }
-    };
-    text.trim_end_matches('\n').split('\n').map(line).collect()
+    text.trim_end_matches('\n').split('\n').map(fit_line).collect()
+}
+
+/// Wraps a line to the width of the terminal, unless it is indented.
+fn fit_line(line: &str) -> String {
+    if line.starts_with("  ") {
+        fit(line, None)
+    } else if line.is_empty() {
+        "\n".to_owned()
+    } else {
+        fit(line, terminal_width())
+    }
 }

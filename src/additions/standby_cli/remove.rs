@@ -127,11 +127,13 @@ async fn allowed_plan(
         return Ok(plan);
     }
     dialog.set("errors", json!(refusals));
-    let line = |refusal: &StandbyNotice| {
-        let advice = refusal.advice(Clusters::STANDBY).unwrap_or_default();
-        format!("{} {advice}\n", refusal.text(Clusters::STANDBY))
-    };
-    let reasons: String = refusals.iter().map(line).collect();
+    let reasons: String = refusals
+        .iter()
+        .map(|refusal| {
+            let advice = refusal.advice(Clusters::STANDBY).unwrap_or_default();
+            format!("{} {advice}\n", refusal.text(Clusters::STANDBY))
+        })
+        .collect();
     Err(Halt::Refused(format!(
         "{reasons}Nothing was changed. To remove the standby all the same, add --force."
     )))

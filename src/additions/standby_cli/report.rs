@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use mirror::problem::Clusters;
+use operations::note::Mode;
 use operations::rows::PartitionRow;
 use operations::stop::{self, Stopped};
 use tools::layout::table;
-use wording::notes::Mode;
 use wording::timestamp::utc;
 
 use super::connection::StandbyConnection;

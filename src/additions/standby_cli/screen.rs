@@ -53,14 +53,17 @@ impl Screen {
 
     /// A dialog wraps sentences between words, and leaves indented commands to the terminal.
     fn height(self, texts: &[String]) -> usize {
-        let rows = |line: &str| {
-            if line.starts_with("  ") {
-                line.chars().count().div_ceil(self.columns)
-            } else {
-                fit(line, Some(self.columns)).lines().count().max(1)
-            }
-        };
-        texts.iter().flat_map(|text| text.split('\n')).map(rows).sum()
+        texts
+            .iter()
+            .flat_map(|text| text.split('\n'))
+            .map(|line| {
+                if line.starts_with("  ") {
+                    line.chars().count().div_ceil(self.columns)
+                } else {
+                    fit(line, Some(self.columns)).lines().count().max(1)
+                }
+            })
+            .sum()
     }
 }
 

@@ -74,6 +74,19 @@ pub struct Arguments {
     connection: connection::Options,
 }
 
+impl Arguments {
+    fn length(&self) -> StatusLength {
+        if self.all { StatusLength::Full } else { StatusLength::OneScreen }
+    }
+}
+
+/// How much of the status is printed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StatusLength {
+    OneScreen,
+    Full,
+}
+
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let options = dialog::Options { json: arguments.json, ..dialog::Options::default() };
@@ -99,7 +112,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
         }
         let status =
             StandbyStatus::check(&connection, arguments.timeout.unwrap_or(CHECK_TIMEOUT)).await?;
-        status.show(dialog, arguments.all)?;
+        status.show(dialog, arguments.length())?;
         if status.verdict() == Verdict::Ready { Ok(()) } else { Err(Halt::NotReady) }
     })
     .await
@@ -114,7 +127,7 @@ async fn watch(dialog: &Dialog, connection: &StandbyConnection, arguments: &Argu
             terminal::Term::stdout().clear_screen().ok();
         }
         dialog.say(&utc(connection.machine.now().0));
-        if let Err(error) = status.and_then(|status| status.show(dialog, arguments.all)) {
+        if let Err(error) = status.and_then(|status| status.show(dialog, arguments.length())) {
             let message = format!("{error:#}");
             dialog.say(&message);
             dialog.set("message", message);
@@ -172,8 +185,9 @@ impl StandbyStatus<'_> {
         self.readiness.blockers()
     }
 
-    /// Prints the status. Unless it `shows_all`, it fits one screen.
-    pub fn show(&self, dialog: &Dialog, shows_all: bool) -> anyhow::Result<()> {
+    /// Prints the status.
+    pub fn show(&self, dialog: &Dialog, length: StatusLength) -> anyhow::Result<()> {
+        let shows_all = length == StatusLength::Full;
         dialog.set("verdict", self.verdict().name());
         dialog.set("check", serde_json::to_value(&self.readiness)?);
         let mut summary = vec![self.heading()];
@@ -315,10 +329,12 @@ impl StandbyStatus<'_> {
     }
 
     fn next_step_after_failover(&self) -> String {
-        let command = |arguments| self.paste.connection.command(arguments);
         let is_kafka_in_use = self.readiness.protection.cause == Some(Cause::SourceInUse);
-        let report = format!("To see what was lost, run:\n{}", command("status --report"));
-        let failback = command("failback");
+        let report = format!(
+            "To see what was lost, run:\n{}",
+            self.paste.connection.command("status --report")
+        );
+        let failback = self.paste.connection.command("failback");
         let only_follows = "Unless Kafka lacks records or offsets that the standby has, a \
             failback only follows Kafka again";
         let warning = if is_kafka_in_use { self.use_of_kafka() } else { String::new() };
@@ -366,7 +382,6 @@ impl StandbyStatus<'_> {
     fn heading(&self) -> String {
         let protection = &self.readiness.protection;
         let connection = self.paste.connection;
-        let first = |servers: &str| servers.split(',').next().unwrap_or_default().to_owned();
         let has_lag = protection.is_copying() && self.verdict() != Verdict::KafkaLostData;
         let lag = match protection.behind_ms.filter(|_| has_lag) {
             Some(_) if protection.lag == Some(0) => ", caught up".to_owned(),
@@ -376,14 +391,13 @@ impl StandbyStatus<'_> {
         format!(
             "{}   {} -> {}, {}{lag}",
             self.verdict(),
-            first(connection.kafka_servers()),
-            first(&connection.servers),
+            first_server(connection.kafka_servers()),
+            first_server(&connection.servers),
             plural(protection.topics, "topic")
         )
     }
 
     fn next_step_in_outage(&self) -> String {
-        let command = |arguments| self.paste.connection.command(arguments);
         let mut lines =
             vec![wording::standby::check::prospect(&self.readiness, Clusters::STANDBY)];
         if let Some(Problem::PartitionsUnavailable { count, total, causes, .. }) =
@@ -395,21 +409,20 @@ impl StandbyStatus<'_> {
             if causes.items.contains(&Problem::SourceUnverified) {
                 let advice =
                     "If Kafka has a new certificate, correct its properties file, and run:";
-                lines.splice(..0, [advice.to_owned(), command("create")]);
+                lines.splice(..0, [advice.to_owned(), self.paste.connection.command("create")]);
             }
         }
         lines.push("Unless you can repair Kafka soon, fail over to the standby:".to_owned());
-        lines.push(command("failover"));
+        lines.push(self.paste.connection.command("failover"));
         lines.join("\n")
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "only one error has its own advice")]
     fn next_step_while_ready(&self) -> Option<String> {
-        let command = |arguments| self.paste.connection.command(arguments);
         if self.readiness.lacks_source_controllers() {
             return Some(format!(
                 "Restart Kafka's controllers. If you cannot, fail over to the standby:\n{}",
-                command("failover")
+                self.paste.connection.command("failover")
             ));
         }
         let error = self.readiness.source_error.as_ref()?;
@@ -419,7 +432,7 @@ impl StandbyStatus<'_> {
             Problem::NotAuthenticated { .. } => format!(
                 "Copying will end when the standby has to log in again: {text}\nIf the login has \
                  changed, correct Kafka's properties file, and run:\n{}",
-                command("create")
+                self.paste.connection.command("create")
             ),
             // The brokers need a few seconds to decide that Kafka is down.
             _ => format!("The check of Kafka has just failed, so repeat it: {text}"),
@@ -502,4 +515,8 @@ fn sentence(phrase: &str) -> String {
     let mut letters = phrase.trim_end_matches('.').chars();
     let first = letters.next().map(|letter| letter.to_ascii_uppercase());
     format!("{}.", first.into_iter().chain(letters).collect::<String>())
+}
+
+fn first_server(servers: &str) -> String {
+    servers.split(',').next().unwrap_or_default().to_owned()
 }

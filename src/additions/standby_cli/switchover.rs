@@ -22,7 +22,7 @@ use super::dialog::{self, Dialog, DialogResult, Halt};
 use super::failover;
 use super::machine::Machine;
 use super::paste::Paste;
-use super::status::{CHECK_TIMEOUT, StandbyStatus};
+use super::status::{CHECK_TIMEOUT, StandbyStatus, StatusLength};
 
 const HELP: &str = "\
 Examples:
@@ -125,7 +125,7 @@ async fn refuse_unless_ready(
     if allows_switchover(status.verdict(), is_forced) {
         return Ok(());
     }
-    status.show(dialog, false)?;
+    status.show(dialog, StatusLength::OneScreen)?;
     let refusal = if status.verdict().is_source_failure() {
         StandbyNotice::SwitchoverNeedsKafka
     } else {

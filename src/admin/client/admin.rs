@@ -64,6 +64,13 @@ pub struct Admin {
     on_notice: fn(&str),
 }
 
+/// Whether a request takes effect, or the cluster only checks it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ChangeMode {
+    Apply,
+    ValidateOnly,
+}
+
 impl Admin {
     /// A call is repeated for up to `timeout` while brokers are down, or leaders move.
     pub fn new(client: Client, timeout: Duration) -> Admin {
@@ -233,8 +240,11 @@ impl Admin {
     pub async fn version(&self, broker: i32, lane: u16, key: ApiKey) -> Result<i16> {
         let connection = self.client.reconnecting(broker, lane);
         let connection = connection.connection(self.attempt_timeout()).await?;
-        let unsupported = || net::Error::Unsupported { peer: connection.peer().to_owned(), key };
-        Ok(connection.version(key).ok_or_else(unsupported)?)
+        let Some(version) = connection.version(key) else {
+            let peer = connection.peer().to_owned();
+            return Err(net::Error::Unsupported { peer, key }.into());
+        };
+        Ok(version)
     }
 
     /// The ids of the brokers that the cluster lists now.

@@ -28,7 +28,7 @@ pub enum Error {
         /// The server's own message.
         message: Option<String>,
     },
-    /// The same with a code of KIP-1279, whose numbers overlap with Kafka's.
+    /// A refusal with a code of KIP-1279, whose numbers overlap with Kafka's.
     #[error("{}", text(subject, code, code.code(), message, code.message()))]
     MirrorRefused { subject: String, code: MirrorErrorCode, message: Option<String> },
     /// An error code as [`Topic`](crate::topic::Topic) words it, such as `PolicyViolation (44)`.
@@ -135,8 +135,10 @@ pub fn check_mirror(subject: &str, code: i16, message: Option<&str>) -> Result<(
 
 /// The result for `subject` in a response to a request that names nothing else.
 pub fn only<T>(subject: &str, results: Vec<T>) -> Result<T> {
-    let missing = || Error::Malformed(format!("{subject}: the response has no result"));
-    results.into_iter().next().ok_or_else(missing)
+    results
+        .into_iter()
+        .next()
+        .ok_or_else(|| Error::Malformed(format!("{subject}: the response has no result")))
 }
 
 /// Such as `orders: UNKNOWN_MIRROR (137): no such mirror`. `name` is a code of one of the

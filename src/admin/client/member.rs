@@ -47,7 +47,7 @@ pub struct GroupSettings {
 #[derive(Debug)]
 pub enum Protocol {
     Classic(classic::ClassicSettings),
-    /// That of KIP-848, with `group.remote.assignor`.
+    /// The protocol of KIP-848, with `group.remote.assignor`.
     Incremental(Option<String>),
 }
 
@@ -120,17 +120,20 @@ impl ConsumerClient {
 
     /// Hands an assignment to the reader, and waits until it is in force.
     async fn assign(&self, partitions: Vec<TopicPartition>) -> Result<()> {
-        self.hand_over(partitions, false).await
+        self.hand_over(partitions, Cause::Assigned).await
     }
 
     /// The existing topics that it subscribes to.
     async fn topics(&self) -> Result<Vec<TopicDescription>> {
         match &self.subscription {
-            Subscription::Topic { name, auto_create } => {
-                self.admin.topics_once(std::slice::from_ref(name), *auto_create).await
+            Subscription::Topic { name, auto_create: true } => {
+                self.admin.topics_with_auto_create(std::slice::from_ref(name)).await
+            }
+            Subscription::Topic { name, auto_create: false } => {
+                self.admin.topics_once(std::slice::from_ref(name)).await
             }
             Subscription::Partition(partition) => {
-                self.admin.topics_once(&[partition.topic.to_string()], false).await
+                self.admin.topics_once(&[partition.topic.to_string()]).await
             }
             Subscription::Pattern { pattern, exclude_internal } => {
                 let mut topics = self.admin.all_topics().await?;
@@ -183,7 +186,7 @@ impl ConsumerClient {
     /// Without a group, reads every partition as it appears.
     async fn follow_topics(&self, first: Vec<TopicDescription>) -> Result<Infallible> {
         let mut partitions = self.partitions(&first)?;
-        self.hand_over(partitions.clone(), false).await?;
+        self.assign(partitions.clone()).await?;
         let mut notice = self.admin.retry_notice();
         loop {
             let pause = if partitions.is_empty() { 5 * RETRY_PAUSE } else { DISCOVERY_INTERVAL };
@@ -198,7 +201,7 @@ impl ConsumerClient {
             let current = self.partitions(&topics)?;
             if current != partitions {
                 partitions = current;
-                self.hand_over(partitions.clone(), true).await?;
+                self.hand_over(partitions.clone(), Cause::Discovered).await?;
             }
         }
     }
@@ -216,11 +219,21 @@ impl ConsumerClient {
         Ok(all.into_iter().filter(|partition| partition == wanted).collect())
     }
 
-    async fn hand_over(&self, partitions: Vec<TopicPartition>, is_discovery: bool) -> Result<()> {
+    async fn hand_over(&self, partitions: Vec<TopicPartition>, cause: Cause) -> Result<()> {
+        let is_discovery = cause == Cause::Discovered;
         let (reply, in_force) = oneshot::channel();
         self.assignments.send(Ok(Assignment { partitions, is_discovery, reply })).await.ok();
         in_force.await.map_err(|_| Error::Failed("the reader has stopped".to_owned()))
     }
+}
+
+/// Why the reader gets other partitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    /// They are the first ones, or the group has assigned them.
+    Assigned,
+    /// A consumer without a group has seen its topics change.
+    Discovered,
 }
 
 /// Pauses before the next attempt, or returns the error if another attempt cannot help.

@@ -74,7 +74,7 @@ pub struct ProducerClient {
 #[derive(Debug, Default)]
 struct Queue {
     records: VecDeque<ProducerRecord>,
-    /// That of the first record.
+    /// The sequence number of the first record.
     sequence: i32,
     /// The first records, once they have been sent: a retry must repeat exactly this batch.
     batch: Option<Batch>,
@@ -195,7 +195,7 @@ impl ProducerClient {
         let names = [self.name.clone()];
         let missing = format!("Topic '{}' does not exist: kafka-topics creates it.", self.name);
         loop {
-            let topics = self.admin.retry(|| self.admin.topics_once(&names, true)).await?;
+            let topics = self.admin.retry(|| self.admin.topics_with_auto_create(&names)).await?;
             self.learn(topics);
             if self.topic.is_some() {
                 break;
@@ -215,7 +215,7 @@ impl ProducerClient {
 
     /// Updates the leaders. If that fails, the next round shows why.
     async fn refresh(&mut self) {
-        let topics = self.admin.topics_once(std::slice::from_ref(&self.name), true).await;
+        let topics = self.admin.topics_with_auto_create(std::slice::from_ref(&self.name)).await;
         self.learn(topics.unwrap_or_default());
     }
 
@@ -250,23 +250,15 @@ impl ProducerClient {
             Ok::<_, Error>(ProduceResponse::try_from(response.await?)?)
         };
         let response = Box::pin(call).await.map_err(Arc::new);
-        let outcome = |index: i32| {
-            let topics = &response.as_ref().map_err(Arc::clone)?.responses;
-            let mut results = topics.iter().flat_map(|topic| &topic.partition_responses);
-            let subject = format!("{}-{index}", topic.name);
-            let checked = match results.find(|result| result.index == index) {
-                Some(it) if it.error_code == ErrorCode::DuplicateSequenceNumber.code() => Ok(()),
-                Some(it) => {
-                    let detail = it.record_errors.first();
-                    let detail =
-                        detail.and_then(|detail| detail.batch_index_error_message.as_deref());
-                    check(subject, it.error_code, detail.or(it.error_message.as_deref()))
+        indexes
+            .into_iter()
+            .map(|index| match &response {
+                Ok(response) => {
+                    (index, check_written(response, &topic.name, index).map_err(Arc::new))
                 }
-                None => Err(Error::Malformed(format!("{subject}: no result"))),
-            };
-            checked.map_err(Arc::new)
-        };
-        indexes.into_iter().map(|index| (index, outcome(index))).collect()
+                Err(error) => (index, Err(Arc::clone(error))),
+            })
+            .collect()
     }
 
     fn on_written(&mut self, index: i32) {
@@ -309,26 +301,44 @@ impl Queue {
         settings: &ProducerSettings,
         identity: Option<(ProducerId, ProducerEpoch)>,
     ) -> Bytes {
-        let build = || {
-            let mut builder = BatchBuilder::new().compression(settings.compression);
-            if let Some((id, epoch)) = identity {
-                builder = builder.producer(id, epoch, Sequence(self.sequence));
+        if let Some(batch) = &self.batch {
+            return batch.bytes.clone();
+        }
+        let mut builder = BatchBuilder::new().compression(settings.compression);
+        if let Some((id, epoch)) = identity {
+            builder = builder.producer(id, epoch, Sequence(self.sequence));
+        }
+        let mut count = 0;
+        let mut size = 0;
+        for record in &self.records {
+            if count > 0 && size + record.size() > settings.batch_bytes_max {
+                break;
             }
-            let mut count = 0;
-            let mut size = 0;
-            for record in &self.records {
-                if count > 0 && size + record.size() > settings.batch_bytes_max {
-                    break;
-                }
-                (count, size) = (count + 1, size + record.size());
-                let key = record.key.as_deref();
-                let value = record.value.as_deref();
-                builder.append(record.timestamp, key, value, &record.headers);
-            }
-            Batch { bytes: builder.build(), count, size, first_sent: Instant::now(), failures: 0 }
-        };
-        self.batch.get_or_insert_with(build).bytes.clone()
+            count += 1;
+            size += record.size();
+            let key = record.key.as_deref();
+            let value = record.value.as_deref();
+            builder.append(record.timestamp, key, value, &record.headers);
+        }
+        let batch =
+            Batch { bytes: builder.build(), count, size, first_sent: Instant::now(), failures: 0 };
+        self.batch.insert(batch).bytes.clone()
     }
+}
+
+/// Succeeds if the partition has the batch, also from an earlier attempt.
+fn check_written(response: &ProduceResponse, topic: &str, index: i32) -> Result<()> {
+    let subject = format!("{topic}-{index}");
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    let Some(result) = results.find(|result| result.index == index) else {
+        return Err(Error::Malformed(format!("{subject}: no result")));
+    };
+    if result.error_code == ErrorCode::DuplicateSequenceNumber.code() {
+        return Ok(());
+    }
+    let record_error = result.record_errors.first();
+    let detail = record_error.and_then(|error| error.batch_index_error_message.as_deref());
+    check(subject, result.error_code, detail.or(result.error_message.as_deref()))
 }
 
 fn memory(record: &ProducerRecord) -> usize {

@@ -55,7 +55,7 @@ pub struct Topic {
     admin: Admin,
     name: Arc<str>,
     id: TopicId,
-    /// Also those without a leader.
+    /// All partitions, including those without a leader.
     listed: Vec<i32>,
     leaders: watch::Sender<BTreeMap<i32, i32>>,
     /// If it was opened with others: their readers' slots, and the lane of its first partition.
@@ -98,7 +98,7 @@ impl Topic {
     pub async fn open_all(client: &Client, names: &[String]) -> Vec<Result<Topic>> {
         let admin = &Admin::new(client.clone(), TIMEOUT);
         let slots = &slots::pool();
-        let described = &admin.topics_once(names, false).await.unwrap_or_default();
+        let described = &admin.topics_once(names).await.unwrap_or_default();
         let topics = names.iter().zip((0..SHARED_LANES).cycle()).map(|(name, lane)| async move {
             let topic = match find(described, name) {
                 Some(topic) => Topic::new(admin.clone(), topic),
@@ -188,8 +188,10 @@ impl Topic {
         }
         let next = batches.last().map_or(0, |batch| batch.header.next_offset().0);
         if next < end {
-            let at = self.partition(partition);
-            return Err(Error::Failed(format!("{at} has nothing at offset {next}, below {end}")));
+            let subject = self.partition(partition);
+            return Err(Error::Failed(format!(
+                "{subject} has nothing at offset {next}, below {end}"
+            )));
         }
         Ok(batches)
     }
@@ -249,13 +251,13 @@ impl Topic {
         result: fn(R) -> Option<(i16, T)>,
     ) -> Result<T> {
         let read = |response: Response| -> Result<T> {
-            let at = self.partition(partition);
+            let subject = self.partition(partition);
             let Some((code, value)) = result(R::try_from(response)?) else {
-                let text = format!("{at}: no result in {} s", TIMEOUT.as_secs());
+                let text = format!("{subject}: no result in {} s", TIMEOUT.as_secs());
                 return Err(Error::TopicRefused { code: ErrorCode::RequestTimedOut, text });
             };
             let checked = check("", code, None);
-            checked.map(|()| value).map_err(|error| reworded(&format!("{at}: "), error))
+            checked.map(|()| value).map_err(|error| reworded(&format!("{subject}: "), error))
         };
         let attempt = || async {
             let response = self.call_leader(partition, request.clone()).await;
@@ -335,9 +337,10 @@ pub async fn delete(client: &Client, name: &str) -> Result<()> {
 }
 
 async fn describe(admin: &Admin, name: &str) -> Result<TopicDescription> {
-    let topics = admin.with_timeout(CALL_TIMEOUT).topics_once(&[name.to_owned()], false).await;
-    let unknown = || Error::refused(name, ErrorCode::UnknownTopicOrPartition);
-    let topic = topics.and_then(|mut topics| topics.pop().ok_or_else(unknown));
+    let topics = admin.with_timeout(CALL_TIMEOUT).topics_once(&[name.to_owned()]).await;
+    let topic = topics.and_then(|mut topics| {
+        topics.pop().ok_or_else(|| Error::refused(name, ErrorCode::UnknownTopicOrPartition))
+    });
     topic.map_err(|error| reworded(&format!("{name}: "), error))
 }
 

@@ -79,7 +79,8 @@ impl Wait {
     /// Notes how many things are left. The timeout begins again if they are fewer than ever.
     pub fn note_left(&mut self, left: usize) {
         if left < self.fewest_left {
-            (self.fewest_left, self.since) = (left, Instant::now());
+            self.fewest_left = left;
+            self.since = Instant::now();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The requests about mirrors, repeated while the cluster elects leaders or loads state.
+//! Sends the requests about mirrors, and retries while the cluster elects leaders or loads state.
 
 mod standby;
 
@@ -72,9 +72,9 @@ pub struct TopicPreview {
     pub deletions: BTreeMap<i32, Range<i64>>,
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
-    /// The groups that would be set back, or why they are not known.
+    /// The groups whose offsets would be rewound, or why they are not known.
     pub rewinds: std::result::Result<Vec<GroupRewind>, Problem>,
-    /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
+    /// How many offsets a new topic has to copy; see [`MirrorAdmin::estimate_start`].
     pub offsets_to_copy: Option<u64>,
     /// Their estimated size in one replica.
     pub bytes_to_copy: Option<u64>,
@@ -92,6 +92,15 @@ pub struct TopicOutcome {
     pub notes: Vec<Problem>,
     /// Whether a stop found the topic writable already.
     pub was_stopped: bool,
+}
+
+/// Why committed offsets are copied ahead of their periodic sync.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CopyPurpose {
+    /// Started topics have caught up.
+    CatchUp,
+    /// A drain is about to end.
+    Drain,
 }
 
 /// How well the mirrors' state is replicated.
@@ -145,18 +154,20 @@ fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicO
 
 impl From<StartPreview> for TopicPreview {
     fn from(topic: StartPreview) -> TopicPreview {
-        let partitions = || topic.truncations.iter();
-        let deletions = partitions().map(|partition| {
+        let deletions = topic.truncations.iter().map(|partition| {
             (partition.partition_index, partition.deleted_from..partition.deleted_to)
         });
         let count = |records| match topic.records_to_truncate {
             ..0 => Count::Unknown,
-            _ => Count::new(records, records == 0 || !topic.are_others_minimums),
+            _ => Count::at_least(records).exact_if(records == 0 || !topic.are_others_minimums),
         };
         TopicPreview {
-            records_to_truncate: Count::new(topic.records_to_truncate, !topic.is_minimum),
+            records_to_truncate: Count::at_least(topic.records_to_truncate)
+                .exact_if(!topic.is_minimum),
             timestamps: known(topic.first_timestamp).zip(known(topic.last_timestamp)),
-            truncations: partitions()
+            truncations: topic
+                .truncations
+                .iter()
                 .map(|partition| (partition.partition_index, partition.offset))
                 .collect(),
             deleted_at_source: count(topic.records_deleted_at_source),
@@ -181,7 +192,7 @@ impl MirrorAdmin {
         MirrorAdmin { admin: Admin::fail_fast(client) }
     }
 
-    /// Like [`is_foreign`], and repeated like a request.
+    /// Like [`is_foreign`], with retries.
     pub async fn is_foreign(&self) -> Result<bool> {
         self.admin.retry_if(Error::is_safe_to_repeat, || is_foreign(self.client())).await
     }
@@ -192,14 +203,15 @@ impl MirrorAdmin {
         mirror: &str,
         settings: &BTreeMap<String, String>,
     ) -> Result<Option<String>> {
-        let setting =
-            |(name, value): (&String, &String)| create_mirror_request::CreatableMirrorConfig {
-                name: name.clone(),
-                value: Some(value.clone()),
-            };
         let request = CreateMirrorRequest {
             mirror_name: mirror.to_owned(),
-            config: settings.iter().map(setting).collect(),
+            config: settings
+                .iter()
+                .map(|(name, value)| create_mirror_request::CreatableMirrorConfig {
+                    name: name.clone(),
+                    value: Some(value.clone()),
+                })
+                .collect(),
             ..CreateMirrorRequest::default()
         };
         let response = self.send::<CreateMirrorResponse>(request.into()).await?;
@@ -246,9 +258,10 @@ impl MirrorAdmin {
             let response: PreviewMirrorStartResponse = self.send(request.clone().into()).await?;
             Ok(response.topics.into_iter().map(TopicPreview::from).collect::<Vec<_>>())
         };
-        let passes = |one: &TopicPreview| one.outcome.code == NOT_COMPARABLE_NOW.code();
+        let needs_retry =
+            |preview: &TopicPreview| preview.outcome.code == NOT_COMPARABLE_NOW.code();
         let wait = Wait::new(PREVIEW_TIMEOUT, PREVIEW_PAUSE);
-        wait.try_until(preview, |previews| !previews.iter().any(passes)).await
+        wait.try_until(preview, |previews| !previews.iter().any(needs_retry)).await
     }
 
     pub async fn stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
@@ -274,7 +287,11 @@ impl MirrorAdmin {
     }
 
     /// Counts what a stop of the topics removes here, or has removed.
-    pub async fn check_stop(&self, mirror: &str, topics: &BTreeSet<&str>) -> Result<StopRemovals> {
+    pub async fn count_stop_removals(
+        &self,
+        mirror: &str,
+        topics: &BTreeSet<&str>,
+    ) -> Result<StopRemovals> {
         let topic_names = topics.iter().map(ToString::to_string).collect();
         let request = CountStopRemovalsRequest { mirror_name: mirror.to_owned(), topic_names };
         let response = self.send::<CountStopRemovalsResponse>(request.into()).await;
@@ -283,11 +300,13 @@ impl MirrorAdmin {
 
     /// Pauses topics, which must be given by name.
     pub async fn pause(&self, mirror: &str, topics: &[String]) -> Result<Vec<TopicOutcome>> {
-        let topic = |name: &String| pause_mirror_topics_request::PauseMirrorTopic {
-            topic_name: name.clone(),
-            ..Default::default()
-        };
-        let topics = topics.iter().map(topic).collect();
+        let topics = topics
+            .iter()
+            .map(|name| pause_mirror_topics_request::PauseMirrorTopic {
+                topic_name: name.clone(),
+                ..Default::default()
+            })
+            .collect();
         let request = PauseMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics };
         let response = self.send::<PauseMirrorTopicsResponse>(request.into()).await?;
         Ok(response.topics.into_iter().map(|topic| outcome!(topic)).collect())
@@ -295,11 +314,13 @@ impl MirrorAdmin {
 
     /// Resumes topics, which must be given by name.
     pub async fn resume(&self, mirror: &str, topics: &[String]) -> Result<Vec<TopicOutcome>> {
-        let topic = |name: &String| resume_mirror_topics_request::ResumeMirrorTopic {
-            topic_name: name.clone(),
-            ..Default::default()
-        };
-        let topics = topics.iter().map(topic).collect();
+        let topics = topics
+            .iter()
+            .map(|name| resume_mirror_topics_request::ResumeMirrorTopic {
+                topic_name: name.clone(),
+                ..Default::default()
+            })
+            .collect();
         let request = ResumeMirrorTopicsRequest { mirror_name: mirror.to_owned(), topics };
         let response = self.send::<ResumeMirrorTopicsResponse>(request.into()).await?;
         Ok(response.topics.into_iter().map(|topic| outcome!(topic)).collect())
@@ -313,13 +334,16 @@ impl MirrorAdmin {
     pub async fn list(&self) -> Result<Vec<ListRow>> {
         let response: ListMirrorsResponse =
             self.send(ListMirrorsRequest::default().into()).await?;
-        let row = |mirror: protocol::messages::list_mirrors_response::ListedMirror| ListRow {
-            mirror: mirror.mirror_name,
-            topics: mirror.topic_count,
-            source_cluster_id: mirror.source_cluster_id,
-            source_bootstrap: mirror.source_bootstrap,
-        };
-        Ok(response.mirrors.into_iter().map(row).collect())
+        Ok(response
+            .mirrors
+            .into_iter()
+            .map(|mirror| ListRow {
+                mirror: mirror.mirror_name,
+                topics: mirror.topic_count,
+                source_cluster_id: mirror.source_cluster_id,
+                source_bootstrap: mirror.source_bootstrap,
+            })
+            .collect())
     }
 
     /// The partitions of one mirror, or of all. A named mirror that does not exist is an error.
@@ -384,13 +408,13 @@ impl MirrorAdmin {
         &self,
         request: &TopicRequest<'_>,
         check: SourceCheck,
-        is_drain: bool,
+        purpose: CopyPurpose,
     ) -> Result<SourceStatus> {
         let TopicSelector { literals: topics, patterns } = request.topics.clone();
         let request = CopyMirrorOffsetsRequest {
             mirror_name: request.mirror.to_owned(),
             is_relayed: false,
-            is_drain,
+            is_drain: purpose == CopyPurpose::Drain,
             source_check: SourceCheck { topics, patterns, ..check },
         };
         let problem = match self.send::<CopyMirrorOffsetsResponse>(request.into()).await {
@@ -439,7 +463,7 @@ impl MirrorAdmin {
         Ok(StateReplication { replicas, brokers: response.brokers.len() })
     }
 
-    /// Those of the topics that exist here.
+    /// Returns the given topics that exist on this cluster.
     pub async fn existing(&self, topics: &[&str]) -> Result<BTreeSet<String>> {
         if topics.is_empty() {
             return Ok(BTreeSet::new());
@@ -468,13 +492,17 @@ impl MirrorAdmin {
 }
 
 pub(super) fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest {
-    let topic = |name: &String| start_mirror_topics_request::StartMirrorTopic {
-        topic_name: name.clone(),
-        ..Default::default()
-    };
     StartMirroringRequest {
         mirror_name: request.mirror.to_owned(),
-        topics: request.topics.literals.iter().map(topic).collect(),
+        topics: request
+            .topics
+            .literals
+            .iter()
+            .map(|name| start_mirror_topics_request::StartMirrorTopic {
+                topic_name: name.clone(),
+                ..Default::default()
+            })
+            .collect(),
         include_patterns: request.topics.patterns.clone(),
         exclude_patterns: request.exclude.to_vec(),
         start_position: request.from.map(|position| position.to_string()),
@@ -484,13 +512,17 @@ pub(super) fn start_request(request: &TopicRequest<'_>) -> StartMirroringRequest
 }
 
 pub(super) fn stop_request(request: &TopicRequest<'_>) -> StopMirroringRequest {
-    let topic = |name: &String| stop_mirror_topics_request::StopMirrorTopic {
-        topic_name: name.clone(),
-        ..Default::default()
-    };
     StopMirroringRequest {
         mirror_name: request.mirror.to_owned(),
-        topics: request.topics.literals.iter().map(topic).collect(),
+        topics: request
+            .topics
+            .literals
+            .iter()
+            .map(|name| stop_mirror_topics_request::StopMirrorTopic {
+                topic_name: name.clone(),
+                ..Default::default()
+            })
+            .collect(),
         patterns: request.topics.patterns.clone(),
         redirect_clients: request.redirect_clients,
         ..StopMirroringRequest::default()

@@ -9,6 +9,7 @@ use mirror::bootstrap::BootstrapTarget;
 
 use super::admin::MirrorAdmin;
 use super::description::{BootstrapPort, Description};
+use super::note::Mode;
 use super::request::TopicRequest;
 use crate::notice::Notice;
 
@@ -26,48 +27,49 @@ pub(super) async fn stop_notes(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     description: &Description,
-    is_preview: bool,
+    mode: Mode,
     is_source_alive: bool,
 ) -> Vec<Notice> {
     let Some(port) = description.port(request.mirror) else { return Vec::new() };
     let direction = if port.leads_to == BootstrapTarget::Destination {
         Notice::PortLeadsToDestination { preview: false }
-    } else if request.redirect_clients && is_preview {
+    } else if request.redirect_clients && mode == Mode::Preview {
         Notice::PortLeadsToDestination { preview: true }
     } else {
         return vec![Notice::PortStillLeadsToSource { requested: request.redirect_clients }];
     };
     let mut notes = vec![direction];
     notes.extend(is_source_alive.then_some(Notice::SourceKeepsClients));
-    let all = describe_briefly(admin, request.mirror).await;
-    notes.extend(port_warnings(&all));
-    notes.extend(all.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
-    let running = all.rows.iter().filter(|row| row.is_running()).map(|row| &*row.topic);
+    let whole_mirror = describe_or_default(admin, request.mirror).await;
+    notes.extend(port_warnings(&whole_mirror));
+    notes.extend(whole_mirror.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
+    let running = whole_mirror.rows.iter().filter(|row| row.is_running()).map(|row| &*row.topic);
     let stopped: BTreeSet<_> = description.rows.iter().map(|row| &*row.topic).collect();
-    let left: Vec<_> = (&running.collect::<BTreeSet<_>>() - &stopped).into_iter().collect();
-    if !left.is_empty() {
-        let topics = left.into_iter().map(str::to_owned).collect();
+    let other_topics: Vec<_> =
+        (&running.collect::<BTreeSet<_>>() - &stopped).into_iter().collect();
+    if !other_topics.is_empty() {
+        let topics = other_topics.into_iter().map(str::to_owned).collect();
         notes.push(Notice::RedirectedToReadOnly { topics });
     }
     notes
 }
 
-/// Notes for a start or its preview, unless the port has led to the source all along. `started`
-/// has its topics.
+/// Notes for a start of the topics `started`, or for its preview. There are none if the port has
+/// led to the source all along.
 pub async fn start_notes(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     started: &[&str],
-    is_preview: bool,
+    mode: Mode,
 ) -> Vec<Notice> {
-    let all = describe_briefly(admin, request.mirror).await;
-    let Some(port) = all.port(request.mirror) else {
+    let whole_mirror = describe_or_default(admin, request.mirror).await;
+    let Some(port) = whole_mirror.port(request.mirror) else {
         if request.redirect_clients {
             return vec![Notice::PortUnchecked, Notice::ClientsNeedRestart];
         }
         return Vec::new();
     };
-    let direction = if request.redirect_clients && is_preview {
+    let direction = if request.redirect_clients && mode == Mode::Preview {
         Notice::PortLeadsToSource { preview: true }
     } else if port.leads_to == BootstrapTarget::Destination {
         return vec![Notice::PortStillLeadsToDestination { requested: request.redirect_clients }];
@@ -77,12 +79,14 @@ pub async fn start_notes(
         return Vec::new();
     };
     let mut notes = vec![direction, Notice::ClientsNeedRestart];
-    notes.extend(port_warnings(&all));
-    let stopped = all.rows.iter().filter(|row| row.has_left_source()).map(|row| &*row.topic);
+    notes.extend(port_warnings(&whole_mirror));
+    let stopped =
+        whole_mirror.rows.iter().filter(|row| row.has_left_source()).map(|row| &*row.topic);
     let started: BTreeSet<_> = started.iter().copied().collect();
-    let left: Vec<_> = (&stopped.collect::<BTreeSet<_>>() - &started).into_iter().collect();
-    if !left.is_empty() {
-        let topics = left.into_iter().map(str::to_owned).collect();
+    let other_topics: Vec<_> =
+        (&stopped.collect::<BTreeSet<_>>() - &started).into_iter().collect();
+    if !other_topics.is_empty() {
+        let topics = other_topics.into_iter().map(str::to_owned).collect();
         notes.push(Notice::WritableInBothClusters { topics });
     }
     notes
@@ -93,7 +97,7 @@ fn port_warnings(description: &Description) -> impl Iterator<Item = Notice> {
     problems.cloned().map(|cause| Notice::PortProblem { cause: cause.into() })
 }
 
-async fn describe_briefly(admin: &MirrorAdmin, mirror: &str) -> Description {
+async fn describe_or_default(admin: &MirrorAdmin, mirror: &str) -> Description {
     let described =
         tokio::time::timeout(NOTE_TIMEOUT, Box::pin(admin.describe_with_ports(Some(mirror))));
     described.await.ok().and_then(Result::ok).unwrap_or_default()

@@ -9,14 +9,14 @@ use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use tokio::time::Instant;
 
-use super::admin::MirrorAdmin;
+use super::admin::{CopyPurpose, MirrorAdmin};
 use super::count::Count;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 use super::wait::{self, WaitError, WaitOptions, WaitStatus};
 
-/// How long partitions stay FAILED before that is the result: some errors clear with the first
-/// retries, and a start itself retries old failures.
+/// How long partitions must stay FAILED before the wait reports them: some errors clear with the
+/// first retries, and a start itself retries old failures.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for the copy of committed offsets, and what each topic adds to it.
@@ -37,7 +37,7 @@ pub struct CaughtUp {
 impl CaughtUp {
     /// The partitions that do not catch up, because they are FAILED, paused or stopped.
     pub fn ended(&self) -> impl Iterator<Item = &PartitionRow> {
-        self.rows.iter().filter(|row| has_ended(row))
+        self.rows.iter().filter(|row| cannot_catch_up(row))
     }
 }
 
@@ -82,7 +82,7 @@ pub async fn copy_group_offsets(
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
     let check = SourceCheck { timeout_ms, ..Default::default() };
-    match admin.copy_offsets(&request, check, false).await {
+    match admin.copy_offsets(&request, check, CopyPurpose::CatchUp).await {
         Ok(status) => status.errors.iter().map(Problem::decode).collect(),
         // Other implementations copy offsets only periodically.
         Err(Error::NeedsHeliograph(_)) => Vec::new(),
@@ -92,7 +92,7 @@ pub async fn copy_group_offsets(
 
 /// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or
 /// stopped its topic.
-fn has_ended(row: &PartitionRow) -> bool {
+fn cannot_catch_up(row: &PartitionRow) -> bool {
     [
         MirroringState::Failed,
         MirroringState::Pausing,
@@ -104,48 +104,53 @@ fn has_ended(row: &PartitionRow) -> bool {
     .any(|state| row.is(state))
 }
 
-/// Whether an offset topic is held back by another partition. If that one is among those that are
-/// awaited, it keeps the wait going by itself. Otherwise the last copy of offsets names it.
+/// Whether an offset topic is held back by another partition. If that partition is awaited too, it
+/// keeps the wait going. Otherwise the last copy of offsets reports it.
 fn waits_for_other_topics(row: &PartitionRow) -> bool {
     let mut remarks = row.mirror_status.syncs.iter().filter_map(|sync| sync.last_error.as_ref());
     row.is_offset_topic && remarks.any(Problem::is_waiting_for_records)
 }
 
 fn lag(rows: &[PartitionRow]) -> Count {
-    rows.iter().map(|row| Count::of(row.lag, !row.has_left_source())).sum()
+    rows.iter()
+        .map(|row| {
+            row.lag.map_or(Count::Unknown, Count::at_least).exact_if(!row.has_left_source())
+        })
+        .sum()
 }
 
-/// What was seen so far.
+/// Decides from successive descriptions when the wait is over.
 #[derive(Default)]
 struct CatchUp {
     /// Partitions that were seen in another state than STOPPED, in which a start finds them.
     begun: BTreeSet<(String, i32)>,
-    /// Topics that were described.
+    /// Topics that have appeared in a description.
     described: BTreeSet<String>,
     /// The source's end offset when a partition's leader first caught up. Under load, more records
     /// are always in flight.
     targets: BTreeMap<(String, i32), i64>,
-    /// Since when none of the others catches up by itself.
+    /// Since when every partition has either caught up, or cannot catch up by itself.
     ended_since: Option<Instant>,
     /// Since when only offset topics are left, which wait for other topics.
     held_since: Option<Instant>,
-    /// Whether that has lasted so long that it will not pass by itself.
+    /// Whether the offset topics have been held for [`HOLDUP_TIMEOUT`], and now count as done.
     is_held: bool,
 }
 
 impl CatchUp {
     fn status(&mut self, topics: &[&str], rows: &[PartitionRow], now: Instant) -> WaitStatus {
         // An offset topic that is written to stays behind on purpose.
-        let is_level =
+        let has_no_lag =
             |row: &PartitionRow| row.lag.is_some_and(|lag| lag == 0 || row.is_offset_topic);
-        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && is_level(row));
+        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && has_no_lag(row));
         for row in level {
             let target =
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
             *target = row.source.end_offset.unwrap_or(0).min(*target);
         }
-        // The remark that they wait outlasts its cause until the next copy of offsets.
-        let is_awaited = |row: &PartitionRow| !self.has_reached_target(row) && !has_ended(row);
+        // The sync error that says an offset topic waits is cleared only by the next copy.
+        let is_awaited =
+            |row: &PartitionRow| !self.has_reached_target(row) && !cannot_catch_up(row);
         let only_held = rows.iter().filter(|row| is_awaited(row)).all(waits_for_other_topics);
         self.held_since = only_held.then(|| self.held_since.unwrap_or(now));
         self.is_held = self.held_since.is_some_and(|since| now - since >= HOLDUP_TIMEOUT);
@@ -154,15 +159,17 @@ impl CatchUp {
         self.begun.extend(begun.map(|row| (row.topic.clone(), row.partition)));
         let has_begun =
             |row: &&PartitionRow| self.begun.contains(&(row.topic.clone(), row.partition));
-        let ended = rows.iter().filter(has_begun).filter(|row| has_ended(row)).count();
+        let ended = rows.iter().filter(has_begun).filter(|row| cannot_catch_up(row)).count();
         // A broker may not know a new topic yet right after the start request.
         self.described.extend(rows.iter().map(|row| row.topic.clone()));
-        let left = topics.iter().any(|topic| !rows.iter().any(|row| row.topic == *topic));
+        let is_topic_missing =
+            topics.iter().any(|topic| !rows.iter().any(|row| row.topic == *topic));
         let is_settled = done + ended == rows.len()
             && topics.iter().all(|topic| self.described.contains(*topic));
         let ended_since = self.ended_since.filter(|_| is_settled).unwrap_or(now);
         self.ended_since = is_settled.then_some(ended_since);
-        let is_final = (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_TIMEOUT;
+        let is_final = (ended == 0 && !is_topic_missing)
+            || now.duration_since(ended_since) >= FAILURE_TIMEOUT;
         WaitStatus {
             is_over: is_settled && is_final,
             lag: lag(rows),
@@ -186,14 +193,15 @@ impl CatchUp {
     }
 
     fn summary(&self, rows: &[PartitionRow]) -> Vec<TopicSummary> {
-        let of_topic = |rows: &[PartitionRow]| TopicSummary {
-            topic: rows[0].topic.clone(),
-            partitions: rows.len(),
-            caught_up: rows.iter().filter(|row| self.is_done(row)).count(),
-            failed: rows.iter().filter(|row| row.is(MirroringState::Failed)).count(),
-            lag: lag(rows),
-        };
-        rows.chunk_by(|a, b| a.topic == b.topic).map(of_topic).collect()
+        rows.chunk_by(|a, b| a.topic == b.topic)
+            .map(|rows| TopicSummary {
+                topic: rows[0].topic.clone(),
+                partitions: rows.len(),
+                caught_up: rows.iter().filter(|row| self.is_done(row)).count(),
+                failed: rows.iter().filter(|row| row.is(MirroringState::Failed)).count(),
+                lag: lag(rows),
+            })
+            .collect()
     }
 }
 

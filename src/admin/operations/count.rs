@@ -5,7 +5,7 @@ use std::iter::Sum;
 
 use serde_json::{Value, json};
 
-/// A figure that the tool prints.
+/// A number that is exact, a lower bound, or unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Count {
     Exact(i64),
@@ -15,18 +15,18 @@ pub enum Count {
 }
 
 impl Count {
-    /// From a server's figure, which is negative if unknown.
-    pub fn new(number: i64, is_exact: bool) -> Count {
-        match (number, is_exact) {
-            (..0, _) => Count::Unknown,
-            (_, true) => Count::Exact(number),
-            (_, false) => Count::AtLeast(number),
-        }
+    /// A lower bound from a server's figure, which is negative if unknown.
+    pub fn at_least(number: i64) -> Count {
+        if number < 0 { Count::Unknown } else { Count::AtLeast(number) }
     }
 
-    /// From a figure that may be unknown.
-    pub fn of(number: Option<i64>, is_exact: bool) -> Count {
-        number.map_or(Count::Unknown, |number| Count::new(number, is_exact))
+    /// Turns a lower bound into an exact count if `is_exact`.
+    #[must_use]
+    pub fn exact_if(self, is_exact: bool) -> Count {
+        match self {
+            Count::AtLeast(number) if is_exact => Count::Exact(number),
+            Count::Exact(_) | Count::AtLeast(_) | Count::Unknown => self,
+        }
     }
 
     /// The smallest possible value.

@@ -134,14 +134,15 @@ impl OffsetsCopy {
 
 impl BootstrapPort {
     fn of(mirror: &DescribedMirror) -> Option<BootstrapPort> {
-        let ports = || mirror.bootstrap_ports.iter();
-        let problems = ports().filter_map(|port| {
+        let ports = &mirror.bootstrap_ports;
+        let problems = ports.iter().filter_map(|port| {
             let cause = Problem::decode(port.problem.as_ref()?).into();
             Some(Problem::PortUnusable { broker: port.broker_id, cause })
         });
         Some(BootstrapPort {
             leads_to: BootstrapTarget::from_code(mirror.bootstrap_target)?,
-            servers: ports()
+            servers: ports
+                .iter()
                 .filter_map(|port| port.address.as_deref())
                 .collect::<Vec<_>>()
                 .join(","),

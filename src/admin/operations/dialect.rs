@@ -48,13 +48,13 @@ pub(super) async fn send(admin: &Admin, mut request: Request) -> Result<Response
     checked(admin.deliver(request).await?)
 }
 
-/// Says what another implementation does not do, for a query whose failure is shown as a remark.
+/// Rewords [`Error::NeedsHeliograph`] to name the `action` that other implementations lack.
 pub(super) fn only_heliograph(error: Error, action: &str) -> Error {
     let Error::NeedsHeliograph(_) = error else { return error };
     Error::Failed(format!("only Heliograph's brokers {action}"))
 }
 
-/// KIP-1279 describes an unknown mirror like an empty one, so only the list distinguishes them.
+/// KIP-1279 describes an unknown mirror like an empty one, so ListMirrors must tell them apart.
 async fn describe_foreign(
     client: &Client,
     names: Vec<String>,
@@ -155,12 +155,12 @@ pub(super) async fn topics_at_risk(
     let listed = admin.metadata(None).await?;
     let names = listed.topics.into_iter().filter_map(|topic| topic.name);
     let rows = admin.describe(Some(request.mirror)).await?;
-    let is_copy = |name: &String| {
+    let is_mirrored = |name: &String| {
         let mut own = rows.iter().filter(|row| row.topic == *name).peekable();
         own.peek().is_some()
             && own.all(|row| row.is(MirroringState::Mirroring) || row.is(MirroringState::Paused))
     };
-    let is_meant =
+    let is_requested =
         |name: &String| request.topics.literals.contains(name) || patterns.matches(name);
-    Ok(names.filter(|name| is_meant(name) && !is_copy(name)).collect())
+    Ok(names.filter(|name| is_requested(name) && !is_mirrored(name)).collect())
 }

@@ -34,7 +34,7 @@ use super::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use super::outcome::{OperationError, RecordedChange, TopicsOutcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::rows::{PartitionRow, Retries};
-use super::start::{self, outcome_after};
+use super::start::{self, outcome_with_rewinds};
 
 /// How long partitions may take to compare their log with the source's.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(60);
@@ -115,7 +115,7 @@ pub async fn start(
     }
     let before = Before::read(admin, mirror, previews).await?;
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
-    let outcome = outcome_after(before.previews.values(), request.topics, &outcomes);
+    let outcome = outcome_with_rewinds(before.previews.values(), request.topics, &outcomes);
     if !matches!(outcome.change, Some(RecordedChange::Started(_))) {
         return Ok(Report { outcome, export: None });
     }
@@ -214,7 +214,7 @@ impl Before {
     }
 }
 
-/// Whether a partition is permanently FAILED, as one is that may not truncate.
+/// Whether a partition is permanently FAILED, as when it would have to truncate but may not.
 pub fn is_blocked(row: &PartitionRow) -> bool {
     row.is(MirroringState::Failed) && row.retries == Retries::Never
 }
@@ -226,11 +226,6 @@ async fn wait_until_compared(
     mirror: &str,
     topics: &[String],
 ) -> Result<Vec<PartitionRow>, SaveError> {
-    let is_compared = |row: &PartitionRow| {
-        row.is(MirroringState::Mirroring)
-            || row.is(MirroringState::EpochFencing)
-            || is_blocked(row)
-    };
     let describe = || async {
         let mut rows = admin.describe(Some(mirror)).await?;
         rows.retain(|row| topics.contains(&row.topic));
@@ -246,6 +241,11 @@ async fn wait_until_compared(
         });
     }
     Ok(rows.into_iter().filter(is_blocked).collect())
+}
+
+/// Whether a partition has compared its log with the source's.
+fn is_compared(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Mirroring) || row.is(MirroringState::EpochFencing) || is_blocked(row)
 }
 
 /// Whether a topic that was already blocked would now lose records that were not saved. Clients

@@ -45,5 +45,5 @@ async fn positions(admin: &MirrorAdmin) -> Result<Vec<(String, Commits)>> {
 
 async fn positions_of(admin: &MirrorAdmin, listed: GroupListing) -> Result<(String, Commits)> {
     let group = admin.admin.group(&listed.id).of_type(&listed.group_type);
-    Ok((listed.id, group.committed(false).await?))
+    Ok((listed.id, group.committed().await?))
 }

@@ -9,6 +9,13 @@ use super::admin::TopicPreview;
 use super::stop::activity::QuietPeriod;
 use crate::notice::Notice;
 
+/// Whether an operation was carried out or only previewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Real,
+    Preview,
+}
+
 /// A side effect of an operation, or a reason for caution. In a preview, it has yet to happen.
 #[derive(Debug)]
 pub enum Note {
@@ -17,13 +24,13 @@ pub enum Note {
         topics: Vec<String>,
         remarks: Vec<Problem>,
     },
-    /// A start sets these groups back, each by a number of offsets.
+    /// A start rewinds these groups, each by a number of offsets.
     GroupsRewound {
         distances: BTreeMap<String, i64>,
         /// The total of the groups that the caller may not describe, if there are any.
         hidden: Option<i64>,
     },
-    /// The servers' reasons why it is not known which groups a start sets back.
+    /// Why the servers could not determine which groups a start rewinds.
     RewindsUnknown(BTreeSet<Problem>),
     /// A start discards the records that this preview has counted.
     RecordsDiscarded(Box<TopicPreview>),

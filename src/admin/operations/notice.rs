@@ -1,4 +1,4 @@
-//! The codes of what the commands themselves report. Like those of a [`Problem`], they
+//! The codes of the messages that commands produce themselves. Like those of a [`Problem`], they
 //! never change once they are released. Brokers neither send nor store notices.
 //!
 //! Some fields mean the same everywhere. `preview` marks what has not happened yet, `minimum` says
@@ -25,7 +25,7 @@ codes! {
         UnmatchedPattern { pattern: String, mirror: String } = "unmatched-pattern",
         OnlyStoppedTopics { pattern: String, mirror: String } = "only-stopped-topics",
         OnlyExcludedTopics { pattern: String } = "only-excluded-topics",
-        /// `topics` have similar names, and `regex` is what a pattern for a shell would mean.
+        /// `topics` have similar names, and `regex` is the pattern read as a shell glob.
         UnmatchedAtSource { pattern: String, topics: Option<Vec<String>>, regex: Option<String> }
             = "unmatched-at-source",
 

@@ -73,8 +73,13 @@ fn ranges(partitions: &BTreeSet<i32>) -> String {
             _ => ranges.push((*partition, *partition)),
         }
     }
-    let range = |(first, last): &(i32, i32)| {
-        if first == last { first.to_string() } else { format!("{first}-{last}") }
-    };
-    ranges.iter().map(range).collect::<Vec<_>>().join(",")
+    ranges
+        .iter()
+        .map(
+            |(first, last)| {
+                if first == last { first.to_string() } else { format!("{first}-{last}") }
+            },
+        )
+        .collect::<Vec<_>>()
+        .join(",")
 }

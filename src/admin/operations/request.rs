@@ -31,7 +31,7 @@ pub struct TopicRequest<'a> {
     pub mirror: &'a str,
     pub topics: &'a TopicSelector,
     pub exclude: &'a [String],
-    /// Also turns the mirror's bootstrap port: a stop to this cluster, a start to the source.
+    /// Also redirects the mirror's bootstrap port: a stop to this cluster, a start to the source.
     pub redirect_clients: bool,
     /// Where a start begins to copy new topics, instead of `mirror.start.position`.
     pub from: Option<StartPosition>,

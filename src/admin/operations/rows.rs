@@ -21,7 +21,7 @@ use serde::Serialize;
 pub(super) use self::wire::known;
 use super::description::{MirrorStatus, TopicStatus};
 
-/// A mirror in the list of all.
+/// A mirror as ListMirrors reports it.
 #[derive(Clone)]
 pub struct ListRow {
     pub mirror: String,
@@ -201,12 +201,12 @@ impl PartitionRow {
         Some((self.source.end_offset? - self.destination.end_offset?).max(0))
     }
 
-    /// Whether a stop has ended the queries of the source, which may have grown since.
+    /// Whether it is STOPPING or STOPPED. The source is no longer queried, and may have grown.
     pub fn has_left_source(&self) -> bool {
         self.is(MirroringState::Stopping) || self.is(MirroringState::Stopped)
     }
 
-    /// Whether the source can have no more than a known lag says.
+    /// Whether a known lag is exact, and not only a lower bound.
     pub fn is_lag_exact(&self) -> bool {
         !self.has_left_source() && self.source.min_isr == MinIsr::Met
     }

@@ -26,7 +26,7 @@ pub struct TopicSelection {
 pub enum PatternScope {
     /// All of the mirror's.
     All,
-    /// Those that are not stopped: a stopped topic can neither be paused nor resumed.
+    /// The topics that are not stopped: a stopped topic can neither be paused nor resumed.
     NotStopped,
 }
 
@@ -90,7 +90,7 @@ impl Filter<'_> {
         let mut description = admin.describe_with_ports(self.mirror).await?;
         let rows = &mut description.rows;
         let mut not_found = Vec::new();
-        source_status::mark(admin, rows).await;
+        source_status::mark_min_isr_and_growth(admin, rows).await;
         if let Some(topics) = self.topics {
             let patterns = PatternSet::new(&topics.patterns)?;
             rows.retain(|row| {

@@ -15,15 +15,15 @@ use super::admin::MirrorAdmin;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::{MinIsr, PartitionRow, known};
 
-/// An operator is waiting for the description.
+/// Time limit for querying the source. Short, because an operator is waiting.
 pub(super) const TIMEOUT_MS: i32 = 850;
 
 type MarkRow = fn(&mut PartitionRow, &SourcePartitionStatus);
 
 /// Sets `source.min_isr` and `source.growth` in the affected rows.
-pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
+pub async fn mark_min_isr_and_growth(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
     let check = SourceCheck { only_below_min_isr: true, ..Default::default() };
-    mark_mirrors(admin, rows, &check, is_current, mark_min_isr).await;
+    mark_mirrors(admin, rows, &check, can_query_source, mark_min_isr).await;
     let check = SourceCheck { except_mirrored_back: true, ..Default::default() };
     mark_mirrors(admin, rows, &check, |row| end_at_stop(row).is_some(), mark_growth).await;
 }
@@ -64,12 +64,13 @@ fn mark_rows(status: &SourceStatus, rows: Vec<&mut PartitionRow>, mark_row: Mark
     }
 }
 
-/// A silent source is not waited for. Other brokers than Heliograph's report no high watermark.
-fn is_current(row: &PartitionRow) -> bool {
+/// Whether the partition is mirrored from a source that responds, by a Heliograph broker: others
+/// report no high watermark.
+fn can_query_source(row: &PartitionRow) -> bool {
     row.lag.is_some() && row.destination.high_watermark.is_some() && !row.has_left_source()
 }
 
-/// Also adds the records that the source holds back to the lag.
+/// Sets `source.min_isr`, and adds the records that the source holds back to the lag.
 fn mark_min_isr(row: &mut PartitionRow, source: &SourcePartitionStatus) {
     let end = known(source.log_end_offset);
     let lag = end.zip(row.destination.end_offset).map(|(end, copied)| end - copied);
@@ -82,8 +83,8 @@ fn mark_min_isr(row: &mut PartitionRow, source: &SourcePartitionStatus) {
     };
 }
 
-/// The source's end as far as it was known at the stop. Other brokers than Heliograph's report no
-/// high watermark, and cannot query the source. A backfill is meant to make it grow.
+/// The source's end offset as it was known at the stop. `None` during a backfill, which makes the
+/// source grow on purpose, and at other brokers than Heliograph's, which cannot query the source.
 fn end_at_stop(row: &PartitionRow) -> Option<i64> {
     let is_known = row.source.end_offset.is_some() || row.stop.last_mirrored_offset.is_some();
     (row.is(MirroringState::Stopped)
@@ -113,7 +114,7 @@ mod tests {
         }];
         let status = SourceStatus { partitions, ..SourceStatus::default() };
         let mut row = row("a", 0, 0);
-        assert!(is_current(&row));
+        assert!(can_query_source(&row));
         mark_rows(&status, vec![&mut row], mark_min_isr);
         assert_eq!((row.lag, row.is_lag_exact()), (Some(7), false));
         assert_eq!(row.source.min_isr, MinIsr::Unknown);

@@ -17,7 +17,7 @@ use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview, 
 use super::note::Note;
 use super::outcome::{OperationError, RecordedChange, TopicsOutcome, succeeded};
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use super::stop::source::rows_now;
+use super::stop::source::rows_or_empty;
 use super::{dialect, rewinds};
 
 /// Whether the previews allow a start.
@@ -55,12 +55,16 @@ pub async fn run(
         return Ok(OperationError::Blocked(previews, policy).into());
     }
     if policy == LocalRecordsPolicy::Keep {
-        return Ok(outcome_after(&previews, request.topics, &admin.start(request, policy).await?));
+        return Ok(outcome_with_rewinds(
+            &previews,
+            request.topics,
+            &admin.start(request, policy).await?,
+        ));
     }
     // Only for the note below. If the mirror itself is at fault, the request fails and says so.
-    let before = rows_now(admin, request.mirror).await;
+    let before = rows_or_empty(admin, request.mirror).await;
     let outcomes = admin.start(request, policy).await?;
-    let mut outcome = outcome_after(&previews, request.topics, &outcomes);
+    let mut outcome = outcome_with_rewinds(&previews, request.topics, &outcomes);
     let names = succeeded(&outcomes);
     for preview in previews {
         if names.contains(&preview.outcome.topic.as_str()) && needs_consent(&preview) {
@@ -74,8 +78,8 @@ pub async fn run(
     Ok(outcome)
 }
 
-/// Starts topics on a cluster that is not Heliograph, which truncates existing ones without
-/// consent.
+/// Starts topics on a cluster that is not Heliograph. Such a cluster truncates existing topics
+/// without consent.
 async fn without_preview(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
@@ -113,7 +117,7 @@ pub fn is_incomparable(preview: &TopicPreview) -> bool {
 
 /// A note about running topics that the exclude patterns match: the mirror stops them, which makes
 /// them writable. Call this before the start, because they may be stopping right after it.
-pub async fn to_be_stopped(
+pub async fn exclusion_note(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
 ) -> Result<Option<Note>> {
@@ -141,15 +145,16 @@ pub fn outcome(topics: &TopicSelector, outcomes: &[TopicOutcome]) -> TopicsOutco
     }
 }
 
-/// Like [`outcome`], and names the groups that the previews of the started topics set back.
-pub fn outcome_after<'a>(
+/// Like [`outcome`], and names the groups that the previews of the started topics rewind.
+pub fn outcome_with_rewinds<'a>(
     previews: impl IntoIterator<Item = &'a TopicPreview>,
     topics: &TopicSelector,
     outcomes: &[TopicOutcome],
 ) -> TopicsOutcome {
     let mut outcome = outcome(topics, outcomes);
     let names: BTreeSet<_> = succeeded(outcomes).into_iter().collect();
-    let started = previews.into_iter().filter(|one| names.contains(one.outcome.topic.as_str()));
+    let started =
+        previews.into_iter().filter(|preview| names.contains(preview.outcome.topic.as_str()));
     outcome.notes.extend(rewinds::notes(started));
     outcome
 }

@@ -27,7 +27,7 @@ use super::admin::{MirrorAdmin, TopicOutcome, stop_request};
 use super::bootstrap::stop_notes;
 use super::description::Description;
 use super::gaps;
-use super::note::Note;
+use super::note::{Mode, Note};
 use super::outcome::{OperationError, TopicsOutcome, succeeded};
 use super::request::TopicRequest;
 use super::rows::PartitionRow;
@@ -44,7 +44,7 @@ const WRITE_WINDOW: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub struct Stopped {
     pub outcome: TopicsOutcome,
-    /// Those of the topics that had been stopped before.
+    /// The requested topics that were already stopped.
     pub earlier: Vec<String>,
     /// Whether any of the topics had not been stopped before.
     pub has_running_topics: bool,
@@ -85,7 +85,7 @@ pub async fn after_drain(
     lease::hold(admin, request, hold_writes, Box::pin(work)).await
 }
 
-/// `drain_notes` are those of the drain, if one came first.
+/// Stops the topics and sums up. `drain_notes` is `Some` if a drain came first.
 async fn stop(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
@@ -96,7 +96,7 @@ async fn stop(
     // After a drain the source has just been watched, and the clients are waiting.
     let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
     let included = discovery::included(admin, request.mirror).await;
-    let before = source::rows_now(admin, request.mirror).await;
+    let before = source::rows_or_empty(admin, request.mirror).await;
     let outcomes =
         admin.send_stop(StopMirroringRequest { is_drained, ..stop_request(request) }).await?;
     let names = succeeded(&outcomes);
@@ -126,17 +126,18 @@ async fn stop(
         source::observe(admin, request, &names, window),
         Removals::count(admin, request.mirror, &names, &running)
     );
-    source.note_logs(&before, &description.rows, &running);
+    source.record_log_ends(&before, &description.rows, &running);
     let is_alive = source.status.heard_ms >= 0;
-    let port_notes = stop_notes(admin, request, &description, false, is_alive).await;
+    let port_notes = stop_notes(admin, request, &description, Mode::Real, is_alive).await;
     outcome.notes.extend(port_notes.into_iter().map(Note::Port));
     let grown = source.remove_moved_ends(&description.rows, &running);
-    let is_undrained = is_drained && running.is_empty();
-    if is_undrained && !is_alive {
+    // The topics were stopped before the drain began, so it had nothing to wait for.
+    let was_drain_skipped = is_drained && running.is_empty();
+    if was_drain_skipped && !is_alive {
         outcome.failures.push(OperationError::SourceUnavailable);
     }
     if !grown.is_empty() {
-        if is_undrained {
+        if was_drain_skipped {
             outcome.failures.push(OperationError::SourceAhead(grown));
         } else {
             outcome.notes.push(Note::SourceAhead(grown));
@@ -187,7 +188,7 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     Ok(stopped)
 }
 
-/// Like [`preview`], without the check, which can take long.
+/// Like [`preview`], without the mirror's readiness check, which can take long.
 pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
     let outcomes = admin.preview_stop(request).await?;
     let included = discovery::included(admin, request.mirror).await;
@@ -203,7 +204,7 @@ pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> 
     let mut description = admin.describe_all(Some(request.mirror)).await?;
     description.rows.retain(|row| running.contains(row.topic.as_str()));
     let is_alive = source.status.heard_ms >= 0;
-    let port_notes = stop_notes(admin, request, &description, true, is_alive).await;
+    let port_notes = stop_notes(admin, request, &description, Mode::Preview, is_alive).await;
     outcome.notes.extend(port_notes.into_iter().map(Note::Port));
     source.compared = source::mirroring(&description.rows);
     gaps::add_groups(admin, &mut description.rows).await;
@@ -219,8 +220,8 @@ pub async fn preview_losses(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> 
     })
 }
 
-/// The topics that this request stops. For those stopped earlier, the source's end no longer says
-/// what is missing: it may have mirrored them back.
+/// The topics that this request stops, without those that were already stopped. The source may
+/// have mirrored the latter back, so its end offsets no longer say what they lack.
 fn running(outcomes: &[TopicOutcome]) -> BTreeSet<&str> {
     let running = outcomes.iter().filter(|topic| topic.failure.is_none() && !topic.was_stopped);
     running.map(|outcome| outcome.topic.as_str()).collect()
@@ -236,6 +237,8 @@ pub async fn await_writable(
     options: WaitOptions<WaitStatus>,
 ) -> Result<Description, WaitError> {
     let is_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
-    let status = |rows: &[PartitionRow]| WaitStatus::of(rows, is_stopped);
-    wait::follow(admin, mirror, topics, partitions, options, status).await
+    wait::follow(admin, mirror, topics, partitions, options, |rows: &[PartitionRow]| {
+        WaitStatus::of(rows, is_stopped)
+    })
+    .await
 }

@@ -64,7 +64,7 @@ pub struct Report {
     pub failures: Vec<OperationError>,
 }
 
-/// A partition and what was found out about it.
+/// A partition and the result of its comparison.
 pub struct PartitionReport {
     pub row: PartitionRow,
     pub findings: Result<PartitionFindings, Error>,
@@ -117,9 +117,9 @@ impl Verifier<'_> {
         ends: &OffsetMap,
     ) -> BTreeMap<TopicPartition, Result<PartitionFindings, Error>> {
         let topics = by_topic(ends.iter().map(|(id, end)| (id, (id.partition.0, *end))));
-        let row = |topic| PartitionRow { topic, ..PartitionRow::default() };
-        let (rows, limits): (Vec<_>, Vec<_>) =
-            topics.map(|(name, ends)| (row(name), ends)).unzip();
+        let (rows, limits): (Vec<_>, Vec<_>) = topics
+            .map(|(topic, ends)| (PartitionRow { topic, ..PartitionRow::default() }, ends))
+            .unzip();
         let mut pairs = Box::pin(self.open_topics(&rows.iter().collect::<Vec<_>>())).await;
         let mut to_compare = Vec::new();
         for (pair, limits) in pairs.iter_mut().zip(limits) {

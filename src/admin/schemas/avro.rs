@@ -22,7 +22,7 @@ use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, Name, ResolvedSchem
 use json_comments::CommentSettings;
 use serde_json::Value;
 
-use self::rewrite::rewrite;
+use self::rewrite::{AliasOrder, rewrite};
 use crate::document::SchemaDocument;
 use crate::{Dependency, Error, Incompatibility};
 
@@ -72,7 +72,7 @@ struct Types<'a> {
 
 impl AvroSchema {
     pub fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
-        let mut rewritten = rewrite(&without_comments(text), dependencies, false)?;
+        let mut rewritten = rewrite(&without_comments(text), dependencies, AliasOrder::Declared)?;
         let mut converted = rewritten.layouts.clone();
         logical::remove_unconverted(&mut converted);
         let declared = Some(rewritten.layouts).filter(|declared| *declared != converted);
@@ -99,7 +99,7 @@ impl AvroSchema {
 
     /// The text with custom properties and aliases in sorted order.
     pub fn normalized_text(&self) -> String {
-        rewrite(&self.identity, &self.dependencies, true)
+        rewrite(&self.identity, &self.dependencies, AliasOrder::Sorted)
             .map_or_else(|_| self.text.clone(), |sorted| sorted.document.to_string())
     }
 
@@ -109,7 +109,10 @@ impl AvroSchema {
 
     pub fn check_new(&self) -> Result<(), Error> {
         self.check_names()?;
-        defaults::find_misfit(&self.types()).map_or(Ok(()), |misfit| Err(Error::schema(misfit)))
+        if let Some(misfit) = defaults::find_misfit(&self.types()) {
+            return Err(Error::schema(misfit));
+        }
+        Ok(())
     }
 
     fn check_names(&self) -> Result<(), Error> {

@@ -104,10 +104,16 @@ impl SchemaDocument {
     pub fn sort_keys(&mut self) {
         match self {
             Self::Literal(_) | Self::String(_) => {}
-            Self::Array(items) => items.iter_mut().for_each(Self::sort_keys),
+            Self::Array(items) => {
+                for item in items {
+                    item.sort_keys();
+                }
+            }
             Self::Object(entries) => {
                 entries.sort_unstable_by(|left, right| left.0.cmp(&right.0));
-                entries.iter_mut().for_each(|(_, value)| value.sort_keys());
+                for (_, value) in entries {
+                    value.sort_keys();
+                }
             }
         }
     }

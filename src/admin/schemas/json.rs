@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 
 use serde_json::Value;
 
-use self::graph::Graph;
+use self::graph::{ForeignKeywords, Graph};
 use self::validate::Validator;
 use crate::document::{SchemaDocument, shorten};
 use crate::{Dependency, Error, Incompatibility, Policy};
@@ -39,8 +39,9 @@ impl JsonSchema {
                 .map_err(|error| dependency.blame(&error))?;
             documents.push((&dependency.name, parsed.to_value()));
         }
-        let graph = Graph::build(&documents, false).map_err(Error::schema)?;
-        let draft_graph = graph.has_foreign_keywords.then(|| Graph::build(&documents, true));
+        let graph = Graph::build(&documents, ForeignKeywords::Keep).map_err(Error::schema)?;
+        let draft_graph =
+            graph.has_foreign_keywords.then(|| Graph::build(&documents, ForeignKeywords::Skip));
         let draft_graph = draft_graph.transpose().map_err(Error::schema)?.map(Box::new);
         let text = document.to_string();
         document.sort_keys();

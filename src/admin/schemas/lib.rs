@@ -269,11 +269,11 @@ impl Schema {
         let (_, data) = split_record(record).ok_or_else(|| {
             Error::InvalidRecord("the record does not begin with a schema id".to_owned())
         })?;
-        let not_json = |why| Error::InvalidRecord(format!("the record is not JSON: {why}"));
         match &self.0 {
             Parsed::Avro(schema) => schema.decode(data),
             Parsed::Protobuf(schema) => schema.decode(data, &mut |name| find(name)?.message(name)),
-            Parsed::Json(_) => SchemaDocument::parse_bytes(data).map_err(not_json),
+            Parsed::Json(_) => SchemaDocument::parse_bytes(data)
+                .map_err(|why| Error::InvalidRecord(format!("the record is not JSON: {why}"))),
         }
     }
 

@@ -40,25 +40,28 @@ pub(crate) struct ProtobufSchema {
 
 impl ProtobufSchema {
     pub(crate) fn parse(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
-        let parse = || {
-            let mut file = linker::link(text, dependencies)?;
-            let mut identity = printer::print(&file, PrintOrder::Declared);
-            let mut text = text.to_owned();
-            if linker::descriptor_bytes(&text).is_some() {
-                // A descriptor is stored as text, so that text is what must be valid.
-                let types = file.wording.types;
-                (file, text) = (linker::link(&identity, dependencies)?, identity);
-                identity = printer::print(&file, PrintOrder::Declared);
-                file.wording.types = types;
-                file.wording.is_generated = true;
-            } else if text == identity {
-                // Only maps and groups are unqualified here, and may have been spelled out.
-                file.wording.types.retain(|_, name| name.starts_with('.'));
-                file.wording.is_generated = true;
-            }
-            Ok(ProtobufSchema { file, text, identity })
-        };
-        without_panic(parse, Error::schema)
+        without_panic(|| Self::link(text, dependencies), Error::schema)
+    }
+
+    /// May panic in the libraries that it calls.
+    fn link(text: &str, dependencies: &[Dependency]) -> Result<Self, Error> {
+        let mut file = linker::link(text, dependencies)?;
+        let mut identity = printer::print(&file, PrintOrder::Declared);
+        let mut text = text.to_owned();
+        if linker::descriptor_bytes(&text).is_some() {
+            // A descriptor is stored as text, so that text is what must be valid.
+            let types = file.wording.types;
+            file = linker::link(&identity, dependencies)?;
+            text = identity;
+            identity = printer::print(&file, PrintOrder::Declared);
+            file.wording.types = types;
+            file.wording.is_generated = true;
+        } else if text == identity {
+            // Only maps and groups are unqualified here, and may have been spelled out.
+            file.wording.types.retain(|_, name| name.starts_with('.'));
+            file.wording.is_generated = true;
+        }
+        Ok(ProtobufSchema { file, text, identity })
     }
 
     /// The text as it was given, or the text of the descriptor that was given.
@@ -114,8 +117,13 @@ impl ProtobufSchema {
 /// parsing, so it narrows down a search through a whole registry.
 pub fn may_declare_message(text: &str, full_name: &str) -> bool {
     let name = full_name.rsplit('.').next();
-    let is_boundary = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
-    text.split("message").skip(1).any(|rest| rest.trim_start().split(is_boundary).next() == name)
+    text.split("message")
+        .skip(1)
+        .any(|rest| rest.trim_start().split(is_word_boundary).next() == name)
+}
+
+fn is_word_boundary(letter: char) -> bool {
+    !letter.is_ascii_alphanumeric() && letter != '_'
 }
 
 /// The library trusts that `protoc` has checked a descriptor, and panics on some that it has not.

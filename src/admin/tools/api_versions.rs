@@ -32,7 +32,7 @@ const SOFTWARE_NAME: &str = "kafka-broker-api-versions";
 const OTHER_APIS: [(i16, &str); 3] =
     [(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry"), (94, "UnregisterController")];
 
-/// The same for its controllers.
+/// The APIs of Kafka 4.4's controllers that Heliograph has no messages for.
 const OTHER_CONTROLLER_APIS: [(i16, &str); 8] = [
     (52, "Vote"),
     (53, "BeginQuorumEpoch"),
@@ -104,8 +104,8 @@ fn lines(response: &ApiVersionsResponse) -> Vec<String> {
     });
     let mut names = BTreeMap::from(OTHER_APIS);
     names.extend(ours.map(|key| (key.as_i16(), key.name())));
-    let unsupported = |(key, name): (&i16, &&str)| (*key, format!("{name}({key}): UNSUPPORTED"));
-    let mut lines: BTreeMap<i16, String> = names.iter().map(unsupported).collect();
+    let mut lines: BTreeMap<i16, String> =
+        names.iter().map(|(key, name)| (*key, format!("{name}({key}): UNSUPPORTED"))).collect();
     names.extend(OTHER_CONTROLLER_APIS);
     for api in &response.api_keys {
         let key = api.api_key;

@@ -102,9 +102,6 @@ pub fn bootstrap_servers(servers: &str) -> std::result::Result<Vec<String>, Stri
 }
 
 fn addresses(option: &str, servers: &str) -> std::result::Result<Vec<String>, String> {
-    let has_port = |server: &String| {
-        server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
-    };
     let servers = split_list(servers);
     match servers.iter().find(|server| !has_port(server)) {
         None if !servers.is_empty() => {
@@ -117,6 +114,10 @@ fn addresses(option: &str, servers: &str) -> std::result::Result<Vec<String>, St
         None => Err(format!("{option} must be specified")),
         Some(server) => Err(format!("{option} {server} has no port: give HOST:PORT")),
     }
+}
+
+fn has_port(server: &str) -> bool {
+    server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
 }
 
 /// Reads `--command-config`, and prints a note on the settings that it ignores. The client id

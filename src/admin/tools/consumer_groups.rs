@@ -196,9 +196,11 @@ fn selection(
     let Some(value) = value else { return Ok(None) };
     let names = split_list(value);
     let names: Option<Vec<_>> = names.iter().map(|name| spelling(known, name)).collect();
-    let invalid =
-        || format!("Invalid {what} list '{value}'. Valid {what}s are: {}", known.join(", "));
-    names.with_context(invalid).map(Some)
+    names
+        .with_context(|| {
+            format!("Invalid {what} list '{value}'. Valid {what}s are: {}", known.join(", "))
+        })
+        .map(Some)
 }
 
 fn spelling(known: &[&'static str], name: &str) -> Option<&'static str> {

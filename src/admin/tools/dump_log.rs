@@ -100,11 +100,11 @@ impl<'a> Output<'a> {
     /// Reports damage, after everything that was printed before.
     fn fault(&mut self, path: &Path, fault: &str) -> io::Result<()> {
         self.has_faults = true;
-        self.note(&format!("{}: {fault}", path.display()))
+        self.print_remark(&format!("{}: {fault}", path.display()))
     }
 
     /// Prints a remark that is no fault.
-    fn note(&mut self, remark: &str) -> io::Result<()> {
+    fn print_remark(&mut self, remark: &str) -> io::Result<()> {
         self.text.flush()?;
         writeln!(self.faults, "{remark}")
     }

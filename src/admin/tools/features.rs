@@ -208,12 +208,12 @@ async fn describe(admin: &Admin) -> Result<Vec<Feature>> {
     if let Some(refusal) = refusal(response.error_code, None) {
         bail!(refusal);
     }
-    let finalized = |name: &str| {
-        let mut all = response.finalized_features.iter();
-        all.find(|feature| feature.name == name).map_or(0, |feature| feature.max_version_level)
-    };
     let supported = response.supported_features.iter().map(|feature| Feature {
-        finalized: finalized(&feature.name),
+        finalized: response
+            .finalized_features
+            .iter()
+            .find(|finalized| finalized.name == feature.name)
+            .map_or(0, |finalized| finalized.max_version_level),
         name: feature.name.clone(),
         lowest: feature.min_version,
         highest: feature.max_version,
@@ -226,29 +226,31 @@ async fn describe(admin: &Admin) -> Result<Vec<Feature>> {
 
 /// A line for each feature, as Kafka's tool prints it.
 fn lines(features: &[Feature]) -> String {
-    let line = |feature: &Feature| {
-        let level = |level| level_name(&feature.name, level);
-        let epoch = if feature.epoch < 0 { "-".to_owned() } else { feature.epoch.to_string() };
-        format!(
-            "Feature: {:<40}  SupportedMinVersion: {:<15}  SupportedMaxVersion: {:<15}  \
-             FinalizedVersionLevel: {:<15}  Epoch: {epoch}\n",
-            feature.name,
-            level(feature.lowest),
-            level(feature.highest),
-            level(feature.finalized)
-        )
-    };
-    features.iter().map(line).collect()
+    features.iter().map(feature_line).collect()
+}
+
+fn feature_line(feature: &Feature) -> String {
+    let level = |level| level_name(&feature.name, level);
+    let epoch = if feature.epoch < 0 { "-".to_owned() } else { feature.epoch.to_string() };
+    format!(
+        "Feature: {:<40}  SupportedMinVersion: {:<15}  SupportedMaxVersion: {:<15}  \
+         FinalizedVersionLevel: {:<15}  Epoch: {epoch}\n",
+        feature.name,
+        level(feature.lowest),
+        level(feature.highest),
+        level(feature.finalized)
+    )
 }
 
 fn table(features: &[Feature], terminal: Option<usize>) -> String {
-    let row = |feature: &Feature| {
-        let name = |level| level_name(&feature.name, level);
-        let Feature { finalized, lowest, highest, .. } = *feature;
-        [feature.name.clone(), name(finalized), name(lowest), name(highest)]
-    };
-    let rows: Vec<_> = features.iter().map(row).collect();
+    let rows: Vec<_> = features.iter().map(feature_row).collect();
     columns(["FEATURE", "LEVEL", "LOWEST", "HIGHEST"], &rows, &[0], terminal)
+}
+
+fn feature_row(feature: &Feature) -> [String; 4] {
+    let name = |level| level_name(&feature.name, level);
+    let Feature { finalized, lowest, highest, .. } = *feature;
+    [feature.name.clone(), name(finalized), name(lowest), name(highest)]
 }
 
 fn level_name(feature: &str, level: i16) -> String {
@@ -267,14 +269,17 @@ type Refusals = BTreeMap<String, String>;
 
 /// Sends the change. Returns what was refused.
 async fn update(admin: &Admin, change: &Change<'_>) -> Result<Refusals> {
-    let update = |(name, level): (&&str, &i16)| FeatureUpdateKey {
-        feature: (*name).to_owned(),
-        max_version_level: *level,
-        upgrade_type: change.upgrade_type as i8,
-        ..FeatureUpdateKey::default()
-    };
     let request = UpdateFeaturesRequest {
-        feature_updates: change.levels.iter().map(update).collect(),
+        feature_updates: change
+            .levels
+            .iter()
+            .map(|(name, level)| FeatureUpdateKey {
+                feature: (*name).to_owned(),
+                max_version_level: *level,
+                upgrade_type: change.upgrade_type as i8,
+                ..FeatureUpdateKey::default()
+            })
+            .collect(),
         validate_only: change.dry_run,
         ..UpdateFeaturesRequest::default()
     };

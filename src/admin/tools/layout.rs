@@ -80,8 +80,9 @@ pub fn paragraph(text: &str, terminal: Option<usize>) -> String {
 
 /// Wraps the lines of a text that are too wide for the terminal, and leaves the others alone.
 pub fn fit(text: &str, terminal: Option<usize>) -> String {
-    let fit = |line: &str| paragraph(line, terminal.filter(|width| line.chars().count() > *width));
-    text.lines().map(fit).collect()
+    text.lines()
+        .map(|line| paragraph(line, terminal.filter(|width| line.chars().count() > *width)))
+        .collect()
 }
 
 #[cfg(test)]

@@ -27,11 +27,11 @@ use std::process::ExitCode;
 use anyhow::Result;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
+use operations::note::Mode;
 use operations::request::{LocalRecordsPolicy, TopicRequest};
 use operations::selection::Filter;
 use operations::{bootstrap, pause, resume, start};
 use wording::importance::Verbosity;
-use wording::notes::Mode;
 use wording::text::printable;
 
 pub use self::arguments::Arguments;
@@ -53,10 +53,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let verbosity = arguments.verbosity();
     match cluster::block_on(connect_and_perform(arguments, &plan)) {
         // The JSON of --describe is the array that KIP-1279 defines.
-        Ok(outcome) if arguments.json && !arguments.describe => {
-            report(&outcome.into_json(), verbosity)
+        Ok(printout) if arguments.json && !arguments.describe => {
+            report(&printout.into_json(), verbosity)
         }
-        Ok(outcome) => report(&outcome, verbosity),
+        Ok(printout) => report(&printout, verbosity),
         Err(error) => {
             let message = explain(&error, arguments);
             eprintln!("Error while executing mirror command : {}", printable(&message));
@@ -79,16 +79,16 @@ fn refuse(refusal: &UsageError) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn report(outcome: &Printout, verbosity: Verbosity) -> ExitCode {
+fn report(printout: &Printout, verbosity: Verbosity) -> ExitCode {
     let mut stdout = std::io::stdout().lock();
-    let written = stdout.write_all(outcome.output.as_bytes()).and_then(|()| stdout.flush());
+    let written = stdout.write_all(printout.output.as_bytes()).and_then(|()| stdout.flush());
     let terminal = terminal_width();
-    for text in outcome.notes.shown(verbosity).iter().chain(outcome.failures.iter()) {
+    for text in printout.notes.shown(verbosity).iter().chain(printout.failures.iter()) {
         eprint!("{}", fit(text, terminal));
     }
-    if outcome.differs {
+    if printout.differs {
         ExitCode::from(DIFFERENT)
-    } else if written.is_ok() && outcome.failures.is_empty() {
+    } else if written.is_ok() && printout.failures.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -162,8 +162,8 @@ async fn perform(
     }
 }
 
-/// The text of an error. If the cluster lacks one of our operations, it names the option that
-/// needed it, which means more to an operator than the name of an API.
+/// The text of an error. If the cluster lacks one of Heliograph's APIs, the text names the option
+/// that needed it, which means more to an operator than the name of the API.
 fn explain(error: &anyhow::Error, arguments: &Arguments) -> String {
     let needs_heliograph = error
         .chain()
@@ -191,7 +191,7 @@ async fn start_topics(
     if !matches!(mode, StartMode::DryRun { .. }) {
         warn_of_exclusions(admin, request).await?;
     }
-    let mut outcome = match mode {
+    let mut printout = match mode {
         StartMode::Keep => {
             Printout::new(mirror, start::run(admin, request, LocalRecordsPolicy::Keep).await?)
         }
@@ -202,26 +202,26 @@ async fn start_topics(
             let interrupt = Interrupt::listen(|| {})?;
             Box::pin(export::start(admin, request, file, interrupt, verbosity)).await?
         }
-        StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
+        StartMode::DryRun { policy } => return dry_run::start(admin, request, *policy).await,
     };
-    if outcome.failures.is_empty() {
-        Box::pin(wait::report_unmatched(admin, request, waits, &mut outcome)).await?;
+    if printout.failures.is_empty() {
+        Box::pin(wait::report_unmatched(admin, request, waits, &mut printout)).await?;
     }
-    if request.redirect_clients || !outcome.started.is_empty() {
-        let started: Vec<_> = outcome.started.iter().map(String::as_str).collect();
-        let port_notes = bootstrap::start_notes(admin, request, &started, false).await;
-        outcome.notes.add(port_notes);
+    if request.redirect_clients || !printout.started.is_empty() {
+        let started: Vec<_> = printout.started.iter().map(String::as_str).collect();
+        let port_notes = bootstrap::start_notes(admin, request, &started, Mode::Real).await;
+        printout.notes.add(port_notes);
     }
-    if waits && !outcome.started.is_empty() {
-        outcome = Box::pin(wait::until_caught_up(admin, mirror, outcome, verbosity)).await?;
+    if waits && !printout.started.is_empty() {
+        printout = Box::pin(wait::until_caught_up(admin, mirror, printout, verbosity)).await?;
     }
-    Ok(outcome)
+    Ok(printout)
 }
 
 /// Names the running topics that `--exclude` stops. It prints at once, because the exclusion can
 /// take effect even if the command then fails or is interrupted.
 async fn warn_of_exclusions(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<()> {
-    let excluded = start::to_be_stopped(admin, request).await?;
+    let excluded = start::exclusion_note(admin, request).await?;
     for line in wording::notes::lines(excluded.as_slice(), Mode::Real, Clusters::MIRROR) {
         eprint!("{}", fit(&line, terminal_width()));
     }

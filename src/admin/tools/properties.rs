@@ -43,11 +43,12 @@ impl Properties {
 
     /// Takes a value and parses it, ignoring case.
     pub fn take<T: FromStr<Err: Display>>(&mut self, key: &str) -> Result<Option<T>> {
-        let parse = |text: String| {
-            let parsed = text.trim().to_ascii_lowercase().parse::<T>();
-            parsed.map_err(|error| anyhow!("{key}={text} is not valid: {error}"))
-        };
-        self.take_text(key).map(parse).transpose()
+        self.take_text(key)
+            .map(|text| {
+                let parsed = text.trim().to_ascii_lowercase().parse::<T>();
+                parsed.map_err(|error| anyhow!("{key}={text} is not valid: {error}"))
+            })
+            .transpose()
     }
 
     /// Takes a number of milliseconds.

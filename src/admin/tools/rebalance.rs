@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use client::admin::Admin;
 use client::admin::configs::SettingsResource;
 use client::admin::offsets::by_topic;
-use client::admin::replicas::{Reassignment, Sizes};
+use client::admin::replicas::{Reassignment, ReplicationFactor, Sizes};
 use client::admin::topics::is_missing;
 use client::text::plural;
 use coordinator::internal_topics::{FACTOR_SETTINGS, wanted_replicas};
@@ -145,7 +145,7 @@ fn next_moves(
     let mut moves = plan::plan(&scan.layout, drained)?;
     scan.running.retain(|running| {
         let found = moves.binary_search_by(|planned| planned.partition.cmp(&running.partition));
-        found.map(|at| moves[at].from.clone_from(&running.from)).is_err()
+        found.map(|index| moves[index].from.clone_from(&running.from)).is_err()
     });
     let is_stuck = |reassignment: &Reassignment| scan.leaderless.contains(&reassignment.partition);
     let (mut stuck, moves): (Vec<_>, Vec<_>) = moves.into_iter().partition(is_stuck);
@@ -182,7 +182,9 @@ async fn carry_out(
                     .map(|reassignment| (&reassignment.partition, Some(&reassignment.to[..])))
                     .collect();
                 if !targets.is_empty() {
-                    admin.reassign(&targets, grows).await.context("cannot start a move")?;
+                    let factor =
+                        if grows { ReplicationFactor::MayChange } else { ReplicationFactor::Keep };
+                    admin.reassign(&targets, factor).await.context("cannot start a move")?;
                 }
             }
         }
@@ -198,7 +200,7 @@ async fn cancel(admin: &Admin) -> Result<()> {
     for batch in running.chunks(BATCH_PARTITIONS) {
         let targets: Vec<_> =
             batch.iter().map(|reassignment| (&reassignment.partition, None)).collect();
-        admin.reassign(&targets, false).await.context("cannot cancel a move")?;
+        admin.reassign(&targets, ReplicationFactor::Keep).await.context("cannot cancel a move")?;
     }
     say(&format!("Cancelled {}.\n", plural(running.len(), "reassignment")));
     RebalanceThrottle::new(admin, None).remove().await
@@ -207,8 +209,10 @@ async fn cancel(admin: &Admin) -> Result<()> {
 async fn scan(admin: &Admin) -> Result<ClusterScan> {
     let brokers = admin.retry(|| admin.brokers()).await?;
     let view = admin.client().view();
-    let rack = |id: &i32| (*id, view.brokers.get(id).and_then(|broker| broker.rack.clone()));
-    let racks = brokers.iter().map(rack).collect();
+    let racks = brokers
+        .iter()
+        .map(|id| (*id, view.brokers.get(id).and_then(|broker| broker.rack.clone())))
+        .collect();
     let mut sizes = Sizes::new();
     for broker in brokers {
         let logs = admin.retry(|| admin.log_sizes(broker, None)).await;
@@ -245,9 +249,9 @@ async fn scan(admin: &Admin) -> Result<ClusterScan> {
 /// the highest ones count.
 async fn internal_factors(admin: &Admin, layout: &Layout) -> Result<BTreeMap<String, usize>> {
     let mut factors = BTreeMap::new();
-    let may_lack = |(at, replicas): (&TopicPartition, &Vec<i32>)| {
+    let may_lack = |(partition, replicas): (&TopicPartition, &Vec<i32>)| {
         replicas.len() < layout.racks.len()
-            && FACTOR_SETTINGS.iter().any(|(topic, _)| at.topic.as_str() == *topic)
+            && FACTOR_SETTINGS.iter().any(|(topic, _)| partition.topic.as_str() == *topic)
     };
     // The settings need a further permission, so they are read only if they matter.
     if !layout.replicas.iter().any(may_lack) {
@@ -284,9 +288,8 @@ async fn elect_preferred_leaders(admin: &Admin, moved: &[Reassignment]) -> Resul
     let response = admin.ensure_election(&request).await?;
     let results =
         response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
-    let is_fine = |code| code == 0 || code == ErrorCode::ElectionNotNeeded.code();
     let failed = results
-        .filter(|result| !is_fine(result.error_code) && !is_missing(result.error_code))
+        .filter(|result| !is_elected(result.error_code) && !is_missing(result.error_code))
         .count();
     if failed > 0 {
         warn(&format!(
@@ -295,6 +298,11 @@ async fn elect_preferred_leaders(admin: &Admin, moved: &[Reassignment]) -> Resul
         ));
     }
     Ok(())
+}
+
+/// Whether the error code of an election says that the preferred replica leads.
+fn is_elected(code: i16) -> bool {
+    code == 0 || code == ErrorCode::ElectionNotNeeded.code()
 }
 
 #[cfg(test)]

@@ -101,7 +101,7 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "create")]
     exclude_internal: bool,
     #[command(flatten)]
-    report: describe::TopicsReport,
+    describe_options: describe::DescribeOptions,
     #[arg(long, hide = true, value_parser = unsupported("use kafka-configs --delete-config"))]
     delete_config: Option<String>,
     #[arg(long, hide = true, value_parser = unsupported("give a broker with --bootstrap-server"))]
@@ -131,7 +131,7 @@ async fn execute(arguments: &Arguments) -> Result<()> {
     } else if topics.is_empty() {
         return Ok(());
     } else if arguments.describe {
-        say(&describe::describe(&admin, &topics, &arguments.report).await?);
+        say(&describe::describe(&admin, &topics, &arguments.describe_options).await?);
     } else if let Some(count) = arguments.partitions {
         grow(&admin, &topics, count, assignment.as_deref()).await?;
     } else if arguments.delete {
@@ -180,11 +180,6 @@ fn definition(arguments: &Arguments, assignment: Option<&[Vec<i32>]>) -> Result<
     if assignment.is_some() && arguments.partitions.is_some() {
         bail!("--replica-assignment sets the number of partitions: leave out --partitions");
     }
-    let config = |pair: &String| {
-        let (name, value) =
-            pair.split_once('=').with_context(|| format!("--config {pair} is not KEY=VALUE"))?;
-        Ok(CreatableTopicConfig { name: name.trim().into(), value: Some(value.trim().into()) })
-    };
     let assignments = (0..).zip(assignment.unwrap_or_default()).map(|(partition_index, ids)| {
         CreatableReplicaAssignment { partition_index, broker_ids: ids.clone() }
     });
@@ -193,9 +188,15 @@ fn definition(arguments: &Arguments, assignment: Option<&[Vec<i32>]>) -> Result<
         num_partitions: arguments.partitions.unwrap_or(-1),
         replication_factor: arguments.replication_factor.unwrap_or(-1),
         assignments: assignments.collect(),
-        configs: arguments.config.iter().map(config).collect::<Result<_>>()?,
+        configs: arguments.config.iter().map(|pair| parse_config(pair)).collect::<Result<_>>()?,
         ..CreatableTopic::default()
     })
+}
+
+fn parse_config(pair: &str) -> Result<CreatableTopicConfig> {
+    let (name, value) =
+        pair.split_once('=').with_context(|| format!("--config {pair} is not KEY=VALUE"))?;
+    Ok(CreatableTopicConfig { name: name.trim().into(), value: Some(value.trim().into()) })
 }
 
 /// The brokers of each partition, from `1:2,2:3`.

@@ -27,10 +27,11 @@ pub fn with_verbosity(
 ) -> WaitOptions<WaitStatus> {
     let mut progress = None;
     interruptible(timeout, move |status: WaitStatus| {
-        let begin = || StepProgress::on_stderr(label, LINE_PERIOD, verbosity);
         let [done, total] =
             [status.done, status.total].map(|count| count.try_into().unwrap_or(i64::MAX));
-        progress.get_or_insert_with(begin).show(done, total, &wording::wait::progress(&status));
+        progress
+            .get_or_insert_with(|| StepProgress::on_stderr(label, LINE_PERIOD, verbosity))
+            .show(done, total, &wording::wait::progress(&status));
         if let Some(progress) = progress.take_if(|_| status.is_over)
             && verbosity == Verbosity::Verbose
         {

@@ -2,18 +2,11 @@
 
 use mirror::patterns::is_everything;
 use mirror::problem::{Clusters, List};
-use operations::note::Note;
+use operations::note::{Mode, Note};
 use operations::notice::Notice;
 
 use crate::line::printed;
 use crate::{drain, start};
-
-/// Whether an operation was carried out or only previewed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    Real,
-    Preview,
-}
 
 /// A line for each note.
 pub fn lines(notes: &[Note], mode: Mode, clusters: Clusters) -> Vec<String> {
@@ -22,10 +15,11 @@ pub fn lines(notes: &[Note], mode: Mode, clusters: Clusters) -> Vec<String> {
 
 /// A notice for each note.
 pub fn notices(notes: &[Note], mode: Mode) -> Vec<Notice> {
-    notes.iter().filter_map(|note| notice(note, mode == Mode::Preview)).collect()
+    notes.iter().filter_map(|note| notice(note, mode)).collect()
 }
 
-fn notice(note: &Note, preview: bool) -> Option<Notice> {
+fn notice(note: &Note, mode: Mode) -> Option<Notice> {
+    let preview = mode == Mode::Preview;
     let all = |names: &[String]| List::complete(names.to_vec());
     Some(match note {
         Note::FromServer { topics, remarks } => Notice::TopicRemarks {

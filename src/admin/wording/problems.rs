@@ -93,8 +93,6 @@ fn remarks(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<Remark> {
 /// One notice per problem, with the partitions that it affects.
 pub(crate) fn of_partitions(rows: &[PartitionRow]) -> Vec<Notice> {
     let mut silent: BTreeMap<&str, i64> = BTreeMap::new();
-    // Nobody fetches a paused partition: only its mirror can have a problem.
-    let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
     for row in rows.iter().filter(|row| is_silent(row)) {
         let age = silent.entry(&row.mirror).or_insert(i64::MAX);
         *age = (*age).min(row.source.age_ms.unwrap_or(0) / 1_000);
@@ -123,6 +121,12 @@ pub(crate) fn of_partitions(rows: &[PartitionRow]) -> Vec<Notice> {
         cause: cause.into(),
     });
     notices.collect()
+}
+
+/// Whether the source has stopped responding for a partition. Nobody fetches a paused one:
+/// only its mirror can have a problem.
+fn is_silent(row: &PartitionRow) -> bool {
+    row.is_silent() && !row.is(MirroringState::Paused)
 }
 
 /// A sentence on the records of one mirror that wait for their deletion.
@@ -169,11 +173,13 @@ pub fn of_stopped(rows: &[PartitionRow]) -> Vec<Notice> {
             affected.entry(reason).or_default().insert(&row.topic);
         }
     }
-    let warning = |(reason, topics): (&Problem, BTreeSet<&str>)| {
-        let topics = List::complete(topics.into_iter().map(str::to_owned));
-        Notice::StoppedTopicProblem { topics, cause: reason.clone().into() }
-    };
-    affected.into_iter().map(warning).collect()
+    affected
+        .into_iter()
+        .map(|(reason, topics)| {
+            let topics = List::complete(topics.into_iter().map(str::to_owned));
+            Notice::StoppedTopicProblem { topics, cause: reason.clone().into() }
+        })
+        .collect()
 }
 
 /// One sentence per problem of whole topics, such as a setting that differs from the source's.
@@ -192,10 +198,6 @@ pub fn selected_of_topics(
             affected.entry(problem).or_default().insert(&row.topic);
         }
     }
-    let line = |(problem, topics): (&Problem, BTreeSet<&str>)| {
-        let topics = topics.into_iter().map(str::to_owned).collect();
-        Notice::TopicProblem { topics, cause: problem.clone().into() }
-    };
     // Some callers show only the first few, so those about missed records come first.
     let mut affected: Vec<_> = affected.into_iter().collect();
     affected.sort_by_key(|(problem, _)| {
@@ -207,7 +209,13 @@ pub fn selected_of_topics(
                 | Problem::GroupsBehindStart { .. }
         )
     });
-    affected.into_iter().map(line).collect()
+    affected
+        .into_iter()
+        .map(|(problem, topics)| {
+            let topics = topics.into_iter().map(str::to_owned).collect();
+            Notice::TopicProblem { topics, cause: problem.clone().into() }
+        })
+        .collect()
 }
 
 /// Completes "the source last responded". Brokers forget that time when they restart.

@@ -11,7 +11,7 @@ use operations::notice::Notice;
 use operations::partitions::PartitionsByTopic;
 use operations::rows::PartitionRow;
 use operations::stop::removals::Removals;
-use operations::stop::report::{Loss, StopSummary, aborted_producers, past_copy};
+use operations::stop::report::{Loss, StopSummary, aborted_producers, uncompared_offsets};
 use operations::stop::source::is_timeout;
 
 use crate::text::partitions_of;
@@ -20,23 +20,24 @@ use crate::{gaps, min_isr, problems, standby, syncs};
 
 /// A header, and a row per partition with the end of its copy.
 pub fn table(report: &StopSummary) -> Vec<[String; 5]> {
-    let cells = |loss: &Loss| {
-        let last_offset = match loss.copied_end() {
-            None => "?".to_owned(),
-            Some(0) => "-".to_owned(),
-            Some(end) => (end - 1).to_string(),
-        };
-        let epoch = loss.row.as_ref().and_then(|row| row.stop.last_mirror_epoch);
-        [
-            loss.topic.clone(),
-            loss.partition.to_string(),
-            last_offset,
-            epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
-            loss.records().to_string(),
-        ]
-    };
     let header = ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH", "RECORDS-LOST"];
-    [header.map(str::to_owned)].into_iter().chain(report.losses.iter().map(cells)).collect()
+    [header.map(str::to_owned)].into_iter().chain(report.losses.iter().map(loss_cells)).collect()
+}
+
+fn loss_cells(loss: &Loss) -> [String; 5] {
+    let last_offset = match loss.copied_end() {
+        None => "?".to_owned(),
+        Some(0) => "-".to_owned(),
+        Some(end) => (end - 1).to_string(),
+    };
+    let epoch = loss.row.as_ref().and_then(|row| row.stop.last_mirror_epoch);
+    [
+        loss.topic.clone(),
+        loss.partition.to_string(),
+        last_offset,
+        epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
+        loss.records().to_string(),
+    ]
 }
 
 /// A sentence per topic for a dry run.
@@ -102,9 +103,10 @@ fn partitions_of_losses<'a>(losses: impl Iterator<Item = &'a Loss>) -> Option<Pa
 }
 
 fn uncompared(report: &StopSummary) -> Option<Notice> {
-    let rows = report.description.rows.iter().filter(|row| past_copy(row, &report.source) > 0);
+    let rows =
+        report.description.rows.iter().filter(|row| uncompared_offsets(row, &report.source) > 0);
     let rows: Vec<&PartitionRow> = rows.collect();
-    let offsets = rows.iter().map(|row| past_copy(row, &report.source)).sum();
+    let offsets = rows.iter().map(|row| uncompared_offsets(row, &report.source)).sum();
     let partitions = partitions_of(&rows).non_empty()?;
     Some(Notice::StoppedBeforeComparison { partitions, offsets })
 }
@@ -134,7 +136,10 @@ fn aborted_transactions(report: &StopSummary, topic: &str, losses: &[Loss]) -> O
 fn expiry_warnings(report: &StopSummary) -> impl Iterator<Item = Notice> {
     report.topics().filter_map(|(topic, _, losses)| {
         let expired: Count = rows_of(losses).map(|row| report.removals.expired(row)).sum();
-        let (records @ 1.., minimum) = expired.bound() else { return None };
+        let (records, minimum) = expired.bound();
+        if records <= 0 {
+            return None;
+        }
         let topic = topic.to_owned();
         Some(if losses[0].is_stopped() {
             Notice::RecordsExpire { topic, records, minimum }
@@ -182,7 +187,8 @@ pub fn warnings(report: &StopSummary) -> Vec<Notice> {
         warnings.push(Notice::PartitionsOnlyAtSource { partitions });
     }
     warnings.extend(gaps::notices(rows));
-    if let Some(partitions) = partitions_of(&report.starting_later()).non_empty() {
+    if let Some(partitions) = partitions_of(&report.partitions_missing_older_records()).non_empty()
+    {
         warnings.push(Notice::SourceHasOlderRecords { partitions });
     }
     let failed = rows.iter().filter(|row| row.is(MirroringState::Failed));

@@ -5,10 +5,13 @@ pub const PASSWORD_PLACEHOLDER: &str = "THEIR-PASSWORD";
 
 /// Quotes a word for a POSIX shell, unless it needs no quotes.
 pub fn shell_word(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-.,:/=@+".contains(letter);
     // In zsh, a leading `=` expands to the path of a program.
-    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_plain) {
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(needs_no_quoting) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+fn needs_no_quoting(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "_-.,:/=@+".contains(letter)
 }

@@ -36,10 +36,12 @@ pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> 
 pub fn losses(preview: &TopicPreview) -> Option<Notice> {
     let topic = || preview.outcome.topic.clone();
     let mut removals: Vec<_> = local_records(preview).into_iter().collect();
-    if let (records @ 1.., minimum) = preview.deleted_at_source.bound() {
+    let (records, minimum) = preview.deleted_at_source.bound();
+    if records > 0 {
         removals.push(Notice::HasDeletedRecords { topic: topic(), records, minimum });
     }
-    if let (records @ 1.., minimum) = preview.copied_again.bound() {
+    let (records, minimum) = preview.copied_again.bound();
+    if records > 0 {
         removals.push(Notice::HasOutdatedRecords { topic: topic(), records, minimum });
     }
     let removals = List::complete(removals).non_empty()?;
@@ -47,7 +49,10 @@ pub fn losses(preview: &TopicPreview) -> Option<Notice> {
 }
 
 fn local_records(preview: &TopicPreview) -> Option<Notice> {
-    let (records @ 1.., minimum) = preview.records_to_truncate.bound() else { return None };
+    let (records, minimum) = preview.records_to_truncate.bound();
+    if records <= 0 {
+        return None;
+    }
     let (first, last) = preview.timestamps.map(|(first, last)| (utc(first), utc(last))).unzip();
     let last = last.filter(|last| !minimum && Some(last) != first.as_ref());
     let onwards = minimum && first.is_some();

@@ -1,11 +1,12 @@
 //! Describes the result of a stop, or of its preview.
 
 use mirror::problem::{Clusters, escape};
+use operations::note::Mode;
 use operations::notice::Notice;
 use operations::stop::Stopped;
 
 use crate::line::printed;
-use crate::notes::{self, Mode};
+use crate::notes;
 use crate::report;
 use crate::standby::check;
 

@@ -14,10 +14,11 @@ use crate::timestamp::utc;
 pub fn lines(description: &Description) -> Vec<String> {
     let mirrors = description.mirrors.iter().map(|(name, status)| (name, &status.syncs));
     let with_syncs = mirrors.filter(|(_, syncs)| !syncs.is_empty());
-    let together = |a: &SyncRow, b: &SyncRow| last_success(a) == last_success(b);
     let line = |(mirror, syncs): (&String, &Vec<SyncRow>)| {
-        let group = |group: &[SyncRow]| format!("{} {}", names(group), last_success(&group[0]));
-        let groups: Vec<String> = syncs.chunk_by(together).map(group).collect();
+        let groups: Vec<String> = syncs
+            .chunk_by(|a, b| last_success(a) == last_success(b))
+            .map(|group| format!("{} {}", names(group), last_success(&group[0])))
+            .collect();
         format!("Mirror {mirror}, last syncs: {}", groups.join("; "))
     };
     with_syncs.map(line).collect()

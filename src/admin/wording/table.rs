@@ -66,7 +66,9 @@ pub fn aligned<const N: usize>(lines: &[[String; N]]) -> String {
 
 /// The length of each column's longest cell.
 pub fn widths<const N: usize>(lines: &[[String; N]]) -> [usize; N] {
-    std::array::from_fn(|at| lines.iter().map(|line| line[at].chars().count()).max().unwrap_or(0))
+    std::array::from_fn(|column| {
+        lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0)
+    })
 }
 
 /// A cell for a value that may be unknown.

@@ -28,17 +28,18 @@ pub fn progress(status: &WaitStatus) -> String {
 
 /// A header, and a row per topic.
 pub fn summary(topics: &[TopicSummary]) -> Vec<[String; 5]> {
-    let cells = |topic: &TopicSummary| {
-        [
-            topic.topic.clone(),
-            topic.partitions.to_string(),
-            topic.caught_up.to_string(),
-            topic.failed.to_string(),
-            topic.lag.to_string(),
-        ]
-    };
     let header = ["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"].map(str::to_owned);
-    [header].into_iter().chain(topics.iter().map(cells)).collect()
+    [header].into_iter().chain(topics.iter().map(topic_cells)).collect()
+}
+
+fn topic_cells(topic: &TopicSummary) -> [String; 5] {
+    [
+        topic.topic.clone(),
+        topic.partitions.to_string(),
+        topic.caught_up.to_string(),
+        topic.failed.to_string(),
+        topic.lag.to_string(),
+    ]
 }
 
 /// A line for each topic or partition that does not catch up.

@@ -168,8 +168,16 @@ pub struct RequestFilter {
 impl Event {
     /// An event that names no node, topic, group or transaction.
     pub fn new(time_ms: f64, kind: EventKind, text: String) -> Event {
-        let (node, topic, partition, group, transactional_id) = Default::default();
-        Event { time_ms, kind, text, node, topic, partition, group, transactional_id }
+        Event {
+            time_ms,
+            kind,
+            text,
+            node: None,
+            topic: None,
+            partition: None,
+            group: None,
+            transactional_id: None,
+        }
     }
 }
 
@@ -251,7 +259,8 @@ fn admits<T: PartialEq>(wanted: Option<T>, found: Option<T>) -> bool {
 }
 
 impl EventFilter {
-    /// The test for single events, which leaves `after`, `last` and `all` to the journal.
+    /// Returns a predicate for events. It ignores `after`, `last` and `all`, which the journal
+    /// applies.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] if a kind is unknown, or no event can match.
@@ -282,14 +291,14 @@ impl EventFilter {
 }
 
 impl RequestFilter {
-    /// The test for single requests, which leaves `after`, `last` and `all` to the journal. APIs
-    /// must be spelled as Kafka spells them.
+    /// Whether `request` matches, ignoring `after`, `last` and `all`, which the journal applies.
+    /// APIs must be spelled as Kafka spells them.
     pub fn matches(&self, request: &RequestEntry) -> bool {
         let is_named = |entry: &PartitionEntry| {
             admits(self.topic.as_ref(), Some(&entry.topic))
                 && admits(self.partition, entry.partition)
         };
-        let has_partition = self.topic.is_none() && self.partition.is_none()
+        let has_partition = (self.topic.is_none() && self.partition.is_none())
             || request.partitions.iter().any(is_named);
         self.api.as_ref().is_none_or(|list| list.split(',').any(|api| api == request.api))
             && admits(self.client_id.as_ref(), Some(&request.client_id))
@@ -326,10 +335,17 @@ impl fmt::Display for Event {
 impl fmt::Display for PartitionEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.topic)?;
-        self.partition.map_or(Ok(()), |index| write!(f, "-{index}"))?;
-        self.offset.map_or(Ok(()), |offset| write!(f, "@{offset}"))?;
+        if let Some(index) = self.partition {
+            write!(f, "-{index}")?;
+        }
+        if let Some(offset) = self.offset {
+            write!(f, "@{offset}")?;
+        }
         let last = self.offsets().next_back().filter(|last| Some(*last) != self.offset);
-        last.map_or(Ok(()), |last| write!(f, "..{last}"))
+        if let Some(last) = last {
+            write!(f, "..{last}")?;
+        }
+        Ok(())
     }
 }
 
@@ -338,18 +354,29 @@ impl fmt::Display for RequestEntry {
         const PARTITIONS_SHOWN: usize = 3;
         let RequestEntry { api, client_id, node, .. } = self;
         write!(f, "{} {api:13} {client_id} -> node {node}", time_of_day(self.time_ms))?;
-        self.group.iter().try_for_each(|group| write!(f, " group={group}"))?;
-        self.transactional_id.iter().try_for_each(|id| write!(f, " transaction={id}"))?;
+        if let Some(group) = &self.group {
+            write!(f, " group={group}")?;
+        }
+        if let Some(id) = &self.transactional_id {
+            write!(f, " transaction={id}")?;
+        }
         // A fetch also names the partitions in which it has found nothing.
         let has_records = self.partitions.iter().any(|entry| entry.count.is_some());
         let mut partitions =
             self.partitions.iter().filter(|partition| !has_records || partition.count.is_some());
-        partitions.by_ref().take(PARTITIONS_SHOWN).try_for_each(|entry| write!(f, " {entry}"))?;
-        if let more @ 1.. = partitions.count() {
+        for entry in partitions.by_ref().take(PARTITIONS_SHOWN) {
+            write!(f, " {entry}")?;
+        }
+        let more = partitions.count();
+        if more > 0 {
             write!(f, " and {more} more")?;
         }
-        self.error.iter().try_for_each(|error| write!(f, " {error}"))?;
-        self.rule.iter().try_for_each(|rule| write!(f, " [{rule}]"))?;
+        if let Some(error) = &self.error {
+            write!(f, " {error}")?;
+        }
+        if let Some(rule) = &self.rule {
+            write!(f, " [{rule}]")?;
+        }
         let ending = if self.responded { "" } else { ", no response" };
         write!(f, " ({:.0} ms{ending})", self.duration_ms)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
+use protocol::api::ApiKey;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -45,16 +46,17 @@ impl FromStr for RecordRef {
     /// # Errors
     /// [`ErrorKind::Invalid`] if the text has another form.
     fn from_str(text: &str) -> Result<RecordRef, Error> {
-        let parse = || {
-            let (name, offset) = text.rsplit_once('@')?;
-            let (topic, partition) = name.rsplit_once('-')?;
-            let offset = offset.parse().ok().filter(|offset| *offset >= 0)?;
-            Some(RecordRef { topic: topic.to_owned(), partition: partition.parse().ok()?, offset })
-        };
         let why =
             format!("'{text}' is not a record: write TOPIC-PARTITION@OFFSET, as orders-0@42");
-        parse().ok_or_else(|| ErrorKind::Invalid.because(why))
+        parse_record_ref(text).ok_or_else(|| ErrorKind::Invalid.because(why))
     }
+}
+
+fn parse_record_ref(text: &str) -> Option<RecordRef> {
+    let (name, offset) = text.rsplit_once('@')?;
+    let (topic, partition) = name.rsplit_once('-')?;
+    let offset = offset.parse().ok().filter(|offset| *offset >= 0)?;
+    Some(RecordRef { topic: topic.to_owned(), partition: partition.parse().ok()?, offset })
 }
 
 impl fmt::Display for RecordRef {
@@ -91,11 +93,9 @@ impl RecordRef {
             let is_ours = |entry: &&PartitionEntry| {
                 entry.topic == self.topic && entry.partition == Some(self.partition)
             };
-            request
-                .partitions
-                .iter()
-                .filter(is_ours)
-                .for_each(|partition| teller.add(request, partition));
+            for partition in request.partitions.iter().filter(is_ours) {
+                teller.add(request, partition);
+            }
         }
         teller.finish()
     }
@@ -116,22 +116,34 @@ struct Teller<'a> {
 
 impl<'a> Teller<'a> {
     fn new(record: &'a RecordRef, events: &'a [Event]) -> Teller<'a> {
-        let (story, moments, groups, unconfirmed_writes) = Default::default();
-        Teller { record, events, story, moments, groups, unconfirmed_writes }
+        Teller {
+            record,
+            events,
+            story: Story::default(),
+            moments: Vec::new(),
+            groups: BTreeSet::new(),
+            unconfirmed_writes: 0,
+        }
     }
 
     fn add(&mut self, request: &'a RequestEntry, entry: &PartitionEntry) {
         let has_record = entry.offsets().contains(&self.record.offset);
-        match &*request.api {
-            "Produce" if has_record => self.add_write(request, entry),
-            "Produce" => self.unconfirmed_writes += usize::from(entry.offset.is_none()),
-            "Fetch" | "ShareFetch" if has_record && request.responded => {
-                self.story.delivered_to.push(request.client_id.clone());
-                let time_ms = request.time_ms + request.duration_ms;
-                self.moments.push((time_ms, format!("delivered to {}", request.client_id)));
+        let is_one_of = |apis: &[ApiKey]| apis.iter().any(|api| request.api == api.name());
+        if is_one_of(&[ApiKey::Produce]) {
+            if has_record {
+                self.add_write(request, entry);
+            } else if entry.offset.is_none() {
+                self.unconfirmed_writes += 1;
             }
-            "OffsetCommit" | "TxnOffsetCommit" => self.add_commit(request, entry),
-            _ => {}
+        } else if is_one_of(&[ApiKey::OffsetCommit, ApiKey::TxnOffsetCommit]) {
+            self.add_commit(request, entry);
+        } else if is_one_of(&[ApiKey::Fetch, ApiKey::ShareFetch])
+            && has_record
+            && request.responded
+        {
+            self.story.delivered_to.push(request.client_id.clone());
+            let time_ms = request.time_ms + request.duration_ms;
+            self.moments.push((time_ms, format!("delivered to {}", request.client_id)));
         }
     }
 
@@ -216,9 +228,9 @@ impl<'a> Teller<'a> {
         let last = if self.story.committed_by.is_empty() { f64::INFINITY } else { last };
         let between = self.events.iter().filter(|event| (first..=last).contains(&event.time_ms));
         let relevant = between.filter(|event| self.is_relevant(event));
-        let describe =
-            |event: &Event| (event.time_ms, format!("{}: {}", event.kind.name(), event.text));
-        let relevant: Vec<_> = relevant.map(describe).collect();
+        let relevant: Vec<_> = relevant
+            .map(|event| (event.time_ms, format!("{}: {}", event.kind.name(), event.text)))
+            .collect();
         self.moments.extend(relevant);
         self.moments.sort_by(|one, other| one.0.total_cmp(&other.0));
         let lines = [vec![self.summary()], timeline(&self.moments), self.caveats()].concat();
@@ -262,15 +274,17 @@ fn lost_result(request: &RequestEntry, entry: &PartitionEntry) -> String {
     }
 }
 
+/// The line for a run of moments with the same text.
+fn describe_run(run: &[(f64, String)]) -> String {
+    let (time_ms, text) = &run[0];
+    let repeats = if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
+    format!("{} {text}{repeats}", time_of_day(*time_ms))
+}
+
 /// One line for each run of equal moments.
 fn timeline(moments: &[(f64, String)]) -> Vec<String> {
-    let line = |run: &[(f64, String)]| {
-        let (time_ms, text) = &run[0];
-        let repeats =
-            if run.len() > 1 { format!(" ({} times)", run.len()) } else { String::new() };
-        format!("{} {text}{repeats}", time_of_day(*time_ms))
-    };
-    let mut lines: Vec<_> = moments.chunk_by(|one, other| one.1 == other.1).map(line).collect();
+    let runs = moments.chunk_by(|(_, text), (_, next_text)| text == next_text);
+    let mut lines: Vec<_> = runs.map(describe_run).collect();
     if lines.len() > LINES_MAX {
         let hidden = LINES_MAX / 2..lines.len() - LINES_MAX / 2 + 1;
         let note = format!("... {} more lines: see 'heliograph chaos events'", hidden.len());

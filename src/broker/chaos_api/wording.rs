@@ -123,7 +123,10 @@ impl Rule {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {}", self.api, self.effect)?;
-        self.filters().iter().try_for_each(|filter| write!(f, ", {filter}"))
+        for filter in self.filters() {
+            write!(f, ", {filter}")?;
+        }
+        Ok(())
     }
 }
 

@@ -62,12 +62,12 @@ pub enum MirrorStateCommand {
 /// The mirror coordinator's response; one variant per command.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MirrorStateResponse {
-    /// To Write.
+    /// The response to `Write`.
     Write(WriteMirrorStatesResponse),
-    /// To Read.
+    /// The response to `Read`.
     Read(ReadMirrorStatesResponse),
-    /// To Forget: the tombstones are committed, or none were needed. On an error the caller
-    /// retries.
+    /// The response to `Forget`: the tombstones are committed, or none were needed. On an error
+    /// the caller retries.
     Forgotten(ErrorCode),
 }
 
@@ -82,15 +82,41 @@ enum Pending {
     Forget { topics: BTreeMap<Uuid, LiveRows>, to: RequestId },
 }
 
-/// A write whose response waits for appends: its own, and those of rows that it resends.
+/// A write whose response waits for appends: its own, and earlier ones of the rows that it sends
+/// again.
 #[derive(Clone, Debug, PartialEq)]
 struct WaitingWrite {
     response: WriteMirrorStatesResponse,
-    /// Which partitions of the response wait for which append: topic and partition positions.
-    places: Vec<(EffectToken, usize, usize)>,
+    awaited: Vec<AwaitedAppend>,
 }
 
-/// The machine behind one partition of `__mirror_state`.
+/// A partition of a response whose result depends on an append.
+#[derive(Clone, Debug, PartialEq)]
+struct AwaitedAppend {
+    token: EffectToken,
+    /// The topic's position in the response.
+    topic: usize,
+    /// The partition's position within that topic.
+    partition: usize,
+}
+
+impl WaitingWrite {
+    /// Sets the result of the partitions that wait for this append.
+    fn complete(&mut self, token: EffectToken, code: ErrorCode) {
+        for append in self.awaited.iter().filter(|append| append.token == token) {
+            append.set_result(&mut self.response, code);
+        }
+        self.awaited.retain(|append| append.token != token);
+    }
+}
+
+impl AwaitedAppend {
+    fn set_result(&self, response: &mut WriteMirrorStatesResponse, code: ErrorCode) {
+        response.topics[self.topic].partitions[self.partition].error_code = code.code();
+    }
+}
+
+/// The state machine of one partition of `__mirror_state`.
 #[derive(Debug, Default)]
 pub struct MirrorStateMachine {
     rows: StateRows,
@@ -127,21 +153,29 @@ impl MirrorStateMachine {
     fn on_write(&mut self, to: RequestId, request: &WriteMirrorStatesRequest) -> Effects<Self> {
         let token = self.next_token();
         let mut accepted: Vec<(RowKey, StateRow)> = Vec::new();
-        let mut places = Vec::new();
+        let mut awaited = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
-        for (at_topic, topic) in request.topics.iter().enumerate() {
+        for (topic_position, topic) in request.topics.iter().enumerate() {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
-            for (at_partition, partition) in topic.partitions.iter().enumerate() {
+            for (partition_position, partition) in topic.partitions.iter().enumerate() {
                 let decision = self.decide(&request.mirror_name, topic, partition, token);
                 let code = match decision {
                     Decision::Accept(key, row) => {
                         self.in_flight.insert(key.clone(), (token, row.clone()));
                         accepted.push((key, row));
-                        places.push((token, at_topic, at_partition));
+                        awaited.push(AwaitedAppend {
+                            token,
+                            topic: topic_position,
+                            partition: partition_position,
+                        });
                         ErrorCode::None
                     }
                     Decision::Repeat(Some(earlier)) => {
-                        places.push((earlier, at_topic, at_partition));
+                        awaited.push(AwaitedAppend {
+                            token: earlier,
+                            topic: topic_position,
+                            partition: partition_position,
+                        });
                         ErrorCode::None
                     }
                     Decision::Repeat(None) => ErrorCode::None,
@@ -156,10 +190,10 @@ impl MirrorStateMachine {
         }
         let response =
             WriteMirrorStatesResponse { topics, ..WriteMirrorStatesResponse::default() };
-        if places.is_empty() {
+        if awaited.is_empty() {
             return vec![reply(to, MirrorStateResponse::Write(response))];
         }
-        self.waiting.insert(to, WaitingWrite { response, places });
+        self.waiting.insert(to, WaitingWrite { response, awaited });
         if accepted.is_empty() {
             return Vec::new();
         }
@@ -274,11 +308,8 @@ impl MirrorStateMachine {
         let code = result.err().map_or(ErrorCode::None, client_code);
         let mut done = Vec::new();
         for (to, waiting) in &mut self.waiting {
-            for (_, topic, partition) in waiting.places.iter().filter(|place| place.0 == token) {
-                waiting.response.topics[*topic].partitions[*partition].error_code = code.code();
-            }
-            waiting.places.retain(|place| place.0 != token);
-            if waiting.places.is_empty() {
+            waiting.complete(token, code);
+            if waiting.awaited.is_empty() {
                 done.push(*to);
             }
         }
@@ -294,7 +325,7 @@ impl MirrorStateMachine {
 /// What to do with one written row.
 enum Decision {
     Accept(RowKey, StateRow),
-    /// The same row is already stored, or in flight in this append.
+    /// The same row is already stored, or is being written by the append with this token.
     Repeat(Option<EffectToken>),
     Refuse(ErrorCode),
 }
@@ -365,8 +396,8 @@ impl Machine for MirrorStateMachine {
         let code = ErrorCode::NotCoordinator;
         let mut effects = Vec::new();
         for (to, mut waiting) in std::mem::take(&mut self.waiting) {
-            for (_, topic, partition) in &waiting.places {
-                waiting.response.topics[*topic].partitions[*partition].error_code = code.code();
+            for append in &waiting.awaited {
+                append.set_result(&mut waiting.response, code);
             }
             effects.push(reply(to, MirrorStateResponse::Write(waiting.response)));
         }

@@ -225,14 +225,18 @@ impl TransactionMachine {
         let Transaction { standby, partitions, .. } = transaction;
         let has_moved = || match standby.has_lost_its_mirror(&*self.metadata, partitions) {
             Some(is_lost) => is_lost,
-            None => partitions.iter().any(|at| self.metadata.is_read_only(at)),
+            None => partitions.iter().any(|partition| self.metadata.is_read_only(partition)),
         };
         transaction.phase == TransactionPhase::Ongoing
             && (has_moved() || self.truncations(transaction) > transaction.mirror_truncations)
     }
 
     fn truncations(&self, transaction: &Transaction) -> i64 {
-        transaction.partitions.iter().map(|at| i64::from(self.metadata.truncations(at))).sum()
+        transaction
+            .partitions
+            .iter()
+            .map(|partition| i64::from(self.metadata.truncations(partition)))
+            .sum()
     }
 
     /// Aborts an open transaction without its producer's consent, in a new epoch.
@@ -283,7 +287,7 @@ impl TransactionMachine {
 
     fn append(&mut self, id: &str, state: &Transaction) -> EffectToken {
         let token = self.next_token();
-        let records = vec![records::record(id, state, self.metadata.transaction_version())];
+        let records = vec![records::encode(id, state, self.metadata.transaction_version())];
         self.effects.push(CoordinatorEffect::Append { records, token });
         token
     }
@@ -377,8 +381,8 @@ impl TransactionMachine {
         let token = self.next_token();
         let records = ids.iter().map(|id| records::tombstone(id)).collect();
         self.effects.push(CoordinatorEffect::Append { records, token });
-        let removal = |id: &String| (id.clone(), Transition { next: None, to: None });
-        self.transitions.extend(ids.iter().map(removal));
+        self.transitions
+            .extend(ids.iter().map(|id| (id.clone(), Transition { next: None, to: None })));
         self.appends.insert(token, ids);
     }
 
@@ -406,7 +410,7 @@ impl Machine for TransactionMachine {
     type Timer = TransactionTimer;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
-        match records::read(key, value)? {
+        match records::decode(key, value)? {
             (id, Some(state)) => self.transactions.insert(id, state),
             (id, None) => self.transactions.remove(&id),
         };
@@ -541,9 +545,13 @@ impl Machine for TransactionMachine {
             .into_values()
             .filter_map(|transition| transition.to);
         let held = std::mem::take(&mut self.held).into_values().flatten().map(|(to, _)| to);
-        let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
         let calling = std::mem::take(&mut self.standby).into_requests();
         let waiting = writing.chain(held).chain(calling);
-        waiting.map(|to| CoordinatorEffect::Reply { to, response: response() }).collect()
+        waiting
+            .map(|to| CoordinatorEffect::Reply {
+                to,
+                response: TransactionResponse::Refused(ErrorCode::NotCoordinator),
+            })
+            .collect()
     }
 }

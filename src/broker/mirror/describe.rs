@@ -3,18 +3,18 @@
 
 use protocol::ids::{Offset, TimestampMs};
 
-/// Stands for the time of a topic's last copy of offsets if that found no group to copy.
+/// Reported in place of the time of a topic's last offset sync, if that sync found no groups.
 pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
 
-/// How long a lag counts as known after a fetch response: then the source may have grown.
+/// How long a lag counts as known after a fetch response. Later, the source may have grown.
 pub(crate) const LAG_KNOWN_FOR_MS: i64 = 5_000;
 
-/// A description waits for stops a millisecond for this many partitions.
+/// For every this many partitions, a describe request waits 1 ms for stops to finish.
 const AWAITED_PARTITIONS_PER_MS: usize = 2;
 
 /// How long a description of this many partitions should wait for stops that are under way, in
-/// milliseconds. It takes time away from them, and both its cost and their duration grow with the
-/// partitions, so with a fixed wait the total would grow with their square.
+/// milliseconds. Describing slows the stops down, and the cost of both grows with the number of
+/// partitions. With a fixed wait, the total time would be quadratic.
 #[must_use]
 pub fn await_stops_ms(partitions: usize) -> i32 {
     i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX)
@@ -85,38 +85,41 @@ impl LagTracker {
     /// Records a fetch response: the source's high watermark, and our log end after the append.
     pub fn observe(&mut self, high_watermark: Offset, log_end: Offset, now: TimestampMs) {
         self.source = Some(Observation { high_watermark, at: now });
-        (self.begun_at, self.ended) = (None, false);
+        self.begun_at = None;
+        self.ended = false;
         if log_end >= high_watermark {
             self.was_complete = true;
             self.caught_up_at = Some(now);
         } else if self.caught_up_at.is_none() {
-            // The time behind counts from the first response.
+            // A partition that has never caught up counts as behind since the first response.
             self.caught_up_at = Some(now);
         }
     }
 
     /// The source responded at `at`, and had nothing new about the partition.
-    pub fn confirm(&mut self, log_end: Offset, at: TimestampMs) {
+    pub fn confirm(&mut self, log_end: Offset, confirmed_at: TimestampMs) {
         if let Some(seen) = self.source
-            && at > seen.at
+            && confirmed_at > seen.at
         {
-            self.observe(seen.high_watermark, log_end, at);
+            self.observe(seen.high_watermark, log_end, confirmed_at);
         }
     }
 
     /// Fetching starts, perhaps again. The lag is unknown until the next response, because the
     /// source may have grown.
     pub fn begin(&mut self, now: TimestampMs) {
-        (self.begun_at, self.ended) = (Some(now), false);
+        self.begun_at = Some(now);
+        self.ended = false;
     }
 
     /// Fetching ends; the last values stay visible. They hold until `at`, when the source last
     /// responded or went down.
-    pub fn end(&mut self, at: TimestampMs) {
+    pub fn end(&mut self, ended_at: TimestampMs) {
         if let Some(seen) = self.source.as_mut().filter(|_| !self.ended) {
-            seen.at = seen.at.max(at);
+            seen.at = seen.at.max(ended_at);
         }
-        (self.begun_at, self.ended) = (None, true);
+        self.begun_at = None;
+        self.ended = true;
     }
 
     /// Forgets the source's end, because the source may have grown since it was seen. Keeps it if
@@ -128,8 +131,9 @@ impl LagTracker {
     /// Whether the source has been down since its end was last seen, so that this end still holds.
     #[must_use]
     pub fn is_final(&self, down_since: Option<TimestampMs>) -> bool {
-        let both = self.source.zip(down_since);
-        both.is_some_and(|(seen, since)| seen.at.0 + LAG_KNOWN_FOR_MS >= since.0)
+        self.source
+            .zip(down_since)
+            .is_some_and(|(seen, since)| seen.at.0 + LAG_KNOWN_FOR_MS >= since.0)
     }
 
     /// Whether the source has not responded since fetching began.
@@ -148,7 +152,7 @@ impl LagTracker {
     /// `age_max_ms`, or none will.
     #[must_use]
     pub fn is_outdated(&self, now: TimestampMs, age_max_ms: i64) -> bool {
-        let is_old = |at: TimestampMs| now.0 - at.0 > age_max_ms;
+        let is_old = |time: TimestampMs| now.0 - time.0 > age_max_ms;
         match (self.begun_at, self.source) {
             (Some(begun_at), _) => is_old(begun_at),
             (None, Some(seen)) => self.ended || is_old(seen.at),

@@ -2,9 +2,9 @@
 //! where its log and the source's agree, when a leader epoch must rise, what patterns and names
 //! mean. It never reads a clock, a file or a socket, and never runs anything.
 //!
-//! **If you have come from the KIP, skip [`standby`].** It has the rules of `heliograph standby`,
-//! and none of them is in the KIP. Start with [`machine`], which leads a partition from PREPARING
-//! to STOPPED.
+//! **If you have come from the KIP, skip [`standby`].** It has the rules of `heliograph standby`
+//! and of the protections that are off by default, and none of them is in the KIP. Start with
+//! [`machine`], which leads a partition from PREPARING to STOPPED.
 //!
 //! # Where the KIP's rules are
 //!
@@ -12,7 +12,7 @@
 //! |---|---|
 //! | The states of a mirror partition, and their valid transitions | `states.rs`, `machine.rs` |
 //! | MirrorCoordinator: the partition of `__mirror_state` for a key | `keys.rs` |
-//! | Mirror Metadata Records: MirrorPartitionState, LastMirrorEpochs | `stored.rs` |
+//! | What `__mirror_state` stores; the crate `coordinator` encodes it | `stored.rs` |
 //! | StartMirrorTopics, PREPARING | `machine/preparing.rs` |
 //! | Failback: truncation to the last mirror epoch (LME) | `truncation.rs` |
 //! | BumpLeaderEpochs: choosing `MinLeaderEpoch` | `epochs.rs` |
@@ -57,16 +57,16 @@
 //! leader epoch, so that groups and connected consumers rewind to it: other records will take
 //! those offsets.
 //!
-//! **Epochs of the same number.** Only within a cluster is an epoch unique. Two clusters that both
-//! had failovers can have written different records in epochs of the same number. So whoever finds
-//! an epoch in two logs also compares the last records they have in it ([`overlap`]). If those
-//! differ, the logs have nothing of that epoch in common, and the next lower one is compared.
+//! **Epochs of the same number.** An epoch is unique only within a cluster. Two clusters that both
+//! had failovers can have written different records in epochs of the same number. So when both
+//! logs have an epoch, their last records in it are compared too ([`overlap`]). If those differ,
+//! the logs have nothing of that epoch in common, and the next lower one is compared.
 //!
 //! **A source that lost records.** If the source's log diverges below our log end while mirroring,
 //! this may be the last copy of the records above. The logs are compared again in PREPARING, and
 //! the partition becomes FAILED rather than truncate any of the clients' records. No offsets or
-//! settings are copied for it meanwhile. Only a start that explicitly allows it truncates them,
-//! once, unless `mirror.follow.truncation` always does, as in KIP-1279. The same consent is needed
+//! settings are copied for it meanwhile. A start can explicitly allow one such truncation. With
+//! `mirror.follow.truncation` they are always allowed, as in KIP-1279. The same consent is needed
 //! to empty a compacted copy that the source's loss has left without some keys.
 //!
 //! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
@@ -129,7 +129,7 @@
 //! a partition that should be copying is unknown (−1) if the source has not responded for 5 s, or
 //! not since fetching last ended: the old number would hide what was written since. So describe
 //! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
-//! is what the source had at the stop and the copy had not.
+//! is the number of offsets that had not been copied at the stop.
 
 pub mod bootstrap;
 pub mod describe;

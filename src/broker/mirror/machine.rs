@@ -44,7 +44,7 @@ mod stopping;
 
 use protocol::ids::{LeaderEpoch, TimestampMs};
 
-use crate::retry::FailureRetries;
+use crate::retry::{FailureRetries, LOCAL_BACKOFF};
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 
@@ -95,10 +95,18 @@ pub struct Lead {
     pub desired: DesiredState,
     /// The controller's record of the partition.
     pub record: ControllerRecord,
-    /// Spreads the retries of many partitions; constant during one leadership.
+    /// Seeds the jitter that spreads the retries of many partitions; constant during one
+    /// leadership.
     pub jitter_seed: u64,
     /// How failures are retried.
     pub retries: FailureRetries,
+}
+
+impl Lead {
+    /// When to retry a step inside our own cluster that has failed `attempt` times.
+    fn local_retry_time(&self, attempt: u32, now: TimestampMs) -> TimestampMs {
+        TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, self.jitter_seed))
+    }
 }
 
 /// The leadership and the newest durable row: what every state needs.
@@ -349,8 +357,9 @@ impl PartitionMirror {
         }
     }
 
-    /// While a truncation is due, the leader epoch that must be exceeded before it: ours, so that
-    /// consumers validate their positions, and at a start the source's, which orders the stops.
+    /// If a truncation is pending, the epoch that our leader epoch must exceed first. It must rise
+    /// above its current value, so that consumers validate their positions. At a start it must
+    /// also exceed the source's, because leader epochs order the stops of both clusters.
     #[must_use]
     pub fn truncation_epoch(&self) -> Option<LeaderEpoch> {
         let own = self.lead()?.leader_epoch;
@@ -383,7 +392,7 @@ impl PartitionMirror {
 
     /// Whether the operator has requested a stop, which begins once the current step is over.
     #[must_use]
-    pub fn is_to_stop(&self) -> bool {
+    pub fn is_stop_requested(&self) -> bool {
         self.lead().is_some_and(|lead| lead.desired == DesiredState::Stopped)
     }
 
@@ -483,8 +492,8 @@ fn on_timer_fired(state: PartitionMirror, now: TimestampMs) -> TransitionOutcome
             let effects = vec![MirrorEffect::WriteState(writing.row.clone())];
             (PartitionMirror::Writing(writing), effects)
         }
-        PartitionMirror::Preparing { context, step } => preparing::go(context, step),
-        PartitionMirror::EpochFencing { context, step } => fencing::go(context, step),
+        PartitionMirror::Preparing { context, step } => preparing::start_step(context, step),
+        PartitionMirror::EpochFencing { context, step } => fencing::start_step(context, step),
         PartitionMirror::Mirroring { context, step, attempt } => {
             mirroring::on_timer_fired(context, step, attempt, now)
         }

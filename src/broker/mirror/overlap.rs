@@ -12,7 +12,7 @@ use protocol::record::Record;
 
 pub use search::{Conclusion, OverlapSearch, Probe, ProbeSample};
 
-/// What a part of two logs shows.
+/// The result of comparing a range of offsets in two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlap {
     /// No offset has a record on both sides, for example after compaction: nothing is known.
@@ -40,7 +40,7 @@ pub fn compare(
     }
     // A damaged response must not pass for different records.
     theirs.verify_crc()?;
-    let other_writer = writer(&theirs.header) != writer(&ours.header);
+    let has_other_writer = writer(&theirs.header) != writer(&ours.header);
     let mut theirs = records_below(theirs, end)?.peekable();
     let mut overlap = Overlap::Nothing;
     for ours in records_below(ours, end)? {
@@ -55,7 +55,7 @@ pub fn compare(
             continue;
         };
         let same_offset = same_offset?;
-        if other_writer || !different_fields(&same_offset, &ours).is_empty() {
+        if has_other_writer || !different_fields(&same_offset, &ours).is_empty() {
             return Ok(Overlap::Different);
         }
         overlap = Overlap::Same;
@@ -63,18 +63,20 @@ pub fn compare(
     Ok(overlap)
 }
 
-/// Such a batch stands for records that its log lacks. Another replica may have copied them.
+/// Whether a batch is the control record that ends a gap. It stands for records that its log
+/// lacks. Another replica may have copied them.
 fn ends_gap(batch: &RecordBatch) -> bool {
     batch.header.is_control()
         && matches!(ControlRecord::of_batch(batch), Ok(Some(ControlRecord::MirrorGap { .. })))
 }
 
-/// What compaction keeps of a batch besides its records, and copies have in common.
+/// The header fields that identify a batch's writer. Neither copying nor compaction changes them.
 fn writer(header: &BatchHeader) -> (LeaderEpoch, ProducerId, ProducerEpoch, bool) {
     (header.leader_epoch, header.producer_id, header.producer_epoch, header.is_control())
 }
 
-/// One at a time: a small compressed batch can hold millions of records and headers.
+/// The records below `end`. They are decoded lazily, because a small compressed batch can hold
+/// millions of records and headers.
 fn records_below(
     batch: &RecordBatch,
     end: Offset,
@@ -89,13 +91,13 @@ fn records_below(
 
 /// The names of the fields in which two records differ.
 #[must_use]
-pub fn different_fields(one: &Record, other: &Record) -> Vec<&'static str> {
+pub fn different_fields(first: &Record, second: &Record) -> Vec<&'static str> {
     let fields = [
-        ("offset", one.offset != other.offset),
-        ("timestamp", one.timestamp != other.timestamp),
-        ("key", one.key != other.key),
-        ("value", one.value != other.value),
-        ("headers", one.headers != other.headers),
+        ("offset", first.offset != second.offset),
+        ("timestamp", first.timestamp != second.timestamp),
+        ("key", first.key != second.key),
+        ("value", first.value != second.value),
+        ("headers", first.headers != second.headers),
     ];
     fields.iter().filter(|(_, differs)| *differs).map(|(name, _)| *name).collect()
 }

@@ -25,7 +25,8 @@ const COMPILED_SIZE_MAX: usize = 1 << 20;
 /// A match may be slow if the compiled size times the name's length is above this.
 const QUICK_MATCH_MAX: usize = 1 << 20;
 
-/// Quick matches add up in a loop over many names, so after this much one of them counts as slow.
+/// Quick matches add up in a loop over many names, so once their total cost exceeds this, the next
+/// one is treated as slow.
 const QUICK_MATCHES_MAX: usize = 64 * QUICK_MATCH_MAX;
 
 /// Calls a function that may take long, once and on the same thread.
@@ -154,8 +155,8 @@ pub fn is_literal(argument: &str) -> bool {
     names::name_fault(argument).is_none()
 }
 
-/// Whether a stop of these patterns ends the discovery of topics by `included`: it names that
-/// pattern, or stops everything.
+/// Whether stopping the patterns in `stopped` keeps the include pattern `included` from
+/// discovering more topics. It does if the stop names that pattern, or covers all topics.
 #[must_use]
 pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
     stopped.iter().any(|pattern| pattern.trim() == included || is_everything(pattern))
@@ -198,7 +199,7 @@ fn run_slow<T>(work: impl Fn() -> T) -> T {
 
 fn compile(patterns: &[&str]) -> Result<Regex, Error> {
     let mut class_cost = 0;
-    // Each on its own, so that none can close a group that another one opened.
+    // Parse each pattern separately, so that none can close a group that another one opened.
     let parsed = patterns.iter().map(|pattern| parse(pattern, &mut class_cost));
     let any = Hir::alternation(parsed.collect::<Result<_, _>>()?);
     let whole = Hir::concat(vec![Hir::look(Look::Start), any, Hir::look(Look::End)]);
@@ -226,7 +227,8 @@ fn parse(pattern: &str, class_cost: &mut usize) -> Result<Hir, Error> {
         }
         invalid(kind.to_string())
     })?;
-    *class_cost += simplify::simplify(&mut ast, &mut false);
+    let mut ignores_case = false;
+    *class_cost += simplify::simplify(&mut ast, &mut ignores_case);
     if *class_cost > CLASS_COST_MAX {
         let reason = "the character classes exceed the size limit".to_owned();
         return Err(Error::TooComplex { reason });

@@ -8,8 +8,8 @@
 //!  "text": "the source has not answered for 7 s"}
 //! ```
 //!
-//! A reader that knows the code ignores the text, and makes its own from `problem/sentences.txt`.
-//! An older reader shows the text, and passes the object on unchanged.
+//! A reader that knows the code ignores the text, and builds its own sentence from
+//! `problem/sentences.txt`. An older reader shows the text, and passes the object on unchanged.
 
 mod codes;
 mod declaration;
@@ -66,7 +66,7 @@ impl Problem {
         Problem::DisksFull { brokers: List::abbreviated(brokers.iter().map(|id| id.0)) }
     }
 
-    /// Its form in a message or a record. Very long fields are truncated.
+    /// Encodes the problem for a message or a record. Very long fields are truncated.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut field_bytes = FIELD_BYTES_MAX;

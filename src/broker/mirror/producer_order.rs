@@ -1,4 +1,4 @@
-//! Keeps each producer's batches in order where no log does.
+//! Keeps each producer's batches in order while no log checks their sequence numbers.
 //!
 //! A producer has several batches in flight, and a log accepts any sequence from a producer that
 //! it does not know. That applies to the mirror's log after a stop. If one batch fails there, the
@@ -18,7 +18,7 @@ const PRODUCERS_MAX: usize = 10_000;
 /// How long a missing batch is awaited. Its producer may have sent it to the source instead.
 const RETRY_MS: i64 = 30_000;
 
-/// How far each producer has come on a partition's leader.
+/// The next expected sequence of each producer, on a partition's leader.
 #[derive(Debug, Default)]
 pub struct ProducerOrder {
     by_producer: BTreeMap<ProducerId, Progress>,
@@ -79,7 +79,7 @@ impl ProducerOrder {
     }
 
     /// Finds or adds the batch's producer. Returns `None` if the batch has no sequences, or
-    /// belongs to an earlier producer epoch, which is for a log to judge.
+    /// belongs to an earlier producer epoch, which the log checks itself.
     fn progress(&mut self, batch: &BatchHeader, now: TimestampMs) -> Option<&mut Progress> {
         if !batch.has_producer_id() || batch.is_control() {
             return None;
@@ -108,7 +108,7 @@ impl ProducerOrder {
 }
 
 impl Progress {
-    /// It begins as expired, because nothing is expected of a new producer.
+    /// The entry starts out expired, because nothing is expected of a new producer.
     fn new(batch: &BatchHeader, now: TimestampMs) -> Progress {
         Progress {
             epoch: batch.producer_epoch,

@@ -1,5 +1,5 @@
-//! What a start removes from a partition, and which transactions a stop tears apart. Only judges
-//! what others have counted and found in the logs.
+//! Which records a start removes from a partition, and which transactions a stop leaves committed
+//! in one partition and aborted in another. The caller reads the logs.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ impl RecordCount {
     /// Adds the records of a batch that are among `offsets`.
     pub fn add(&mut self, header: &BatchHeader, offsets: &Range<Offset>) {
         let end = header.next_offset().min(offsets.end);
-        // Compaction may have removed some, or all.
+        // Compaction may have removed some or all of the batch's records.
         let count =
             (end.0 - header.base_offset.max(offsets.start).0).min(i64::from(header.record_count));
         if header.is_control() || count <= 0 {
@@ -42,12 +42,13 @@ impl RecordCount {
 pub struct StartPlan {
     /// Where it truncates the log, which may be at its end.
     pub to: Offset,
-    /// Where the records begin that the source lacks: above `to` if some were backfilled.
+    /// The first offset of the records that the source lacks. It is above `to` if some records
+    /// were backfilled.
     pub local_from: Offset,
     /// The source's log start, which the log then follows.
     pub source_start: Offset,
-    /// Whether it removes the log's end, or gives up a transaction that may have begun here. The
-    /// open transactions of a mere copy go on.
+    /// Whether the start removes records at the log's end, or abandons a transaction that may have
+    /// begun here. In a log that was only ever a copy, open transactions continue.
     pub discards: bool,
     /// Whether the log is a copy that would follow the source's log start anyway. What the source
     /// has deleted then counts only if the start empties the log.
@@ -58,15 +59,16 @@ pub struct StartPlan {
 /// count, and no record counts twice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StartRemoval {
-    /// Those from the truncation point on. An open transaction counts, since its commit may be
-    /// acknowledged before its marker is here. So do the records below that point of a transaction
-    /// that has not ended there: they would end up aborted.
+    /// The records from the truncation point on. An open transaction counts, since its commit may
+    /// be acknowledged before its marker is here. So do the records below that point of a
+    /// transaction that has not ended there: they would end up aborted.
     pub local: RecordCount,
-    /// Those below the source's log start that the topic's retention here would keep.
+    /// The records below the source's log start that the topic's retention here would keep.
     pub deleted_at_source: RecordCount,
-    /// Where the latter are.
+    /// The offsets of the records in `deleted_at_source`.
     pub deleted_offsets: Option<Range<Offset>>,
-    /// All others, if the truncation empties the log. They come back only while the source lives.
+    /// All other records, if the truncation empties the log. They are copied again only if the
+    /// source stays available.
     pub copied_again: RecordCount,
 }
 

@@ -10,7 +10,8 @@ use crate::states::MirroringState;
 /// The attempt number of a failure that is not retried automatically.
 pub const NOT_RETRIED: i16 = -1;
 
-/// The same while the topic is missing at the source: if it is found again, it was never deleted.
+/// The attempt number while the topic is missing at the source. If the topic reappears, it was
+/// never deleted, and the partition resumes.
 pub const TOPIC_MISSING: i16 = -2;
 
 /// The last mirrored offset if mirroring stopped before the log was ever compared with a source:
@@ -48,12 +49,13 @@ pub struct StoredState {
     pub incarnation: MirrorIncarnation,
     /// Where the log was last truncated to agree with the source; `NONE` if it never was.
     pub truncation_offset: Offset,
-    /// Whether the source's log stopped continuing the copy, and the two do not agree again yet.
+    /// Whether the source's log has diverged from the copy, and the two have not been reconciled
+    /// yet.
     pub has_diverged: bool,
 }
 
 impl StoredState {
-    /// The row that stands for a missing one.
+    /// The row of a partition for which nothing is stored.
     #[must_use]
     pub const fn unknown() -> StoredState {
         StoredState {

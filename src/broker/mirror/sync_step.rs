@@ -15,13 +15,24 @@ pub enum SyncStep {
     Epochs,
     /// ACLs are created and deleted, if the mirror is set to copy them.
     Acls,
-    /// Likewise, quotas are set and removed.
+    /// Quotas are set and removed, if the mirror is set to copy them.
     Quotas,
 }
 
 impl SyncStep {
-    /// The steps that every mirror has.
-    pub const ALL: [SyncStep; 5] = [
+    /// All steps, including the optional ones.
+    pub const ALL: [SyncStep; 7] = [
+        SyncStep::Topics,
+        SyncStep::Partitions,
+        SyncStep::Settings,
+        SyncStep::Groups,
+        SyncStep::Epochs,
+        SyncStep::Acls,
+        SyncStep::Quotas,
+    ];
+
+    /// The steps that every mirror has. ACLs and quotas are copied only on request.
+    pub const MANDATORY: [SyncStep; 5] = [
         SyncStep::Topics,
         SyncStep::Partitions,
         SyncStep::Settings,
@@ -29,11 +40,10 @@ impl SyncStep {
         SyncStep::Epochs,
     ];
 
-    /// Also knows the optional steps. Returns `None` for a step of a newer version.
+    /// The step with this name. Returns `None` for a step of a newer version.
     #[must_use]
     pub fn from_name(name: &str) -> Option<SyncStep> {
-        let mut steps = SyncStep::ALL.into_iter().chain([SyncStep::Acls, SyncStep::Quotas]);
-        steps.find(|step| step.name() == name)
+        SyncStep::ALL.into_iter().find(|step| step.name() == name)
     }
 
     /// The name that identifies it on the wire and in JSON, and therefore never changes.

@@ -1,8 +1,8 @@
 //! Decides where a start truncates the log. Never reads a log or contacts a source.
 //!
 //! The rule: the most recent stop between the two clusters limits what their logs have in common
-//! ([`limit`]). A comparison of the logs can lower that limit, and records that neither of the two
-//! shows to be common count as local ([`point`]).
+//! ([`limit`]). A comparison of the logs can lower that limit, and records count as local unless
+//! the stop or the comparison proves them common ([`point`]).
 
 use protocol::ids::{LeaderEpoch, Offset, ProducerId};
 
@@ -48,21 +48,32 @@ pub struct Stop {
 /// What is known about the records that our log shares with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommonPrefix {
-    /// The source is known to have deleted the records below.
+    /// The source is known to have deleted the records below this offset.
     pub source_start: Offset,
-    /// Where the source ends the leader epoch of the last record that was backfilled to it.
+    /// The source's end offset for the leader epoch of the last record that was backfilled to it.
     pub source_end: Offset,
     /// No record from this offset on is shared.
     pub end: Offset,
-    /// Whether all records below it are known to be.
+    /// Whether all records below `end` are known to be shared.
     pub is_proven: bool,
 }
 
 impl CommonPrefix {
-    /// A prefix of a source whose bounds are not known.
+    /// All records below `end` are shared. The source's bounds are not known.
     #[must_use]
-    pub fn up_to(end: Offset, is_proven: bool) -> CommonPrefix {
-        CommonPrefix { source_start: Offset::ZERO, source_end: Offset::ZERO, end, is_proven }
+    pub fn proven(end: Offset) -> CommonPrefix {
+        CommonPrefix { is_proven: true, ..CommonPrefix::at_most(end) }
+    }
+
+    /// The records below `end` may be shared. The source's bounds are not known.
+    #[must_use]
+    pub fn at_most(end: Offset) -> CommonPrefix {
+        CommonPrefix {
+            source_start: Offset::ZERO,
+            source_end: Offset::ZERO,
+            end,
+            is_proven: false,
+        }
     }
 }
 
@@ -76,29 +87,38 @@ pub fn limit(
     record: &ControllerRecord,
     source: &SourceFacts,
 ) -> Option<(CommonPrefix, LeaderEpoch)> {
-    let (end, is_proven, epoch) = match source.last_stop {
-        _ if log.end == Offset::ZERO => (Offset::ZERO, true, LeaderEpoch::NONE),
+    let (prefix, epoch) = match source.last_stop {
+        _ if log.end == Offset::ZERO => (CommonPrefix::proven(Offset::ZERO), LeaderEpoch::NONE),
         Some(stop) if stop.leader_epoch > record.stop_leader_epoch => {
-            (stop.end, true, source.last_mirror_epoch)
+            (CommonPrefix::proven(stop.end), source.last_mirror_epoch)
         }
         // Other implementations of KIP-1279 report only the epoch.
         None if source.last_mirror_epoch > record.last_mirror_epoch => {
-            (log.end, false, source.last_mirror_epoch)
+            (CommonPrefix::at_most(log.end), source.last_mirror_epoch)
         }
         _ if record.has_stop() => {
             let end = Offset(record.last_mirrored_offset.0 + 1);
-            (end, record.is_same_source, record.last_mirror_epoch)
+            let prefix = if record.is_same_source {
+                CommonPrefix::proven(end)
+            } else {
+                CommonPrefix::at_most(end)
+            };
+            (prefix, record.last_mirror_epoch)
         }
         // The partition was added here after the stop, and at the source by a backfill.
-        _ if record.standby.backfilled.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
-        _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
+        _ if record.standby.backfilled.is_some() => {
+            (CommonPrefix::proven(Offset::ZERO), LeaderEpoch::NONE)
+        }
+        _ if record.mirrored_before || log.is_empty() => {
+            (CommonPrefix::at_most(log.end), log.newest_epoch)
+        }
         // The partition was added after the source's last sync, so none of it was copied.
         _ if source.has_copied_topic && source.is_same_topic => {
-            (Offset::ZERO, true, LeaderEpoch::NONE)
+            (CommonPrefix::proven(Offset::ZERO), LeaderEpoch::NONE)
         }
         _ => return None,
     };
-    Some((CommonPrefix::up_to(end.min(log.end), is_proven), epoch))
+    Some((CommonPrefix { end: prefix.end.min(log.end), ..prefix }, epoch))
 }
 
 /// Like [`limit`], for a copy whose source has diverged: earlier stops say nothing about that.
@@ -109,7 +129,7 @@ pub fn limit_of_copy(log: &LogFacts, source: &SourceFacts) -> (CommonPrefix, Lea
         LeaderEpoch::NONE => log.newest_epoch,
         known => log.newest_epoch.min(known),
     };
-    (CommonPrefix::up_to(log.end, false), epoch)
+    (CommonPrefix::at_most(log.end), epoch)
 }
 
 /// The first offset to discard. It may lie below the log start: the log then begins again there.

@@ -127,7 +127,7 @@ impl Account {
     /// Takes all of `amount` if there is room for it.
     pub fn try_take(self, amount: usize) -> Option<Grant> {
         let mut grant = self.grant();
-        grant.try_grow(amount, false).then_some(grant)
+        grant.try_grow(amount, Turn::NotQueued).then_some(grant)
     }
 
     /// Takes up to `wanted`, but at most a quarter of the room, so that the account's next caller
@@ -186,11 +186,20 @@ impl Drop for Waiter<'_> {
     }
 }
 
+/// Where a grant that wants to grow stands in its owner's queue.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Turn {
+    /// It must not overtake grants that are waiting.
+    NotQueued,
+    /// Its turn has come: it may take whatever room there is.
+    FirstInQueue,
+}
+
 impl Grant {
     /// Grows to at least `amount`, or overdraws. It queues only behind requests of the same
     /// account. Safe to cancel.
     pub async fn grow(&mut self, amount: usize) {
-        if !self.overdraws() && !self.try_grow(amount, false) {
+        if !self.overdraws() && !self.try_grow(amount, Turn::NotQueued) {
             // Boxed, so that an idle connection does not hold its space.
             Box::pin(self.wait_for(amount)).await;
         }
@@ -205,7 +214,7 @@ impl Grant {
             let _turn = waiter.turn.acquire().await;
             loop {
                 let released = budget.released.notified();
-                if self.try_grow(amount, true) {
+                if self.try_grow(amount, Turn::FirstInQueue) {
                     break;
                 }
                 released.await;
@@ -219,14 +228,14 @@ impl Grant {
         self.overdraft = Some(Arc::new(permit));
     }
 
-    fn try_grow(&mut self, amount: usize, has_turn: bool) -> bool {
+    fn try_grow(&mut self, amount: usize, turn: Turn) -> bool {
         if amount <= self.amount {
             return true;
         }
         let mut ledger = self.account.budget.ledger.lock();
         let owner = &self.account.owner;
         let fits = amount - self.amount <= ledger.room(owner)
-            && (has_turn || !ledger.queues.contains_key(owner));
+            && (turn == Turn::FirstInQueue || !ledger.queues.contains_key(owner));
         if fits {
             ledger.replace(owner, std::mem::replace(&mut self.amount, amount), amount);
         }
@@ -236,7 +245,7 @@ impl Grant {
     /// Grows or shrinks to its final amount, and ends an overdraft if there is room for that.
     pub async fn settle(&mut self, amount: usize) {
         self.grow(amount).await;
-        if self.try_grow(amount, true) {
+        if self.try_grow(amount, Turn::FirstInQueue) {
             self.overdraft = None;
             self.set(amount);
         }

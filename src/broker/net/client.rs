@@ -44,9 +44,9 @@ const DIALS_MAX: usize = 64;
 /// The listeners that a client talks to, with their numbers on the wire (KIP-919).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EndpointType {
-    /// Those of the brokers.
+    /// The brokers' listeners.
     Brokers = 1,
-    /// Those of the controllers, which then take the brokers' place in a [`ClusterView`].
+    /// The controllers' listeners. Controllers then take the brokers' place in a [`ClusterView`].
     Controllers = 2,
 }
 
@@ -321,7 +321,12 @@ impl Client {
 
     /// The versions that one of the brokers serves. Needs no request while a connection is open.
     pub async fn versions(&self, timeout: Duration) -> Result<PeerVersions, Error> {
-        let open = self.inner.connections.lock().values().find_map(|one| one.open_connection());
+        let open = self
+            .inner
+            .connections
+            .lock()
+            .values()
+            .find_map(|connection| connection.open_connection());
         let open =
             open.or_else(|| self.inner.bootstrap.iter().find_map(Reconnecting::open_connection));
         if let Some(connection) = open {
@@ -398,8 +403,12 @@ impl Client {
 
     /// Closes all connections; later calls open new ones.
     pub fn disconnect(&self) {
-        self.inner.connections.lock().values().for_each(|connection| connection.disconnect());
-        self.inner.bootstrap.iter().for_each(Reconnecting::disconnect);
+        for connection in self.inner.connections.lock().values() {
+            connection.disconnect();
+        }
+        for connection in &self.inner.bootstrap {
+            connection.disconnect();
+        }
     }
 
     fn knows(&self, node_id: i32) -> bool {

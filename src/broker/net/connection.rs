@@ -307,7 +307,7 @@ impl Connection {
 
     /// Whether new calls need a new connection. Those in flight still complete on this one.
     pub(crate) fn has_expired(&self) -> bool {
-        self.inner.expires.get().is_some_and(|at| *at <= Instant::now())
+        self.inner.expires.get().is_some_and(|expiry| *expiry <= Instant::now())
     }
 
     pub(crate) fn downgrade(&self) -> WeakConnection {
@@ -398,7 +398,7 @@ impl Link {
     fn take_pending(&self, correlation_id: i32) -> Option<Pending> {
         match &mut *self.outstanding.lock() {
             Outstanding::Open(queue) if self.is_between_nodes => {
-                let place = queue.iter().position(|one| one.correlation_id == correlation_id);
+                let place = queue.iter().position(|call| call.correlation_id == correlation_id);
                 queue.remove(place.unwrap_or(0))
             }
             Outstanding::Open(queue) => queue.pop_front(),

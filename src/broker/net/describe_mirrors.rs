@@ -35,16 +35,16 @@ impl Client {
         timeout: Duration,
     ) -> Result<Response, Error> {
         let until = Instant::now() + timeout;
-        let left = || until.saturating_duration_since(Instant::now());
+        let time_left = || until.saturating_duration_since(Instant::now());
         if self.dialect(timeout).await? == Dialect::Heliograph {
             let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
-            return self.call_any(request, left()).await;
+            return self.call_any(request, time_left()).await;
         }
         let request =
             &DescribeMirrorsRequest { mirror_names: Some(mirror_names), ..Default::default() };
-        let brokers = self.refresh(left()).await?.brokers.into_keys();
+        let brokers = self.refresh(time_left()).await?.brokers.into_keys();
         let responses = brokers.map(|broker| async move {
-            let response = self.call(broker, request.clone(), left()).await?;
+            let response = self.call(broker, request.clone(), time_left()).await?;
             DescribeMirrorsResponse::try_from(response)
                 .map_err(|source| Error::Protocol { peer: format!("broker {broker}"), source })
         });
@@ -52,7 +52,7 @@ impl Client {
     }
 }
 
-/// Any broker's error is that of the result: missing rows must not pass for a complete list.
+/// The join fails if any broker fails: missing rows must not pass for a complete list.
 fn join(responses: Vec<DescribeMirrorsResponse>) -> DescribeMirrorsResponse {
     let mut mirrors: BTreeMap<String, (i16, Rows)> = BTreeMap::new();
     for response in responses {
@@ -64,7 +64,9 @@ fn join(responses: Vec<DescribeMirrorsResponse>) -> DescribeMirrorsResponse {
             if mirror.error_code != 0 {
                 *error_code = mirror.error_code;
             }
-            mirror.topics.into_iter().for_each(|topic| add_rows(rows, topic));
+            for topic in mirror.topics {
+                add_rows(rows, topic);
+            }
         }
     }
     let mirrors = mirrors.into_iter().map(|(mirror_name, (error_code, rows))| {

@@ -75,20 +75,17 @@ impl LinkFaults {
     pub fn cut(&self) {
         self.shared.cut.store(true, Ordering::SeqCst);
         self.shared.cut_now.notify_waiters();
-        self.cut_streams(true);
+        self.set_streams_cut(Some(Cut::Reset));
     }
 
     /// Ends a cut.
     pub fn mend(&self) {
         self.shared.cut.store(false, Ordering::SeqCst);
-        self.cut_streams(false);
+        self.set_streams_cut(None);
     }
 
-    fn cut_streams(&self, is_cut: bool) {
-        self.shared
-            .streams
-            .outbound
-            .change(|conditions| conditions.cut = is_cut.then_some(Cut::Reset));
+    fn set_streams_cut(&self, cut: Option<Cut>) {
+        self.shared.streams.outbound.change(|conditions| conditions.cut = cut);
     }
 
     /// True while the links are cut.
@@ -163,22 +160,22 @@ impl FaultyLink {
             sleep(delay.min(timeout)).await;
         }
         if matches!(fate, Fate::RequestLost | Fate::ResponseLost) {
-            self.faults.cut_streams(true);
-            self.faults.cut_streams(self.faults.is_cut());
+            self.faults.set_streams_cut(Some(Cut::Reset));
+            self.faults.set_streams_cut(self.faults.is_cut().then_some(Cut::Reset));
         }
-        let left = || until.saturating_duration_since(Instant::now());
+        let time_left = || until.saturating_duration_since(Instant::now());
         match fate {
-            Fate::Delivered => self.inner.call(request, left()).await,
+            Fate::Delivered => self.inner.call(request, time_left()).await,
             Fate::Duplicated => {
-                let _ = self.inner.call(request.clone(), left()).await;
-                self.inner.call(request, left()).await
+                let _ = self.inner.call(request.clone(), time_left()).await;
+                self.inner.call(request, time_left()).await
             }
             Fate::RequestLost => {
                 sleep_until(until).await;
                 Err(LinkError::TimedOut { after: timeout })
             }
             Fate::ResponseLost => {
-                let _ = self.inner.call(request, left()).await;
+                let _ = self.inner.call(request, time_left()).await;
                 sleep_until(until).await;
                 Err(LinkError::TimedOut { after: timeout })
             }

@@ -89,7 +89,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Replaces the arguments of [`FrameReader::new`]. Call it between two frames.
     pub fn set_limits(&mut self, frame_bytes_max: usize, account: Account) {
-        (self.decoder, self.grant) = (FrameDecoder::new(frame_bytes_max), account.grant());
+        self.decoder = FrameDecoder::new(frame_bytes_max);
+        self.grant = account.grant();
     }
 
     /// Charges later frames to another account. Call it between two frames.

@@ -31,7 +31,9 @@ pub struct JsonApi {
 impl JsonApi {
     /// Replaces the system's certificates by these stores, if the URL has `https`.
     pub fn use_stores(&mut self, stores: &TlsConfig) {
-        self.tls.iter_mut().for_each(|tls| tls.clone_from(stores));
+        if let Some(tls) = &mut self.tls {
+            tls.clone_from(stores);
+        }
     }
 
     /// Uses Basic authentication for the requests that have no bearer token.

@@ -67,12 +67,12 @@ impl AcceptLimits {
     /// Waits for a permit. `None` if there is room only for other addresses.
     async fn acquire(&self, make_room: impl Fn() -> Room) -> Option<ConnectionPermit> {
         let mut changes = self.connections.subscribe();
-        let take = |connections: &mut Connections| {
+        let try_take_slot = |connections: &mut Connections| {
             let has_room = connections.open < connections.max;
             connections.open += usize::from(has_room);
             has_room
         };
-        while !self.connections.send_if_modified(take) {
+        while !self.connections.send_if_modified(try_take_slot) {
             if make_room() == Room::OnlyForOthers {
                 return None;
             }
@@ -127,8 +127,9 @@ fn close_one(waiting: &mut Vec<Newcomer>) {
     for newcomer in waiting.iter() {
         *counts.entry(newcomer.peer.ip()).or_default() += 1;
     }
-    if let Some(at) = (0..waiting.len()).max_by_key(|at| counts[&waiting[*at].peer.ip()]) {
-        let Newcomer { stream, peer } = waiting.remove(at);
+    if let Some(index) = (0..waiting.len()).max_by_key(|index| counts[&waiting[*index].peer.ip()])
+    {
+        let Newcomer { stream, peer } = waiting.remove(index);
         tracing::debug!(%peer, "the port is full, and too many connections of this address wait");
         reset(stream, peer);
     }

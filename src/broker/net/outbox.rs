@@ -108,7 +108,8 @@ struct CloseOnDrop<'a>(&'a Outbox);
 impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
-        (state.writing, state.queued) = (None, BytesMut::new());
+        state.writing = None;
+        state.queued = BytesMut::new();
     }
 }
 

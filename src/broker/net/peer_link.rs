@@ -62,13 +62,12 @@ pub enum LinkError {
 
 impl From<Error> for LinkError {
     fn from(error: Error) -> LinkError {
-        let reason = || error.clause();
         match &error {
             Error::Unreachable { .. }
             | Error::NotAuthenticated { .. }
             | Error::UnknownBroker { .. }
             | Error::PortInUse { .. }
-            | Error::Bind { .. } => LinkError::Unreachable { reason: reason() },
+            | Error::Bind { .. } => LinkError::Unreachable { reason: error.clause() },
             Error::TimedOut { after, .. } => LinkError::TimedOut { after: *after },
             Error::Disconnected { .. }
             | Error::Io(_)
@@ -76,9 +75,9 @@ impl From<Error> for LinkError {
             | Error::ClosedInsideFrame { .. }
             | Error::Stalled { .. }
             | Error::Overdue { .. }
-            | Error::OutOfOrder { .. } => LinkError::Lost { reason: reason() },
+            | Error::OutOfOrder { .. } => LinkError::Lost { reason: error.clause() },
             Error::Unsupported { key, .. } => LinkError::Unsupported { key: *key },
-            Error::Protocol { .. } => LinkError::Invalid { reason: reason() },
+            Error::Protocol { .. } => LinkError::Invalid { reason: error.clause() },
         }
     }
 }

@@ -95,8 +95,9 @@ impl Sasl {
         if latest.take_if(|identity| identity.config != config).is_some() {
             tracing::info!(peer, "loaded new secrets for the login");
         }
-        let new = || Arc::new(Identity::new(config, self.connector.clone()));
-        Ok(latest.get_or_insert_with(new).clone())
+        let identity =
+            latest.get_or_insert_with(|| Arc::new(Identity::new(config, self.connector.clone())));
+        Ok(identity.clone())
     }
 }
 
@@ -278,9 +279,10 @@ impl<'a> Exchange<'a> {
     }
 
     async fn in_time<T>(&self, step: impl Future<Output = T>) -> Result<T, Error> {
-        let late =
-            || Error::TimedOut { peer: self.connection.peer().to_owned(), after: self.timeout };
-        tokio::time::timeout(self.timeout, step).await.map_err(|_| late())
+        tokio::time::timeout(self.timeout, step).await.map_err(|_| Error::TimedOut {
+            peer: self.connection.peer().to_owned(),
+            after: self.timeout,
+        })
     }
 
     async fn log_in(&self, ready: Ready) -> Result<SaslAuthenticateResponse, Error> {

@@ -19,9 +19,9 @@ const READS_MAX: usize = 5;
 /// Which secrets of this machine a connection's settings may use.
 #[derive(Debug, Clone)]
 pub enum SecretAccess {
-    /// All of them, because the settings come from whoever runs this program.
+    /// All secrets, because the settings come from whoever runs this program.
     Unrestricted,
-    /// Those that the node's operator has allowed, because the settings come from a request.
+    /// Only the secrets that the operator has allowed, because the settings come from a request.
     Restricted {
         /// `mirror.secrets.allowed.paths`.
         paths: Vec<String>,

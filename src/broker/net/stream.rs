@@ -32,7 +32,7 @@ impl std::fmt::Debug for dyn Connector {
 /// Connects to one of several `host:port`, preferring earlier ones. The caller limits the time.
 ///
 /// # Errors
-/// That of the last attempt, if all have failed.
+/// The last attempt's error, if all attempts have failed.
 pub async fn connect_any(
     connector: &dyn Connector,
     addresses: Vec<String>,

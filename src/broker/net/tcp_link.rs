@@ -145,11 +145,13 @@ impl PeerLink for TcpLink {
 
     fn open_stream(&self) -> BoxFuture<'_, Result<BoxedStream, LinkError>> {
         Box::pin(async move {
-            let unreachable = |reason| LinkError::Unreachable { reason };
             let address = (self.address)();
-            let address = address.ok_or_else(|| unreachable("its address is not known".into()))?;
+            let address = address.ok_or_else(|| LinkError::Unreachable {
+                reason: "its address is not known".into(),
+            })?;
             let stream = self.options.connector.connect(&address).await;
-            let stream = stream.map_err(|error| unreachable(error.to_string()))?;
+            let stream =
+                stream.map_err(|error| LinkError::Unreachable { reason: error.to_string() })?;
             Ok(Connection::open_stream(stream, address, self.to, &self.options.connection).await?)
         })
     }

@@ -68,7 +68,7 @@ impl TlsConnector {
     /// needed.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// If a store is unusable.
     pub async fn check_stores(&self) -> io::Result<()> {
         self.prepare().await?;
         let config = self.current_config().await?;
@@ -82,12 +82,12 @@ impl TlsConnector {
     /// The keystore cannot be read.
     pub async fn validities(&self) -> io::Result<Vec<Validity>> {
         let TlsConfig { keystore, truststore, .. } = self.current_config().await?;
-        let read = move || {
+        spawn_blocking(move || {
             let own = keystore.as_ref().map(stores::identity).transpose();
             let chain = own.map_err(io::Error::other)?.map(|(chain, _)| chain);
             Ok(Validity::of_stores(&chain.unwrap_or_default(), truststore.as_ref()))
-        };
-        spawn_blocking(read).await?
+        })
+        .await?
     }
 
     /// Until when the certificate that a server shows to a new connection is valid. Returns `None`
@@ -232,8 +232,9 @@ fn provider(config: &TlsConfig) -> CryptoProvider {
     let mut provider = curves::ring_provider();
     provider.signature_verification_algorithms = *curves::ALGORITHMS;
     if !config.cipher_suites.is_empty() {
-        let is_chosen = |name: &String| config.cipher_suites.contains(name);
-        provider.cipher_suites.retain(|suite| is_chosen(&java_name(suite.suite())));
+        provider
+            .cipher_suites
+            .retain(|suite| config.cipher_suites.contains(&java_name(suite.suite())));
     }
     provider
 }

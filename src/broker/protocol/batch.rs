@@ -578,12 +578,12 @@ fn check_magic(bytes: &[u8]) -> Result<(), Error> {
     }
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    *bytes[at..].first_chunk().expect("the caller checked that the field is there")
+fn field<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
+    *bytes[position..].first_chunk().expect("the caller checked that the field is there")
 }
 
-fn put<const N: usize>(bytes: &mut [u8], at: usize, field: [u8; N]) {
-    bytes[at..at + N].copy_from_slice(&field);
+fn put<const N: usize>(bytes: &mut [u8], position: usize, field: [u8; N]) {
+    bytes[position..position + N].copy_from_slice(&field);
 }
 
 #[cfg(test)]

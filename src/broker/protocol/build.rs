@@ -36,7 +36,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     imports::resolve(&mut messages);
     let apis = schema::apis(&messages);
-    apis.iter().try_for_each(marks::check)?;
+    for api in &apis {
+        marks::check(api)?;
+    }
     let out = PathBuf::from(env::var("OUT_DIR")?);
     write(&out, "messages.rs", &emit::messages(&messages))?;
     write(&out, "api.rs", &emit_api::api(&apis))?;

@@ -20,7 +20,7 @@ pub fn fetch_response_chunks(
     frame_chunks(ApiKey::Fetch, version, correlation_id, &|out| response.chunks(out, version))
 }
 
-/// The same for ShareFetch.
+/// Like [`fetch_response_chunks`], for ShareFetch.
 ///
 /// # Errors
 ///

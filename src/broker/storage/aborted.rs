@@ -58,14 +58,16 @@ impl AbortedTransaction {
     fn parse(bytes: &[u8; ENTRY_BYTES]) -> Option<AbortedTransaction> {
         let version =
             i16::from_be_bytes(*bytes.first_chunk().expect("an entry begins with a version"));
-        let number = |at: usize| {
-            i64::from_be_bytes(*bytes[at..].first_chunk().expect("an entry holds its fields"))
+        let i64_at = |position: usize| {
+            i64::from_be_bytes(
+                *bytes[position..].first_chunk().expect("an entry holds its fields"),
+            )
         };
         (version == VERSION).then(|| AbortedTransaction {
-            producer_id: ProducerId(number(PRODUCER_ID_AT)),
-            first_offset: Offset(number(FIRST_OFFSET_AT)),
-            last_offset: Offset(number(LAST_OFFSET_AT)),
-            last_stable_offset: Offset(number(LAST_STABLE_OFFSET_AT)),
+            producer_id: ProducerId(i64_at(PRODUCER_ID_AT)),
+            first_offset: Offset(i64_at(FIRST_OFFSET_AT)),
+            last_offset: Offset(i64_at(LAST_OFFSET_AT)),
+            last_stable_offset: Offset(i64_at(LAST_STABLE_OFFSET_AT)),
         })
     }
 }

@@ -70,7 +70,7 @@ impl ActiveSegment {
         Ok(Self { is_unshared: true, ..Self::over(segment) })
     }
 
-    /// The writer's side of a segment whose batches must still be [noted](Self::note).
+    /// The writer's side of a segment whose batches must still be [noted](Self::note_batch).
     pub(crate) fn over(segment: Arc<Segment>) -> Self {
         let jitter_seed = crc32c(segment.path().as_os_str().as_encoded_bytes());
         Self {
@@ -163,7 +163,7 @@ impl ActiveSegment {
     }
 
     /// Adds a batch to the segment's size, and to its indexes if an entry is due.
-    pub(crate) fn note(&mut self, header: &BatchHeader, config: &LogConfig) {
+    pub(crate) fn note_batch(&mut self, header: &BatchHeader, config: &LogConfig) {
         let size = crate::scan::size_of_batch(header);
         self.raise_largest(header);
         if self.first_timestamp.is_none() && header.max_timestamp >= TimestampMs(0) {
@@ -337,7 +337,8 @@ impl ActiveSegment {
         let summary = Summary { extent: self.extent, indexes };
         extend(files, &SegmentFile::Summary.path(dir, self.segment.base), 0, &summary.to_bytes())?;
         self.segment.set_summary(Some(summary));
-        (self.is_summary_due, self.is_summary_durable) = (false, false);
+        self.is_summary_due = false;
+        self.is_summary_durable = false;
         Ok(())
     }
 
@@ -367,7 +368,8 @@ impl ActiveSegment {
             written.map_err(|error| Error::io("write", &path, &error))?;
         }
         self.segment.set_summary(Some(summary));
-        (self.persisted, self.is_summary_due) = (now, false);
+        self.persisted = now;
+        self.is_summary_due = false;
         Ok(())
     }
 
@@ -503,11 +505,11 @@ impl ActiveSegment {
 }
 
 /// Writes `bytes` at `at`, where the file then ends.
-fn extend(files: &Files, path: &Path, at: usize, bytes: &[u8]) -> Result<(), Error> {
+fn extend(files: &Files, path: &Path, position: usize, bytes: &[u8]) -> Result<(), Error> {
     let file = files.disk.create(path).map_err(|error| Error::io("open", path, &error))?;
-    let at = u64::try_from(at).expect("a length fits");
-    file.write_at(at, bytes).map_err(|error| Error::io("write", path, &error))?;
-    set_len(&file, at + u64::try_from(bytes.len()).expect("a length fits"), path)
+    let position = u64::try_from(position).expect("a length fits");
+    file.write_at(position, bytes).map_err(|error| Error::io("write", path, &error))?;
+    set_len(&file, position + u64::try_from(bytes.len()).expect("a length fits"), path)
 }
 
 fn shorten(files: &Files, path: &Path, bytes: usize) -> Result<(), Error> {

@@ -105,8 +105,9 @@ impl Job {
             Job::ReviewSetAside(review) => review.run(files),
             Job::Checkpoint(checkpoints) => {
                 // Writers that publish during the first write start no job of their own.
-                let write = || checkpoints.write(&files.disk);
-                if let Err(error) = write().and_then(|()| write()) {
+                let written =
+                    checkpoints.write(&files.disk).and_then(|()| checkpoints.write(&files.disk));
+                if let Err(error) = written {
                     tracing::warn!(%error, "checkpoints not written");
                 }
             }
@@ -267,8 +268,9 @@ pub(crate) fn for_each_on_threads<T: Send>(
     };
     std::thread::scope(|scope| {
         // Where the system refuses more threads, this one does the work alone.
-        let start = |_| std::thread::Builder::new().spawn_scoped(scope, run).ok();
-        let started: Vec<_> = (0..helpers).map_while(start).collect();
+        let started: Vec<_> = (0..helpers)
+            .map_while(|_| std::thread::Builder::new().spawn_scoped(scope, run).ok())
+            .collect();
         let own = run();
         let others = started
             .into_iter()
@@ -339,11 +341,12 @@ impl Background {
         let (sender, jobs) = mpsc::channel();
         use ThreadKind::{AwaitSwap, Checkpoint, Compact, Copy, Recover, Remove, Seed, Sync};
         let kinds = [Copy, Sync, Recover, Seed, Compact(0), AwaitSwap, Checkpoint, Remove];
-        let worker = |kind| (kind, Worker { jobs: sender.clone(), thread: None });
         let threads = Threads {
             directory: String::new(),
             queue: Weak::new(),
-            workers: kinds.map(worker).into(),
+            workers: kinds
+                .map(|kind| (kind, Worker { jobs: sender.clone(), thread: None }))
+                .into(),
             is_stopping: Arc::default(),
         };
         (Background::Threads(threads), jobs)

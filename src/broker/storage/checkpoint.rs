@@ -258,8 +258,8 @@ fn parse_offsets(text: &str) -> Result<OffsetCheckpoint, String> {
     let mut offsets = OffsetCheckpoint::new();
     for [topic, partition, offset] in parse_text::<3>(text)? {
         let partition = PartitionIndex(number(partition)?);
-        let at = TopicPartition { topic: TopicName::from(topic), partition };
-        offsets.insert(at, Offset(number(offset)?));
+        let key = TopicPartition { topic: TopicName::from(topic), partition };
+        offsets.insert(key, Offset(number(offset)?));
     }
     Ok(offsets)
 }

@@ -110,9 +110,10 @@ impl QueueState {
             WriterCommand::Close { .. } => {
                 // Run pending deletions before the close; logs that do not exist yet are not
                 // needed.
-                let is_removal =
-                    |command: &WriterCommand| matches!(command, WriterCommand::Delete { .. });
-                let (removals, leases) = self.directories.drain(..).partition(is_removal);
+                let (removals, leases) = self
+                    .directories
+                    .drain(..)
+                    .partition(|command| matches!(command, WriterCommand::Delete { .. }));
                 self.commands.extend::<VecDeque<_>>(removals);
                 self.directories = leases;
                 self.commands.push_back(command);

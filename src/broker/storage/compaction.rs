@@ -166,7 +166,8 @@ impl CompactionJob {
             };
             let after = new.bytes();
             if self.replace(files, group, &swap, new)? {
-                (bytes_before, bytes_after) = (bytes_before + before, bytes_after + after);
+                bytes_before += before;
+                bytes_after += after;
                 done = end;
             }
         }
@@ -295,7 +296,7 @@ impl CompactionJob {
                 );
                 staged += kept.bytes.len();
                 self.pace.spend(crate::scan::size_of_batch(&kept.header))?;
-                new.note(&kept.header, &self.config);
+                new.note_batch(&kept.header, &self.config);
                 new.stage(Chunk::Shared(kept.bytes));
                 if staged >= buffer {
                     staged = 0;
@@ -307,7 +308,7 @@ impl CompactionJob {
         }
         if let Some(batch) = last_dropped {
             let end = batch.placeholder();
-            new.note(&end.header, &self.config);
+            new.note_batch(&end.header, &self.config);
             new.stage(Chunk::Shared(end.bytes));
         }
         new.write_staged(files)?;

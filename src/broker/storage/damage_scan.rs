@@ -359,7 +359,8 @@ impl DamageScan {
                 let likely_end = Offset(start.0.saturating_add(offsets));
                 let fitting = own.filter(|own| self.has_fitting_epoch(own, following.as_ref()));
                 // With too low an epoch, a follower could keep other records at these offsets.
-                let epoch = fitting.or(following).map_or(self.last_epoch, |one| one.leader_epoch);
+                let epoch =
+                    fitting.or(following).map_or(self.last_epoch, |header| header.leader_epoch);
                 (following.map_or(likely_end, |next| next.base_offset), epoch)
             }
         };

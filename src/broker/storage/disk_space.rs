@@ -94,9 +94,9 @@ pub struct DiskSpace {
 
 #[derive(Default)]
 struct Measurement {
-    /// What was free and not claimed.
+    /// The bytes that were free and not claimed.
     available_bytes: u64,
-    /// What has been admitted since.
+    /// The bytes admitted since then.
     admitted_bytes: u64,
 }
 

@@ -87,7 +87,7 @@ impl Epochs {
     #[must_use]
     pub fn start_of(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let found = self.entries.binary_search_by_key(&epoch, |entry| entry.epoch);
-        found.ok().map(|at| self.entries[at].start)
+        found.ok().map(|index| self.entries[index].start)
     }
 
     /// The entries, oldest first.
@@ -100,7 +100,7 @@ impl Epochs {
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start <= offset);
-        after.checked_sub(1).map(|at| self.entries[at].epoch)
+        after.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
     /// Whether a batch of this log has another epoch than the one recorded for its offsets. A
@@ -131,7 +131,7 @@ impl Epochs {
         }
         let above = entries.partition_point(|entry| entry.epoch <= requested);
         let end = entries.get(above)?.start;
-        let floor = above.checked_sub(1).map_or(requested, |at| entries[at].epoch);
+        let floor = above.checked_sub(1).map_or(requested, |index| entries[index].epoch);
         Some((floor, end))
     }
 
@@ -212,7 +212,7 @@ impl Epochs {
             self.entries
                 .iter()
                 .zip(self.entries.iter().skip(1))
-                .all(|(one, next)| one.epoch < next.epoch && one.start < next.start),
+                .all(|(entry, next)| entry.epoch < next.epoch && entry.start < next.start),
             "epochs must rise: {:?}",
             self.entries
         );

@@ -27,6 +27,15 @@ pub(crate) enum LastUse {
     SameBoot,
 }
 
+/// What to record in the lock file after the boot id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Registration {
+    /// The next start in this boot reads [`LastUse::SameBoot`].
+    Registered,
+    /// The next start in this boot reads [`LastUse::Unregistered`].
+    Unregistered,
+}
+
 /// Locks a directory.
 ///
 /// # Errors
@@ -57,12 +66,16 @@ pub(crate) fn read(disk: &Disk, dir: &Path) -> Result<(LastUse, bool), Error> {
 pub(crate) fn record(
     disk: &Disk,
     dir: &Path,
-    is_registered: bool,
+    registration: Registration,
     sync_failed: bool,
 ) -> Result<(), Error> {
     let mut text = disk.boot_id().unwrap_or_default();
-    text.extend_from_slice(if is_registered { &[] } else { UNREGISTERED });
-    text.extend_from_slice(if sync_failed { SYNC_FAILED } else { &[] });
+    if registration == Registration::Unregistered {
+        text.extend_from_slice(UNREGISTERED);
+    }
+    if sync_failed {
+        text.extend_from_slice(SYNC_FAILED);
+    }
     let path = dir.join(LOCK_FILE);
     let written = disk.create(&path).and_then(|file| {
         file.set_len(0)?;

@@ -56,7 +56,7 @@ pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
 pub use disk_space::WritePriority;
 pub use error::Error;
 pub use lease::{Appended, DeferredReset, Follows, Lease, LogAppend, LogReply, Truncated};
-pub use log_dir::{Driver, LogDir, LogDirOptions};
+pub use log_dir::{CloseMode, Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;
 pub use open_files::OpenFiles;
 pub use origin::Origin;

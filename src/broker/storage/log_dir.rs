@@ -58,6 +58,15 @@ pub enum Driver {
     Inline,
 }
 
+/// How a log directory is closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CloseMode {
+    /// Syncs every log and writes the clean-shutdown file.
+    Clean,
+    /// Writes no clean-shutdown file, so the next start recovers the logs.
+    Unclean,
+}
+
 /// Called with the reason when a writer has failed.
 pub type OnFailed = Arc<dyn Fn(&str) + Send + Sync>;
 
@@ -189,7 +198,7 @@ impl LogDir {
     pub fn is_whole(&self, log: &LogId) -> bool {
         let had_power = self.previous_broker_epoch().is_some() || self.was_killed();
         let found = self.shared.found.binary_search(log);
-        had_power && found.is_ok_and(|at| self.shared.incomplete.binary_search(&at).is_err())
+        had_power && found.is_ok_and(|index| self.shared.incomplete.binary_search(&index).is_err())
     }
 
     /// Whether any log lost records that the kind of the last stop does not explain.
@@ -198,7 +207,7 @@ impl LogDir {
         !self.shared.missing.is_empty() || !self.shared.incomplete.is_empty()
     }
 
-    /// Those of [`Self::found`] that lost no records, except what the kind of the last stop
+    /// The logs in [`Self::found`] that lost no records, except what the kind of the last stop
     /// explains. A log with a torn tail is not among them: if both the length and the content of a
     /// committed last batch are damaged, it looks the same.
     pub fn found_whole(&self) -> impl Iterator<Item = &LogId> {
@@ -397,7 +406,8 @@ impl LogDir {
     /// [`Error::DirectoryClosed`]. A clean stop syncs every log and writes the clean-shutdown
     /// file, so that the next start has nothing to recover. Once the reply arrives, the directory
     /// may be reopened.
-    pub fn close(&self, clean: bool, reply: LogReply<()>) {
+    pub fn close(&self, mode: CloseMode, reply: LogReply<()>) {
+        let clean = mode == CloseMode::Clean;
         self.shared.disk.skip_delays();
         self.request_from_all(
             |reply| WriterCommand::Close { clean, reply },
@@ -431,7 +441,9 @@ impl LogDir {
     }
 
     fn push_to_all(&self, command: impl Fn() -> WriterCommand) {
-        (0..self.writer_count()).for_each(|writer| self.push(writer, command()));
+        for writer in 0..self.writer_count() {
+            self.push(writer, command());
+        }
     }
 
     /// Queues a command for every writer. When the last one has replied, `reply` gets all results,

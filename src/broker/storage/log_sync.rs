@@ -43,9 +43,10 @@ pub(crate) fn sync_segment(files: &Files, segment: &Segment) -> Result<(), Error
 /// sealed segments: with zeros at its end, a time index would make fresh records look old enough
 /// to be deleted.
 pub(crate) fn sync_indexes(files: &Files, segment: &Segment) -> Result<(), Error> {
-    ["index", "timeindex", "summary"]
-        .into_iter()
-        .try_for_each(|index| sync_if_there(files, &segment.path().with_extension(index)))
+    for extension in ["index", "timeindex", "summary"] {
+        sync_if_there(files, &segment.path().with_extension(extension))?;
+    }
+    Ok(())
 }
 
 /// Makes the epochs, the compaction checkpoint, the snapshot of the producers at `base`, the

@@ -85,7 +85,7 @@ impl OffsetIndex {
     pub fn lookup(&self, offset: Offset) -> Option<OffsetEntry> {
         let wanted = u64::try_from(offset.since(self.base)).ok()?;
         let after = self.entries.partition_point(|entry| u64::from(entry.relative) <= wanted);
-        after.checked_sub(1).map(|at| self.entries[at])
+        after.checked_sub(1).map(|index| self.entries[index])
     }
 
     /// Adds the batch that ends at `last_offset` and starts at `position`.

@@ -262,9 +262,9 @@ impl FileSlot {
     }
 
     fn close_if_idle(&self) -> bool {
-        let count_down = |left: u8| left.checked_sub(1);
         let counted =
-            self.checks_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+            self.checks_left
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         counted.is_err() && self.close_if_unused()
     }
 

@@ -293,7 +293,8 @@ impl PartitionLog {
         self.active.sync_gaps(&self.files, &self.dir)?;
         if !self.names_durable {
             sync_names(&self.files, &self.dir, self.active.segment.base)?;
-            (self.names_durable, self.epochs_durable) = (true, true);
+            self.names_durable = true;
+            self.epochs_durable = true;
         }
         for segment in self.syncing.iter().chain(&self.timed_sync).chain(&self.to_sync) {
             segment.sync(&self.files)?;
@@ -448,7 +449,8 @@ impl PartitionLog {
     ) -> Result<(), Error> {
         let path = self.dir.join(LEADER_EPOCH_FILE);
         let text = self.view.with_epochs(Epochs::to_text);
-        (self.names_durable, self.epochs_durable) = (false, false);
+        self.names_durable = false;
+        self.epochs_durable = false;
         write(&self.files, &path, text.as_bytes())?;
         self.epochs_written = true;
         Ok(())

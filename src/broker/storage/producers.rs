@@ -321,7 +321,7 @@ impl ProducerStates {
                 entry.is_recent = false;
                 entry.last_timestamp = entry.last_timestamp.max(now);
             }
-            entries.retain(|_, entry| !expired(entry, now, expiration_ms));
+            entries.retain(|_, entry| !is_expired(entry, now, expiration_ms));
         }
         self.aborted_last
             .retain(|id| self.entries.contains_key(id) || self.retired.contains_key(id));
@@ -332,19 +332,21 @@ impl ProducerStates {
     /// The markers that abort every open transaction when mirroring ends, by first offset.
     #[must_use]
     pub fn abort_markers(&self, now: TimestampMs) -> Vec<EndTransactionMarker> {
-        let marker = |open: &OpenTransaction| {
-            let entry = self.entries.get(&open.producer_id);
-            // A mirror's source can send any epoch, but not every one is accepted from us.
-            let epoch = open.producer_epoch.max(ProducerEpoch::NONE);
-            EndTransactionMarker {
-                end: TransactionEnd::Abort,
-                producer_id: open.producer_id,
-                producer_epoch: entry.map_or(epoch, |entry| entry.epoch),
-                coordinator_epoch: entry.map_or(0, |entry| entry.coordinator_epoch.max(0)),
-                timestamp: now,
-            }
-        };
-        self.open.values().map(marker).collect()
+        self.open
+            .values()
+            .map(|open| {
+                let entry = self.entries.get(&open.producer_id);
+                // A mirror's source can send any epoch, but not every one is accepted from us.
+                let epoch = open.producer_epoch.max(ProducerEpoch::NONE);
+                EndTransactionMarker {
+                    end: TransactionEnd::Abort,
+                    producer_id: open.producer_id,
+                    producer_epoch: entry.map_or(epoch, |entry| entry.epoch),
+                    coordinator_epoch: entry.map_or(0, |entry| entry.coordinator_epoch.max(0)),
+                    timestamp: now,
+                }
+            })
+            .collect()
     }
 
     /// Panics in debug builds if the type's invariant is violated.
@@ -371,7 +373,7 @@ impl ProducerStates {
     }
 }
 
-fn expired(entry: &ProducerEntry, now: TimestampMs, expiration_ms: i64) -> bool {
+fn is_expired(entry: &ProducerEntry, now: TimestampMs, expiration_ms: i64) -> bool {
     entry.transaction_start.is_none()
         && now.0.saturating_sub(entry.last_timestamp.0) >= expiration_ms
 }

@@ -124,9 +124,13 @@ impl Indexes {
         end: Offset,
         bytes: u64,
     ) -> Result<Option<TimestampMs>, Error> {
-        let last_of = |file: SegmentFile, entry| last_entries(files, &file.path(dir, base), entry);
-        let offsets = last_of(SegmentFile::OffsetIndex, offset_index::ENTRY_BYTES)?;
-        let times = last_of(SegmentFile::TimeIndex, time_index::ENTRY_BYTES)?;
+        let offsets = last_entries(
+            files,
+            &SegmentFile::OffsetIndex.path(dir, base),
+            offset_index::ENTRY_BYTES,
+        )?;
+        let times =
+            last_entries(files, &SegmentFile::TimeIndex.path(dir, base), time_index::ENTRY_BYTES)?;
         let Some(offsets) = offsets else { return Ok(None) };
         let Some(times) = times else { return Ok(None) };
         // A position beyond the batches means that those were damaged, not the index.
@@ -326,8 +330,8 @@ impl Segment {
         let file = self.log.get(files)?;
         let mut filled = 0;
         while filled < buffer.len() {
-            let at = position + u64::try_from(filled).expect("a buffer's length fits");
-            match file.read_at(at, &mut buffer[filled..], mode) {
+            let read_position = position + u64::try_from(filled).expect("a buffer's length fits");
+            match file.read_at(read_position, &mut buffer[filled..], mode) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}

@@ -43,7 +43,7 @@ pub(crate) fn set_aside(
 pub(crate) fn find_old(disk: &Disk, dir: &Path, now: TimestampMs) -> Result<Vec<PathBuf>, Error> {
     let entries = disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
     let is_old =
-        |name: &str| set_aside_at(name).is_some_and(|at| now.0.saturating_sub(at) > KEPT_MS);
+        |name: &str| set_aside_at(name).is_some_and(|time| now.0.saturating_sub(time) > KEPT_MS);
     let old = entries.iter().filter(|entry| entry.is_dir && is_old(&entry.name));
     let old: Vec<_> = old.map(|entry| dir.join(&entry.name)).collect();
     for directory in &old {

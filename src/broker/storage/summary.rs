@@ -127,8 +127,9 @@ impl BatchExtent {
 
     /// Whether both extents end at the same offset, with a batch at the same position.
     pub(crate) fn ends_like(&self, other: &Self) -> bool {
-        let last_position = |extent: &Self| extent.last_batch.map(|last| last.position);
-        self.next_offset == other.next_offset && last_position(self) == last_position(other)
+        self.next_offset == other.next_offset
+            && self.last_batch.map(|last| last.position)
+                == other.last_batch.map(|last| last.position)
     }
 
     /// Whether both extents describe the same batches, perhaps at different offsets.

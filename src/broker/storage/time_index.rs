@@ -104,14 +104,14 @@ impl TimeIndex {
     #[must_use]
     pub fn lookup(&self, timestamp: TimestampMs) -> Option<TimeEntry> {
         let after = self.entries.partition_point(|entry| entry.timestamp <= timestamp);
-        after.checked_sub(1).map(|at| self.entries[at])
+        after.checked_sub(1).map(|index| self.entries[index])
     }
 
     /// The last entry of a batch that ends below `offset`.
     #[must_use]
     pub fn last_below(&self, offset: Offset) -> Option<TimeEntry> {
         let after = self.entries.partition_point(|entry| entry.offset < offset);
-        after.checked_sub(1).map(|at| self.entries[at])
+        after.checked_sub(1).map(|index| self.entries[index])
     }
 
     /// Removes the entries of batches that end at or above `offset`.

@@ -171,7 +171,9 @@ impl LogWriter {
                 self.closing.take_if(|close| !close.clean || self.waiting.is_empty())
             {
                 self.refuse_waiting();
-                commands.for_each(|command| command.refuse(self.is_closed()));
+                for command in commands {
+                    command.refuse(self.is_closed());
+                }
                 self.checkpoints_due |= !self.removed.is_empty();
                 self.write_staged();
                 self.flush();
@@ -205,10 +207,14 @@ impl LogWriter {
         use std::mem::take;
         let closed = self.is_closed();
         let waiting = take(&mut self.waiting).into_iter().chain(take(&mut self.swapping));
-        waiting.flat_map(|(_, all)| all).for_each(|command| command.refuse(closed.clone()));
+        for command in waiting.flat_map(|(_, commands)| commands) {
+            command.refuse(closed.clone());
+        }
         self.standby.refuse_leases(&closed);
         let syncs = take(&mut self.sync_requests).into_values().flatten();
-        syncs.for_each(|request| (request.reply)(Err(closed.clone())));
+        for request in syncs {
+            (request.reply)(Err(closed.clone()));
+        }
     }
 
     fn run_one(&mut self, command: WriterCommand) {
@@ -370,7 +376,9 @@ impl LogWriter {
             self.checkpoints_owed = true;
             tracing::error!(path = %self.path.display(), %error, "checkpoints not written");
         }
-        self.unconfirmed.drain(..).for_each(|confirm| confirm(written.clone()));
+        for confirm in self.unconfirmed.drain(..) {
+            confirm(written.clone());
+        }
     }
 
     fn sync_sealed(&mut self, slot: usize) {
@@ -382,7 +390,7 @@ impl LogWriter {
     }
 
     /// The checkpoint of every log, by name.
-    fn current(&self) -> Vec<NamedCheckpoint<'_>> {
+    fn current_checkpoints(&self) -> Vec<NamedCheckpoint<'_>> {
         let mut checkpoints = log_checkpoints(&self.slots, &self.logs, &self.truncations);
         checkpoints.extend(self.missing.iter().map(|(name, end)| (name, missing(*end))));
         checkpoints.sort_unstable_by_key(|(name, _)| *name);
@@ -391,7 +399,7 @@ impl LogWriter {
 
     /// Makes the current checkpoints of this writer's logs part of the next write of the files.
     fn publish_checkpoints(&self) {
-        self.shared.checkpoints.publish(self.index, &self.current());
+        self.shared.checkpoints.publish(self.index, &self.current_checkpoints());
     }
 
     fn write_checkpoints(&mut self) -> Result<(), Error> {
@@ -415,7 +423,10 @@ fn log_checkpoints<'a>(
     let checkpoints = slots.iter().map(|(name, slot)| {
         let log = logs[*slot].as_ref().expect("a named slot holds a log");
         let checkpoint = log.checkpoint();
-        (name, truncations.get(slot).map_or(checkpoint, |one| checkpoint.lowered_to(one.end)))
+        match truncations.get(slot) {
+            Some(truncation) => (name, checkpoint.lowered_to(truncation.end)),
+            None => (name, checkpoint),
+        }
     });
     checkpoints.collect()
 }

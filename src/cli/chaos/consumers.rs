@@ -142,10 +142,12 @@ impl ConsumerAction {
             ConsumerAction::Produce(Records { topic, values, key, partition, header, base64 }) => {
                 let headers = header.into_iter().collect();
                 let first = NewRecord { key, value: None, headers, partition };
-                let record = |value| NewRecord { value: Some(value), ..first.clone() };
                 Command::Produce {
                     topic,
-                    records: values.into_iter().map(record).collect(),
+                    records: values
+                        .into_iter()
+                        .map(|value| NewRecord { value: Some(value), ..first.clone() })
+                        .collect(),
                     base64,
                 }
             }

@@ -119,7 +119,9 @@ pub async fn print(processes: &Processes, arguments: &Arguments, output: Output)
         }
         // With --follow, only the first query warns.
         if last.is_some() {
-            warnings.iter().for_each(|warning| eprintln!("warning: {}", printable(warning)));
+            for warning in &warnings {
+                eprintln!("warning: {}", printable(warning));
+            }
         }
         lines.sort_by(|one, other| one.0.total_cmp(&other.0));
         let skipped = last.take().map_or(0, |last| lines.len().saturating_sub(last));

@@ -1,36 +1,20 @@
 //! The client of the chaos API. It makes the processes of one cluster look like one: each gets
 //! every command, and applies the part that concerns its own nodes.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+mod discovery;
+mod http;
+mod merge;
+
 use std::time::Duration;
 
-use anyhow::bail;
 use chaos_api::{ActorInfo, Command, Endpoint, Error, ErrorKind, NodeRef, Report, Rule, Status};
 use client::settings::ClientSettings;
 use client::wait::Wait;
-use futures_util::future::join_all;
 use net::JsonApi;
-use serde::de::DeserializeOwned;
-use tools::cluster;
-
-use crate::running::{Dev, devs};
 
 pub const CLIENT_ID: &str = "heliograph-chaos";
 const API: &str = "/api/chaos";
-const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Beyond a command's own timeout. Starting a node includes the recovery of its logs.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-/// A line for each cluster, with the option that selects it.
-fn choices(devs: &[Dev]) -> String {
-    let line = |dev: &Dev| {
-        let address = dev.bootstrap.split(',').next().unwrap_or_default();
-        format!("  --http {}   for the cluster at {address}", dev.url)
-    };
-    devs.iter().map(line).collect::<Vec<_>>().join("\n")
-}
 
 /// At least one process, all of the same cluster.
 pub struct Processes {
@@ -41,77 +25,9 @@ pub struct Processes {
 }
 
 impl Processes {
-    /// The processes at these URLs, or without any this user's only `heliograph dev`.
-    pub async fn find(
-        mut urls: Vec<JsonApi>,
-        command_config: Option<PathBuf>,
-    ) -> anyhow::Result<Processes> {
-        if urls.is_empty() {
-            match devs()?.as_slice() {
-                [] => bail!("no `heliograph dev` is running: start one, or give --http URL"),
-                [only] => urls.push(only.url.parse()?),
-                all => bail!("several clusters are running, so choose one:\n{}", choices(all)),
-            }
-        }
-        let token = std::env::var("HELIOGRAPH_TOKEN").ok().filter(|token| !token.is_empty());
-        // This user's own `dev` needs no options, even if it is secured.
-        let mut running = devs().into_iter().flatten();
-        let dev = running
-            .find(|dev| urls.iter().all(|url| url.to_string() == dev.url))
-            .unwrap_or_default();
-        let client_settings =
-            cluster::read_settings(command_config.or(dev.command_config).as_deref(), CLIENT_ID)?;
-        if let Some(stores) = &client_settings.security.tls {
-            urls.iter_mut().for_each(|url| url.use_stores(stores));
-        }
-        let mut processes = Processes { urls, token: token.or(dev.token), client_settings };
-        if processes.urls.len() > 1 {
-            processes.urls = processes.distinct_urls().await?;
-        }
-        Ok(processes)
-    }
-
-    /// A process has a port for each of its nodes, but must get a command only once. One that does
-    /// not respond stays listed: the command will report it, and still reach the others.
-    async fn distinct_urls(&self) -> anyhow::Result<Vec<JsonApi>> {
-        let mut clusters = BTreeSet::new();
-        let mut hosted = BTreeSet::new();
-        let mut urls = Vec::new();
-        for (url, status) in self.urls.iter().zip(self.query::<Status>(API, &[]).await) {
-            if let Ok(status) = status {
-                clusters.extend(status.cluster_id);
-                if !hosted.insert(status.nodes.iter().map(|node| node.id).collect::<Vec<_>>()) {
-                    continue;
-                }
-            }
-            urls.push(url.clone());
-        }
-        if clusters.len() > 1 {
-            bail!("--http names processes of {} clusters: address one at a time", clusters.len());
-        }
-        Ok(urls)
-    }
-
     /// The nodes, faults and rules of all processes, with the hits of each rule added up.
     pub async fn status(&self) -> Result<Status, Error> {
-        let mut parts = self.query::<Status>(API, &[]).await.into_iter();
-        let mut all = parts.next().expect("there is at least one process")?;
-        for part in parts {
-            let part = part?;
-            all.cluster_id = all.cluster_id.or(part.cluster_id);
-            all.nodes.extend(part.nodes);
-            all.mirrors.extend(part.mirrors);
-            all.faults.extend(part.faults);
-            for info in part.rules {
-                match all.rules.iter_mut().find(|known| known.rule == info.rule) {
-                    Some(known) => known.hits += info.hits,
-                    None => all.rules.push(info),
-                }
-            }
-        }
-        all.nodes.sort_by_key(|node| node.id);
-        all.mirrors.sort();
-        Ok(Status { mirrors: distinct(all.mirrors), faults: distinct(all.faults), ..all })
+        merge::statuses(self.query(API, &[]).await)
     }
 
     pub async fn tree(&self) -> Result<Vec<ActorInfo>, Error> {
@@ -121,39 +37,41 @@ impl Processes {
 
     /// Sends the command to all processes at once: an undo in one waits for nodes in the others.
     pub async fn execute(&self, mut command: Command) -> Result<Report, Error> {
-        if let Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) } = &command {
+        self.await_hits(&mut command).await?;
+        if self.urls.len() > 1 {
+            self.prepare_for_several(&mut command).await?;
+        }
+        let results = self.broadcast(&command).await;
+        merge::command_results(&command, &results)
+    }
+
+    /// Does the waiting of an `AwaitRule` here, and leaves a command that returns at once.
+    async fn await_hits(&self, command: &mut Command) -> Result<(), Error> {
+        if let Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) } = &*command {
             self.await_rule(rule, *hits, Duration::from_millis((*timeout).into())).await?;
             // Each process still has to say whether its hold has expired.
-            command = Command::AwaitRule { rule: rule.clone(), hits: Some(0), timeout_ms: None };
+            *command = Command::AwaitRule { rule: rule.clone(), hits: Some(0), timeout_ms: None };
         }
-        if self.urls.len() > 1 {
-            for node in node_references(&mut command) {
-                *node = self.resolve(node).await?;
-            }
-            if let Command::Kill { actors }
-            | Command::Panic { actors }
-            | Command::Pause { actors }
-            | Command::Resume { actors } = &mut command
-            {
-                *actors = self.resolve_path(actors).await?;
-            }
-            if let Command::Inject(rule) = &mut command {
-                prepare_shared_rule(rule, &self.status().await?)?;
-            }
+        Ok(())
+    }
+
+    /// Decides here what each process might decide differently: which node has a role, and the
+    /// name of a new rule.
+    async fn prepare_for_several(&self, command: &mut Command) -> Result<(), Error> {
+        for node in node_references(command) {
+            *node = self.resolve(node).await?;
         }
-        let own_timeout = Duration::from_millis(command.timeout_ms().unwrap_or(0).into());
-        let timeout = COMMAND_TIMEOUT + own_timeout;
-        let body = serde_json::to_string(&command).expect("a command is plain data");
-        let send = |url| self.request(url, API, &[], Some(body.clone()), timeout);
-        let results = join_all(self.urls.iter().map(send)).await;
-        let mut report = merge(results.clone())?;
-        if matches!(command, Command::RemoveRule { .. } | Command::UndoAll { .. }) {
-            // A rule has missed only if it has hit no request in any process.
-            report.warnings.retain(|warning| {
-                results.iter().flatten().all(|one| one.warnings.contains(warning))
-            });
+        if let Command::Kill { actors }
+        | Command::Panic { actors }
+        | Command::Pause { actors }
+        | Command::Resume { actors } = command
+        {
+            *actors = self.resolve_path(actors).await?;
         }
-        Ok(report)
+        if let Command::Inject(rule) = command {
+            prepare_shared_rule(rule, &self.status().await?)?;
+        }
+        Ok(())
     }
 
     /// Replaces a name in a path, as in `node/leader:orders-0/edge`, with an id or `*`.
@@ -214,58 +132,6 @@ impl Processes {
     /// The number of processes.
     pub fn count(&self) -> usize {
         self.urls.len()
-    }
-
-    /// Queries one process, whose index is below [`Processes::count`].
-    pub async fn query_one<T: DeserializeOwned>(
-        &self,
-        index: usize,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Result<T, Error> {
-        self.request(&self.urls[index], path, query, None, QUERY_TIMEOUT).await
-    }
-
-    async fn query<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        query: &[(&str, &str)],
-    ) -> Vec<Result<T, Error>> {
-        join_all(self.urls.iter().map(|url| self.request(url, path, query, None, QUERY_TIMEOUT)))
-            .await
-    }
-
-    async fn request<T: DeserializeOwned>(
-        &self,
-        url: &JsonApi,
-        path: &str,
-        query: &[(&str, &str)],
-        body: Option<String>,
-        timeout: Duration,
-    ) -> Result<T, Error> {
-        let request = url.request(path, query, self.token.as_deref(), body);
-        let (status, body) = tokio::time::timeout(timeout, request)
-            .await
-            .map_err(|_| {
-                ErrorKind::TimedOut.because(format!("{url}: no response in {timeout:?}"))
-            })?
-            .map_err(|error| {
-                let hint = "is that the HTTP port of a running Heliograph?";
-                ErrorKind::Failed.because(format!("{url}: {error}; {hint}"))
-            })?;
-        let foreign = |_: serde_json::Error| {
-            ErrorKind::Failed.because(format!("{url} is not Heliograph's API (status {status})"))
-        };
-        if status == 200 {
-            return serde_json::from_slice(&body).map_err(foreign);
-        }
-        let mut error: Error = serde_json::from_slice(&body).map_err(foreign)?;
-        if error.kind == ErrorKind::Unauthorized {
-            error.message = format!("{url} needs its chaos.token in HELIOGRAPH_TOKEN");
-        } else if self.urls.len() > 1 {
-            error.message = format!("{url}: {error}");
-        }
-        Err(error)
     }
 }
 
@@ -337,58 +203,4 @@ fn prepare_shared_rule(rule: &mut Rule, status: &Status) -> Result<(), Error> {
     let mut names = (1..=status.rules.len() + 1).map(|number| format!("rule-{number}"));
     rule.name = rule.name.take().or_else(|| names.find(|name| !is_taken(name)));
     Ok(())
-}
-
-/// "No match" is an error only if every process says so.
-fn merge(results: Vec<Result<Report, Error>>) -> Result<Report, Error> {
-    let hit = distinct(results.iter().flatten().flat_map(|report| report.hit.clone()).collect());
-    let errors: Vec<&Error> = results.iter().filter_map(|result| result.as_ref().err()).collect();
-    match errors.iter().copied().find(|error| error.kind != ErrorKind::NoMatch) {
-        Some(error) if hit.is_empty() => Err(error.clone()),
-        Some(error) => {
-            Err(error.kind.because(format!("{error} (other processes hit {})", hit.join(", "))))
-        }
-        None if errors.len() == results.len() => {
-            let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
-            Err(ErrorKind::NoMatch.because(messages.join("; ")))
-        }
-        None => {
-            let reports = || results.iter().flatten();
-            let warnings =
-                distinct(reports().flat_map(|report| report.warnings.clone()).collect());
-            Ok(Report {
-                hit,
-                warnings,
-                records: reports().flat_map(|report| report.records.clone()).collect(),
-            })
-        }
-    }
-}
-
-fn distinct(mut lines: Vec<String>) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    lines.retain(|line| seen.insert(line.clone()));
-    lines
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn hit(what: &str) -> Result<Report, Error> {
-        Ok(vec![what.to_owned()].into())
-    }
-
-    #[test]
-    fn no_match_is_an_error_only_if_no_process_matches() {
-        let miss = || Err(ErrorKind::NoMatch.because("nothing"));
-        assert_eq!(merge(vec![miss(), hit("1 -> 2"), hit("1 -> 2")]), hit("1 -> 2"));
-        assert_eq!(merge(vec![miss(), miss()]).unwrap_err().kind, ErrorKind::NoMatch);
-    }
-
-    #[test]
-    fn partial_failure_lists_the_affected_targets() {
-        let error = merge(vec![hit("node/1"), Err(ErrorKind::Failed.because("refused"))]);
-        assert_eq!(error.unwrap_err().message, "refused (other processes hit node/1)");
-    }
 }

@@ -25,17 +25,7 @@ pub fn report(command: &Command, report: &Report) -> String {
 }
 
 pub fn status(status: &Status) -> String {
-    let row = |node: &NodeInfo| {
-        let state = match node.state {
-            NodeState::Running => "running",
-            NodeState::Frozen => "frozen",
-            NodeState::Down => "down",
-        };
-        let voter = if node.voter { "yes" } else { "no" };
-        let address = node.address.as_deref().unwrap_or("-");
-        [node.id.to_string().as_str(), state, voter, address].map(str::to_owned)
-    };
-    let rows: Vec<_> = status.nodes.iter().map(row).collect();
+    let rows: Vec<_> = status.nodes.iter().map(node_row).collect();
     let width = terminal_width();
     let mut text = columns(["NODE", "STATE", "VOTER", "ADDRESS"], &rows, &[3], width) + "\n";
     for node in &status.nodes {
@@ -49,6 +39,17 @@ pub fn status(status: &Status) -> String {
         format!("Faults:\n  {}\n", status.faults.join("\n  "))
     };
     format!("{text}\n{}", rules(&status.rules))
+}
+
+fn node_row(node: &NodeInfo) -> [String; 4] {
+    let state = match node.state {
+        NodeState::Running => "running",
+        NodeState::Frozen => "frozen",
+        NodeState::Down => "down",
+    };
+    let voter = if node.voter { "yes" } else { "no" };
+    let address = node.address.as_deref().unwrap_or("-");
+    [node.id.to_string().as_str(), state, voter, address].map(str::to_owned)
 }
 
 pub fn rules(rules: &[RuleInfo]) -> String {
@@ -85,22 +86,23 @@ pub fn select(actors: Vec<ActorInfo>, pattern: Option<&str>) -> Vec<ActorInfo> {
 
 /// Whole paths, so that they can be copied into a command, indented below their supervisors.
 pub fn tree(actors: &[ActorInfo], width: Option<usize>) -> String {
-    let row = |(depth, actor): (usize, &ActorInfo)| {
-        let role = [
-            actor.role.as_deref(),
-            actor.paused.then_some("(paused)"),
-            actor.frozen.then_some("(frozen)"),
-        ];
-        let role: Vec<&str> = role.into_iter().flatten().collect();
-        [
-            "  ".repeat(depth) + &actor.path,
-            if role.is_empty() { "-".to_owned() } else { role.join(" ") },
-            actor.uptime_ms.map_or("down".to_owned(), uptime),
-            actor.restarts.to_string(),
-        ]
-    };
-    let rows: Vec<_> = depth_first(actors).into_iter().map(row).collect();
+    let rows: Vec<_> = depth_first(actors).into_iter().map(actor_row).collect();
     columns(["PATH", "ROLE", "UPTIME", "RESTARTS"], &rows, &[0, 1], width)
+}
+
+fn actor_row((depth, actor): (usize, &ActorInfo)) -> [String; 4] {
+    let role = [
+        actor.role.as_deref(),
+        actor.paused.then_some("(paused)"),
+        actor.frozen.then_some("(frozen)"),
+    ];
+    let role: Vec<&str> = role.into_iter().flatten().collect();
+    [
+        "  ".repeat(depth) + &actor.path,
+        if role.is_empty() { "-".to_owned() } else { role.join(" ") },
+        actor.uptime_ms.map_or("down".to_owned(), uptime),
+        actor.restarts.to_string(),
+    ]
 }
 
 /// As much of the tree as fits a terminal. Actors that something happened to are left out last,

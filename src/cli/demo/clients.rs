@@ -121,7 +121,7 @@ impl Orders {
 
     /// The offset that the group has committed.
     pub async fn group_offset(&self) -> Result<i64> {
-        let commits = self.admin.group(GROUP).committed(false).await?;
+        let commits = self.admin.group(GROUP).committed().await?;
         let commit = commits.get(&TopicPartition::new(TOPIC, PARTITION));
         Ok(commit.with_context(|| format!("the group {GROUP} has no offset"))?.offset)
     }

@@ -85,7 +85,7 @@ impl Consumer<'_> {
         let mut batches = Vec::new();
         let starts = admin.offsets(assigned, OffsetSpec::Earliest).await?;
         let topic = client::only(self.topic, admin.topics(&[self.topic.to_owned()]).await?)?;
-        let mut commits = group.committed(false).await?;
+        let mut commits = group.committed().await?;
         commits.retain(|partition, _| starts.contains_key(partition));
         for (partition, start) in starts {
             let Some(leader) = topic.leader(partition.partition.0) else { continue };

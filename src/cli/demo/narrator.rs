@@ -15,7 +15,7 @@ const MARGIN: &str = "  │ ";
 pub enum Detail {
     /// The steps, the commands and the checks.
     Story,
-    /// Also what each command prints.
+    /// The story, and each command's output.
     Output,
 }
 

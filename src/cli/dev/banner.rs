@@ -84,10 +84,13 @@ pub fn command_config(files: Option<&ClientFiles>) -> String {
 fn table(facts: &Facts) -> Table {
     let ready = &facts.ready;
     let url = |base: Option<&str>, path: &str| format!("{}/{path}", base.unwrap_or_default());
-    let node = |ReadyNode { id, address, http }: &ReadyNode| {
-        format!("{id}  {address}  {}", url(http.as_deref(), "metrics"))
-    };
-    let nodes: Vec<String> = ready.nodes.iter().map(node).collect();
+    let nodes: Vec<String> = ready
+        .nodes
+        .iter()
+        .map(|ReadyNode { id, address, http }| {
+            format!("{id}  {address}  {}", url(http.as_deref(), "metrics"))
+        })
+        .collect();
     let (directory, temporary) = &facts.directory;
     let data = if *temporary { format!("{directory} (temporary)") } else { directory.clone() };
     let mut table = Table::new();

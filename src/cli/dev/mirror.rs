@@ -133,9 +133,11 @@ async fn start_requested(
         let verdict = start::if_allowed(admin, &request, policy).await;
         let problem = match verdict {
             Ok(StartVerdict::Blocked(previews)) => {
-                let passing =
-                    previews.iter().find(|one| one.outcome.code == NOT_COMPARABLE_NOW.code());
-                let Some(problem) = passing.and_then(|one| one.outcome.failure_line()) else {
+                let passing = previews
+                    .iter()
+                    .find(|preview| preview.outcome.code == NOT_COMPARABLE_NOW.code());
+                let Some(problem) = passing.and_then(|preview| preview.outcome.failure_line())
+                else {
                     // The cluster keeps running: the suggested remedies need it.
                     let why = wording::start::obstacles(&previews, policy).join("\n");
                     eprintln!("heliograph dev: --mirror-from {source}:\n{why}");

@@ -83,7 +83,7 @@ impl ClusterBuilder {
         self.topic_with(name, partitions, &[])
     }
 
-    /// The same with topic settings, such as `&[("cleanup.policy", "compact")]`.
+    /// Declares a topic with settings, such as `&[("cleanup.policy", "compact")]`.
     pub fn topic_with(
         mut self,
         name: impl Into<String>,
@@ -189,7 +189,9 @@ impl ClusterBuilder {
             cluster.block_on(async || cluster.wait_until_ready(registry).await)?;
             warnings.extend(cluster.block_on(async || cluster.fill(file).await)?);
             warnings.extend(cluster.overridden_warnings());
-            warnings.iter().for_each(|warning| cluster::warn(warning));
+            for warning in &warnings {
+                cluster::warn(warning);
+            }
             Ok(cluster)
         })
     }
@@ -198,7 +200,7 @@ impl ClusterBuilder {
     /// directory and the port are the source's; the other options apply to both.
     ///
     /// # Errors
-    /// Those of [`start`](Self::start) and of [`MirroredPair::catch_up`].
+    /// The errors of [`start`](Self::start) and of [`MirroredPair::catch_up`].
     pub fn start_pair(self) -> Result<MirroredPair> {
         let empty = ClusterBuilder {
             file: self.file.clone().map(|file| file.map(ClusterFile::without_contents)),
@@ -222,7 +224,9 @@ impl ClusterBuilder {
         for ((node, key), value) in self.settings.clone() {
             file.set(node, key, value);
         }
-        self.topics.iter().for_each(|topic| file.add_topic(topic.clone()));
+        for topic in &self.topics {
+            file.add_topic(topic.clone());
+        }
         file.add_security(self.security.clone());
         Ok(file)
     }

@@ -88,14 +88,17 @@ impl ClientSpec<'_> {
 
 /// `sasl.jaas.config` for PLAIN: one's `own` login, and on a listener the `users` that it accepts.
 pub(super) fn plain_module(own: &Credentials, users: &[Credentials]) -> String {
-    let password =
-        |user: &Credentials| user.password.reveal().replace('\\', r"\\").replace('"', "\\\"");
     let mut module = format!("{} required", config::PLAIN_MODULE);
-    module += &format!(" username=\"{}\" password=\"{}\"", own.username, password(own));
+    module += &format!(" username=\"{}\" password=\"{}\"", own.username, escaped_password(own));
     for user in users {
-        module += &format!(" user_{}=\"{}\"", user.username, password(user));
+        module += &format!(" user_{}=\"{}\"", user.username, escaped_password(user));
     }
     module + ";"
+}
+
+/// The password as it is written between the quotes of a JAAS configuration.
+fn escaped_password(user: &Credentials) -> String {
+    user.password.reveal().replace('\\', r"\\").replace('"', "\\\"")
 }
 
 /// Java reads properties as Latin-1, with backslashes as escapes.

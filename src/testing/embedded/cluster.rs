@@ -96,7 +96,7 @@ impl Cluster {
         self.security.client_files.as_ref()
     }
 
-    /// The same for any of the builder's users.
+    /// The client files of any of the builder's users.
     pub fn client_files_of(&self, user: &str) -> Option<&ClientFiles> {
         self.security.user_files.get(user)
     }
@@ -187,8 +187,12 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
-        self.nodes.chaos().rule_warnings().iter().for_each(|warning| warn(warning));
-        self.registry().into_iter().for_each(Registry::stop);
+        for warning in &self.nodes.chaos().rule_warnings() {
+            warn(warning);
+        }
+        if let Some(registry) = self.registry() {
+            Registry::stop(registry);
+        }
         outside_runtime(|| {
             let stop = async { tokio::time::timeout(STOP_TIMEOUT, self.nodes.stop()).await };
             if runtime.block_on(stop).is_err() {

@@ -152,7 +152,10 @@ impl InitialState for Contents {
         &'a self,
         chaos: &'a Chaos,
     ) -> BoxFuture<'a, Result<Vec<String>, chaos_api::Error>> {
-        let failed = |error| ErrorKind::Failed.because(format!("{error:#}"));
-        Box::pin(async move { self.restore(chaos).await.map_err(failed) })
+        Box::pin(async move {
+            self.restore(chaos)
+                .await
+                .map_err(|error| ErrorKind::Failed.because(format!("{error:#}")))
+        })
     }
 }

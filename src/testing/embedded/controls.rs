@@ -271,7 +271,7 @@ impl Cluster {
     /// Executes any command, also with options that the methods above leave out.
     ///
     /// # Errors
-    /// Those of the command's own method, and `Invalid` for options that contradict each other.
+    /// The errors of the command's method, and `Invalid` for options that contradict each other.
     pub fn execute(&self, command: Command) -> Result<Report> {
         self.block_on(async || self.execute_async(command).await)
     }
@@ -286,7 +286,9 @@ impl Cluster {
         let outcome = self.handle.spawn(async move { chaos.execute(command).await }).await;
         let report = outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))??;
         // Tests rarely look at a report, and often install no subscriber for `tracing`.
-        report.warnings.iter().for_each(|warning| eprintln!("heliograph: warning: {warning}"));
+        for warning in &report.warnings {
+            eprintln!("heliograph: warning: {warning}");
+        }
         Ok(report)
     }
 
@@ -324,7 +326,9 @@ impl Cluster {
     /// `Invalid` if the filter names an unknown kind of event.
     pub fn events(&self, filter: &EventFilter) -> Result<Page<Event>> {
         let page = self.nodes.chaos().events(filter)?;
-        page.warnings.iter().for_each(|warning| warn(warning));
+        for warning in &page.warnings {
+            warn(warning);
+        }
         Ok(page)
     }
 
@@ -334,7 +338,9 @@ impl Cluster {
     /// `Invalid` if the filter names an unknown API.
     pub fn requests(&self, filter: &RequestFilter) -> Result<Page<RequestEntry>> {
         let page = self.nodes.chaos().requests(filter)?;
-        page.warnings.iter().for_each(|warning| warn(warning));
+        for warning in &page.warnings {
+            warn(warning);
+        }
         Ok(page)
     }
 
@@ -360,7 +366,7 @@ impl Cluster {
     /// The builder's topics are created again, empty.
     ///
     /// # Errors
-    /// Those of [`undo_all`](Self::undo_all), and `Failed` if the builder's topics cannot be
+    /// The errors of [`undo_all`](Self::undo_all), and `Failed` if the builder's topics cannot be
     /// created again.
     pub fn reset(&self) -> Result<Report> {
         self.execute(Command::Reset {})

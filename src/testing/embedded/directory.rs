@@ -106,10 +106,9 @@ impl DataDirectory {
                 }
             );
         }
-        let voters = |nodes: usize| if nodes < 3 { 1 } else { 3 };
         let node = |id: usize| path.join(format!("node-{id}"));
         let has_metadata = |id: usize| node(id).join("metadata").exists();
-        if !(first..first + voters(held)).any(has_metadata)
+        if !(first..first + voter_count(held)).any(has_metadata)
             && ids.iter().any(|id| has_logs(&node(*id)))
         {
             let path = path.display();
@@ -127,7 +126,7 @@ impl DataDirectory {
                  --dir"
             );
         }
-        if held > 0 && (nodes < held || voters(nodes) != voters(held)) {
+        if held > 0 && (nodes < held || voter_count(nodes) != voter_count(held)) {
             let path = path.display();
             let missing_directory = if nodes > held {
                 let last = first + nodes - 1;
@@ -143,6 +142,11 @@ impl DataDirectory {
         }
         Ok(())
     }
+}
+
+/// How many of the nodes of a development cluster are voters.
+fn voter_count(nodes: usize) -> usize {
+    if nodes < 3 { 1 } else { 3 }
 }
 
 fn has_logs(node: &Path) -> bool {

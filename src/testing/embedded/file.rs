@@ -175,8 +175,10 @@ fn read_security(root: &YamlNode) -> Result<SecurityOptions, Error> {
     let mut users = Vec::new();
     if let Some(map) = root.get("users") {
         // The usual error would repeat the text, which may hold a password.
-        let unexpected = |_| map.place.error("expected a map of NAME: PASSWORD for 'users'");
-        for YamlEntry { key, place, value } in map.entries("").map_err(unexpected)? {
+        let entries = map
+            .entries("")
+            .map_err(|_| map.place.error("expected a map of NAME: PASSWORD for 'users'"))?;
+        for YamlEntry { key, place, value } in entries {
             let password = Secret::new(value.text("a password")?);
             let user = Credentials { username: key.clone(), password };
             let alone = SecurityOptions { users: vec![user], ..SecurityOptions::default() };

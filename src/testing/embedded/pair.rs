@@ -69,9 +69,12 @@ impl MirroredPair {
             }
             Ok(Some(wording::wait::failures(&caught_up)))
         })?;
-        let timed_out =
-            || Error::TimedOut(format!("the mirror did not catch up within {TIMEOUT:?}"));
-        ensure_no_failures(&failures.ok_or_else(timed_out)?)
+        let Some(failures) = failures else {
+            return Err(Error::TimedOut(format!(
+                "the mirror did not catch up within {TIMEOUT:?}"
+            )));
+        };
+        ensure_no_failures(&failures)
     }
 
     /// Makes the destination's topics writable, even if the source is gone.

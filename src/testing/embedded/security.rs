@@ -42,14 +42,14 @@ pub struct SecurityOptions {
 pub struct Security {
     pub(crate) protocol: SecurityProtocol,
     pub(crate) users: Vec<Credentials>,
-    /// Those of an earlier run that are no longer declared.
+    /// The users of an earlier run that are no longer declared.
     former_users: Vec<String>,
     directory: PathBuf,
     pub ca_certificate: Option<PathBuf>,
     /// Only if a listener requests certificates.
     client_keystore: Option<PathBuf>,
     pub http_token: Option<Secret>,
-    /// Those of the first user, or of an anonymous client.
+    /// The files of the first user, or of an anonymous client.
     pub client_files: Option<ClientFiles>,
     pub user_files: BTreeMap<String, ClientFiles>,
 }
@@ -224,12 +224,16 @@ impl Security {
         // A request may name a user only once.
         for mechanism in ScramMechanism::ALL {
             let users = self.users.clone();
-            let salt = move || users.iter().map(|user| upsertion(user, mechanism)).collect();
-            let upsertions = tokio::task::spawn_blocking(salt).await?;
+            let upsertions = tokio::task::spawn_blocking(move || {
+                users.iter().map(|user| upsertion(user, mechanism)).collect()
+            })
+            .await?;
             let mut revoked = self.former_users.clone();
             revoked.retain(|name| host.image().scram.get(name, mechanism).is_some());
-            let deletion = |name| ScramCredentialDeletion { name, mechanism: mechanism.id() };
-            let deletions = revoked.into_iter().map(deletion).collect();
+            let deletions = revoked
+                .into_iter()
+                .map(|name| ScramCredentialDeletion { name, mechanism: mechanism.id() })
+                .collect();
             let request = AlterUserScramCredentialsRequest { upsertions, deletions };
             let response = link.call(request.into(), TIMEOUT).await?;
             for result in AlterUserScramCredentialsResponse::try_from(response)?.results {
@@ -248,8 +252,7 @@ impl Security {
         // Only now, because after a crash these files show whom to revoke.
         let files = self.former_users.iter().map(|name| ClientFiles::named(&self.directory, name));
         let files: Vec<_> = files.collect();
-        let remove = move || files.iter().try_for_each(ClientFiles::remove);
-        tokio::task::spawn_blocking(remove)
+        tokio::task::spawn_blocking(move || files.iter().try_for_each(ClientFiles::remove))
             .await?
             .context("cannot remove a former user's files")?;
         cluster.chaos().execute(Command::UndoAll { timeout_ms: None }).await?;

@@ -103,8 +103,8 @@ fn remove(path: &Path) -> io::Result<()> {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
                 // What this fails to remove is tried again below, and reported then.
-                let remove = move || fs::remove_dir_all(entry.path());
-                std::thread::Builder::new().spawn_scoped(scope, remove)?;
+                std::thread::Builder::new()
+                    .spawn_scoped(scope, move || fs::remove_dir_all(entry.path()))?;
             }
         }
         io::Result::Ok(())

@@ -104,7 +104,8 @@ impl Log {
             }
             KILL => self.restart(LogDir::crash),
             STOP => self.restart(|dir| {
-                call(dir, |reply| dir.close(true, reply)).expect("the directory closes");
+                call(dir, |reply| dir.close(storage::CloseMode::Clean, reply))
+                    .expect("the directory closes");
             }),
             TRUNCATE => {
                 let to = Offset(number(input)?);

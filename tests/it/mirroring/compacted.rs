@@ -67,7 +67,7 @@ impl<'a> Log<'a> {
                 origin: Origin::Mirror,
                 log_end: None,
                 now: TimestampMs(1),
-                compacted: vec![CompactionReach::new(Offset(read_to), LeaderEpoch(2), true)],
+                compacted: vec![CompactionReach::at_source(Offset(read_to), LeaderEpoch(2))],
                 crc_verified: false,
                 reset: None,
                 guard: Default::default(),

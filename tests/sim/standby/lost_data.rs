@@ -87,7 +87,7 @@ impl Story {
         self.tool.source().create_acls(&[may_read]).await.unwrap();
         let user = BTreeMap::from([("user".to_owned(), Some("shop".to_owned()))]);
         let quota = BTreeMap::from([("consumer_byte_rate".to_owned(), 1e6)]);
-        self.tool.source().set_quotas(&BTreeMap::from([(user, quota)]), false).await.unwrap();
+        self.tool.source().set_quotas(&BTreeMap::from([(user, quota)])).await.unwrap();
         self.succeed(&format!("create --from {} {options}", self.pair.source.bootstrap[0])).await;
         self.await_offset(5).await;
         assert_eq!(self.acls_and_quotas().await, (1, 1));

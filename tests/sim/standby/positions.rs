@@ -77,7 +77,7 @@ impl Side<'_> {
     async fn expect(&self, expected: &[(&str, u64)]) {
         let records = self.site.records(0).await;
         for (group, next) in expected {
-            let commits = self.group(group).committed(true).await.unwrap();
+            let commits = self.group(group).committed_stable().await.unwrap();
             let offset = commits[&TopicPartition::new(TOPIC, 0)].offset;
             let found = records.range(offset..).next().map(|(_, value)| value);
             assert_eq!(found, Some(next), "{group} is at {offset}");
@@ -400,7 +400,7 @@ fn commit_of_a_position_in_the_old_log_is_translated_even_after_the_swap() {
         standby.expect(&[("h", 104)]).await;
         standby.commit("g", GroupCommit { offset, leader_epoch }).await;
         standby.expect(&[("g", 104)]).await;
-        let commits = standby.group("g").committed(true).await.unwrap();
+        let commits = standby.group("g").committed_stable().await.unwrap();
         assert!(commits.values().all(|commit| commit.leader_epoch == -1));
     });
 }

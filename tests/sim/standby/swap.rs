@@ -9,7 +9,7 @@ use operations::request::{TopicRequest, TopicSelector};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
-use standby::requests::staging::{RunStaging, is_fenced};
+use standby::requests::staging::{LogSync, RunStaging, is_fenced};
 use tokio::time::sleep;
 
 use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};
@@ -43,7 +43,7 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             let admin = MirrorAdmin::new(pair.standby.client.clone());
             let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
             let id = TopicPartition::new(TOPIC, 0);
-            let log = &staging.describe(&[TOPIC.to_owned()], true).await.unwrap()[&id];
+            let log = &staging.describe(&[TOPIC.to_owned()], LogSync::ToDisk).await.unwrap()[&id];
             assert_eq!((log.start_offset, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
             assert!(log.size_bytes > 0 && log.replica_bytes == 0);
@@ -143,7 +143,9 @@ fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
         assert_eq!(is_sealed(), Some(false), "another run keeps the topics, but not the seal");
         sleep(SEAL_LEASE / 2).await;
         assert_eq!(is_sealed(), None);
-        assert!(is_fenced(&staging.describe(&[TOPIC.to_owned()], false).await.unwrap_err()));
+        assert!(is_fenced(
+            &staging.describe(&[TOPIC.to_owned()], LogSync::Skip).await.unwrap_err()
+        ));
         Producer::default().write(standby, 0, &[1_001]).await;
         assert_eq!(standby.records(0).await.len(), 7);
     });
@@ -172,7 +174,9 @@ fn staging_topic_is_dropped_once_its_disk_refuses_the_records_of_clients() {
         let describe_with_free = async |megabytes: u64| {
             pair.standby.cluster.disk(node).set_free_bytes(megabytes << 20);
             sleep(SETTLING * 3).await;
-            RunStaging::new(&admin, MIRROR, RUN_ID).describe(&[TOPIC.to_owned()], false).await
+            RunStaging::new(&admin, MIRROR, RUN_ID)
+                .describe(&[TOPIC.to_owned()], LogSync::Skip)
+                .await
         };
         let logs = describe_with_free(80).await.unwrap();
         assert_eq!(logs[&TopicPartition::new(TOPIC, 0)].full_brokers, [node.0]);

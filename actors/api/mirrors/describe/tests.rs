@@ -94,5 +94,5 @@ fn rows_are_sorted_and_include_mirrors_without_topics() {
         nested[0].topics[0].partitions.iter().map(|p| p.partition_index).collect();
     assert_eq!(order, [2, 10]);
     let response = DescribeMirrorDetailsResponse { mirrors: nested, ..Default::default() };
-    assert_eq!(flat(response), (rows, overviews));
+    assert_eq!(flatten_response(response), (rows, overviews));
 }

@@ -20,6 +20,13 @@ use crate::mirrors::source::copy_ranges::{
 };
 use crate::request::context::RequestContext;
 
+/// Whether the source is also queried for the size and the format of the records to copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sizes {
+    Estimate,
+    Skip,
+}
+
 /// The offset ranges that a mirror will copy for the topics in a start request.
 #[derive(Debug)]
 pub(super) struct StartRanges {
@@ -40,8 +47,9 @@ impl StartRanges {
         context: &RequestContext,
         request: &StartMirroringRequest,
         compacted: &BTreeSet<String>,
-        with_sizes: bool,
+        sizes: Sizes,
     ) -> Result<StartRanges, StartError> {
+        let with_sizes = sizes == Sizes::Estimate;
         let host = &context.broker.host;
         let image = host.image();
         let position = start_position(&image, request)?;

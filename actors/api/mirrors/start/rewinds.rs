@@ -41,7 +41,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     let predicted = timeout(TIMEOUT, Box::pin(predict(context, mirror, &start))).await;
     let predicted = predicted.unwrap_or(Err(Problem::OffsetsTimedOut));
     let access = context.access();
-    let describe = |(group, distance): (&String, &i64)| {
+    let to_rewind = |(group, distance): (&String, &i64)| {
         let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
         let group_id = is_visible.then(|| group.clone());
         GroupRewind { group_id, distance: *distance }
@@ -50,7 +50,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
         match &predicted {
             Ok(rewinds) => {
                 let groups = rewinds.get(&topic_id).into_iter().flatten();
-                result.rewinds.extend(groups.map(describe));
+                result.rewinds.extend(groups.map(to_rewind));
             }
             Err(error) => result.rewinds_error = Some(error.encode()),
         }

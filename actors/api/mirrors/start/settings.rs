@@ -14,7 +14,7 @@ use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use raft::{ExplicitSettings, ResourceKind};
 
 use super::{OPTIONAL_TIMEOUT, SOURCE_TIMEOUT, StartError, handle, refusal_of};
-use crate::mirrors::settings::{differences, effective, not_copied, to_copy};
+use crate::mirrors::settings::{Retention, differences, effective, not_copied, to_copy};
 use crate::mirrors::source::copy_ranges::is_compacted;
 use crate::request::context::RequestContext;
 
@@ -76,7 +76,10 @@ impl StartSettings {
             match theirs {
                 Ok(theirs) => {
                     let ours = effective(ours, settings.broker());
-                    let differences = differences(&ours, &not_copied(&theirs, &excluded), is_copy);
+                    let retention =
+                        if is_copy { Retention::Suspended } else { Retention::InForce };
+                    let differences =
+                        differences(&ours, &not_copied(&theirs, &excluded), retention);
                     read.compacted.extend(is_compacted(&theirs).then(|| name.to_string()));
                     read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
                     if theirs.is_unknown() {
@@ -115,7 +118,8 @@ impl StartSettings {
         }
     }
 
-    /// The start itself needs consent only for what the source has deleted already.
+    /// Warns of settings with which the source keeps fewer records than the topic here. The start
+    /// itself needs consent only for records that the source has already deleted.
     fn warn_of_deletions(
         &mut self,
         topic: &TopicName,
@@ -127,7 +131,7 @@ impl StartSettings {
             ours.get(key).is_some_and(|own_value| keeps_less(key, own_value, at_source))
         });
         if !stricter.is_empty() {
-            let settings = List::complete(differences(ours, &stricter, false));
+            let settings = List::complete(differences(ours, &stricter, Retention::InForce));
             let warning = Problem::SourceKeepsLess { settings };
             self.warnings.entry(topic.to_string()).or_default().push(warning);
         }

@@ -48,7 +48,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     let previews = leaders.into_iter().map(|(leader, names)| async move {
         let topics = query_leader(broker, mirror, leader, &names).await.unwrap_or_default();
         let by_name: BTreeMap<_, _> =
-            topics.into_iter().map(|one| (one.name.clone(), one)).collect();
+            topics.into_iter().map(|topic| (topic.name.clone(), topic)).collect();
         (leader, names, by_name)
     });
     let previews = join_all(previews).await;
@@ -60,7 +60,7 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
             }
             match response.get(&result.name) {
                 Some(previews) => {
-                    let led = topic.led_by(*leader).map(|(at, _)| at.partition);
+                    let led = topic.led_by(*leader).map(|(id, _)| id.partition);
                     merge_all(result, led, &previews.partitions);
                 }
                 None if result.error_code == 0 => {
@@ -91,7 +91,7 @@ fn merge_all(
             None => {}
         }
     }
-    result.truncations.sort_by_key(|one| one.partition_index);
+    result.truncations.sort_by_key(|truncation| truncation.partition_index);
 }
 
 async fn query_leader(
@@ -109,8 +109,8 @@ async fn query_leader(
 
 /// Adds one partition's preview. A permanent obstacle takes precedence over a temporary one.
 fn merge(result: &mut StartPreview, part: &PartitionPreview) {
-    let passing = ErrorCode::LeaderNotAvailable.code();
-    if result.error_code != 0 && (result.error_code != passing || part.error_code == 0) {
+    let temporary = ErrorCode::LeaderNotAvailable.code();
+    if result.error_code != 0 && (result.error_code != temporary || part.error_code == 0) {
         return;
     }
     if part.error_code != 0 {
@@ -128,13 +128,19 @@ fn merge(result: &mut StartPreview, part: &PartitionPreview) {
         deleted_from: part.deleted_from,
         deleted_to: part.deleted_to,
     });
-    let known = |one: i64, other: i64| [one, other].into_iter().filter(|time| *time != -1);
-    let first = known(result.first_timestamp, part.first_timestamp).min();
-    let last = known(result.last_timestamp, part.last_timestamp).max();
-    (result.first_timestamp, result.last_timestamp) = (first.unwrap_or(-1), last.unwrap_or(-1));
+    result.first_timestamp =
+        known_times([result.first_timestamp, part.first_timestamp]).min().unwrap_or(-1);
+    result.last_timestamp =
+        known_times([result.last_timestamp, part.last_timestamp]).max().unwrap_or(-1);
 }
 
-/// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
+/// Leaves out −1, which stands for an unknown timestamp.
+fn known_times(times: [i64; 2]) -> impl Iterator<Item = i64> {
+    times.into_iter().filter(|time| *time != -1)
+}
+
+/// Reports that a topic cannot be compared now. The retriable code distinguishes this from a
+/// permanent obstacle.
 fn refuse(result: &mut StartPreview, cause: Problem) {
     let problem = Problem::TruncationUnknown { cause: cause.into() };
     fail(result, ErrorCode::LeaderNotAvailable.code(), Some(&problem));
@@ -148,7 +154,7 @@ fn fail(result: &mut StartPreview, code: i16, problem: Option<&Problem>) {
 }
 
 /// Handles a PreviewTruncations request: what a start would truncate from the partitions led here.
-pub async fn here(
+pub async fn preview_truncations(
     context: &RequestContext,
     request: &PreviewTruncationsRequest,
 ) -> PreviewTruncationsResponse {
@@ -156,15 +162,15 @@ pub async fn here(
     let image = context.broker.host.image();
     let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     let topics = names.into_iter().filter_map(|name| image.topics.by_name(name));
-    let previews = topics.map(|topic| of_topic(&context.broker, &mirror, topic));
+    let previews = topics.map(|topic| preview_topic(&context.broker, &mirror, topic));
     PreviewTruncationsResponse { error_code: 0, topics: join_all(previews).await }
 }
 
-async fn of_topic(broker: &Broker, mirror: &MirrorName, topic: &TopicImage) -> TopicPreview {
+async fn preview_topic(broker: &Broker, mirror: &MirrorName, topic: &TopicImage) -> TopicPreview {
     let me = broker.host.node_id();
     let mut partitions = Vec::new();
     let led = topic.led_by(me);
-    let previews = led.map(|(at, _)| of_partition(broker, mirror, topic, at.partition));
+    let previews = led.map(|(id, _)| preview_partition(broker, mirror, topic, id.partition));
     for (index, preview) in join_all(previews).await {
         match preview {
             Ok(None) => {
@@ -212,7 +218,7 @@ fn partition_preview(index: PartitionIndex, truncation: PreviewedTruncation) -> 
     }
 }
 
-async fn of_partition(
+async fn preview_partition(
     broker: &Broker,
     mirror: &MirrorName,
     topic: &TopicImage,
@@ -226,7 +232,7 @@ async fn of_partition(
     // that has not happened yet.
     if topic.is_active_in(mirror)
         && blockage.is_none()
-        && (topic.mirror.as_ref().is_some_and(|held| !held.keeps_local_records)
+        && (topic.mirror.as_ref().is_some_and(|membership| !membership.keeps_local_records)
             || copies::is_copy(broker, id).await)
     {
         return (index, Ok(None));

@@ -14,7 +14,9 @@ use raft::MetadataImage;
 use storage::{ReadUpTo, ReadView};
 
 use super::read_replica::preferred_read_replica;
-use crate::api::records::follower_rules::{FetchStart, history_from, is_registered, start_of};
+use crate::api::records::follower_rules::{
+    FetchStart, FetcherKind, history_from, is_registered, start_of,
+};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::ReplicaThrottle;
 use crate::partition::reads::{FetchRead, read_cached_first};
@@ -103,8 +105,7 @@ pub(super) async fn read_partition(
     // Until its last records have been compared, a follower may have less than its position says.
     let follower = options.replica.filter(|_| from == spec.offset);
     let position_sent_to = follower.and_then(|replica| {
-        let named = Some(spec.leader_epoch).filter(|epoch| *epoch >= LeaderEpoch(0));
-        let leader_epoch = named.unwrap_or(serving.leader_epoch);
+        let leader_epoch = fetch_epoch(spec, serving.leader_epoch);
         if options.serves_consumers {
             let offsets = spec.log_start..=spec.offset;
             handle.shared().follower_ranges.record(replica.0, leader_epoch, offsets);
@@ -134,16 +135,12 @@ pub(super) async fn read_partition(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let records_len = data.records.as_ref().map_or(0, bytes::Bytes::len);
-    throttle.iter().for_each(|throttle| throttle.spend(records_len));
-    // A follower must not lead with records that are deleted here. And one that only compares
-    // these records does not learn the high watermark from this response, but from the next.
-    let urgent = (from != spec.offset && records_len > 0)
-        || options.replica.is_some()
-            && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
-    let knows_less =
-        |than| due.partition.last_reported.is_some_and(|reported| reported.high_watermark < than);
-    let awaits_commit = options.replica.is_some() && knows_less(spec.offset);
-    let commits = options.serves_consumers && knows_less(Offset(data.high_watermark));
+    if let Some(throttle) = &throttle {
+        throttle.spend(records_len);
+    }
+    let urgent = is_urgent(options, spec, from, records_len, Offset(data.log_start_offset));
+    let awaits_commit = options.replica.is_some() && knows_less_than(due, spec.offset);
+    let commits = options.serves_consumers && knows_less_than(due, Offset(data.high_watermark));
     Ok(Read {
         data,
         records_len,
@@ -155,6 +152,32 @@ pub(super) async fn read_partition(
         commits,
         position_sent_to,
     })
+}
+
+/// The leader epoch that the fetcher names, or else the current one.
+fn fetch_epoch(spec: &FetchSpec, current: LeaderEpoch) -> LeaderEpoch {
+    if spec.leader_epoch >= LeaderEpoch(0) { spec.leader_epoch } else { current }
+}
+
+/// Whether the result of a read that began at `from` must be sent at once.
+fn is_urgent(
+    options: &ReadOptions,
+    spec: &FetchSpec,
+    from: Offset,
+    records_len: usize,
+    log_start: Offset,
+) -> bool {
+    // A fetcher that only compares these records learns the high watermark from the next response.
+    let is_comparison = from != spec.offset && records_len > 0;
+    // A follower must not lead with records that are deleted here.
+    let has_deleted_records =
+        options.replica.is_some() && (Offset::ZERO..log_start).contains(&spec.log_start);
+    is_comparison || has_deleted_records
+}
+
+/// Whether the high watermark that was last reported to the fetcher is below `offset`.
+fn knows_less_than(due: &DuePartition, offset: Offset) -> bool {
+    due.partition.last_reported.is_some_and(|reported| reported.high_watermark < offset)
 }
 
 /// Whether the log is about to lose records, or to get back those before a consumer's position.
@@ -178,7 +201,9 @@ fn refuse_position(
     spec: &FetchSpec,
     data: &mut PartitionData,
 ) -> bool {
-    match start_of(view, spec.offset, spec.last_fetched_epoch, options.replica.is_some()) {
+    let fetcher =
+        if options.replica.is_some() { FetcherKind::Replica } else { FetcherKind::Consumer };
+    match start_of(view, spec.offset, spec.last_fetched_epoch, fetcher) {
         FetchStart::Readable if !leaves_hole(context, options, handle, view, spec) => {
             return false;
         }

@@ -16,7 +16,7 @@ use storage::{Follows, Lease, Serving, ServingRole};
 
 use super::read::report_position;
 use super::*;
-use crate::api::records::follower_rules::{FetchStart, start_of};
+use crate::api::records::follower_rules::{FetchStart, FetcherKind, start_of};
 use crate::partition::{ComparedLog, PartitionHandle, PartitionMsg, PartitionShared};
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, at, record, stored};
@@ -228,7 +228,8 @@ async fn a_fetch_begins_where_the_log_has_what_the_fetcher_has() {
     let nodes = TestNodes::start(1, "").await;
     let view = emptied(&nodes).await.view;
     let start = |offset: i64, epoch: i32, is_replica: bool| {
-        start_of(&view, Offset(offset), LeaderEpoch(epoch), is_replica)
+        let fetcher = if is_replica { FetcherKind::Replica } else { FetcherKind::Consumer };
+        start_of(&view, Offset(offset), LeaderEpoch(epoch), fetcher)
     };
     for is_replica in [true, false] {
         for epoch in [-1, 3] {

@@ -10,7 +10,7 @@ use protocol::replication_stream::{AppendHeader, Follow, FollowNumber, LogBounds
 use storage::{ReadUpTo, ReadView, Serving, Tail};
 
 use super::StreamContext;
-use crate::api::records::follower_rules::{FetchStart, history_from, start_of};
+use crate::api::records::follower_rules::{FetchStart, FetcherKind, history_from, start_of};
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
 use crate::host::replication_throttle::ReplicaThrottle;
 use crate::partition::reads::FetchRead;
@@ -22,7 +22,7 @@ pub(super) enum Due {
     Nothing,
     /// [`SentPartition::next_append`], at its next turn.
     Append,
-    /// The same a little later, because only the high watermark would be new.
+    /// An append a little later, because only the high watermark would be new.
     Commit,
     /// Its streaming cannot continue.
     End,
@@ -71,7 +71,8 @@ impl SentPartition {
             serving_replica(running, &image, id, leader_epoch, AllowedReplicas::Leader).ok()?;
         let truncations = view.truncations();
         if serving.leader_epoch != leader_epoch
-            || start_of(&view, bounds.end, last_epoch, true) != FetchStart::Readable
+            || start_of(&view, bounds.end, last_epoch, FetcherKind::Replica)
+                != FetchStart::Readable
         {
             return None;
         }
@@ -106,7 +107,8 @@ impl SentPartition {
         if !matches!(self.stage, Stage::InFlight(end) if end == bounds.end) {
             return false;
         }
-        (self.stage, self.bounds) = (Stage::Waiting, bounds);
+        self.stage = Stage::Waiting;
+        self.bounds = bounds;
         self.report_position(follower)
     }
 
@@ -221,7 +223,8 @@ impl SentPartition {
         {
             throttle.spend(batches.iter().map(Bytes::len).sum());
         }
-        (self.sent_high_watermark, self.sent_log_start) = (high_watermark, log_start);
+        self.sent_high_watermark = high_watermark;
+        self.sent_log_start = log_start;
         // A deletion waits until the follower reports its new log start.
         let awaits_ack = !batches.is_empty() || self.bounds.start < log_start;
         if awaits_ack {

@@ -53,9 +53,9 @@ pub async fn inspect(
         // A failback is waiting, so a source that has returned must be noticed without a backoff.
         let image = host.image();
         let members = image.topics.staging_topics().filter_map(|topic| topic.mirror.as_ref());
-        members
-            .filter_map(|member| broker.mirrors.get(&member.mirror))
-            .for_each(|mirror| mirror.probe_soon());
+        for mirror in members.filter_map(|member| broker.mirrors.get(&member.mirror)) {
+            mirror.probe_soon();
+        }
         let sync_until = sync.then(|| Instant::now() + SYNC_WAIT);
         let logs = stream::iter(queries).map(|query| inspect_replica(broker, query, sync_until));
         response.logs = logs.buffered(CONCURRENCY).collect().await;

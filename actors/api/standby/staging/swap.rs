@@ -11,7 +11,7 @@ use protocol::messages::swap_mirror_topics_response::PartitionObstacle;
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
 use tokio::time::Instant;
 
-use super::inspection::{Inspection, inspect};
+use super::inspection::{Inspection, LogSync, inspect};
 use crate::api::admin;
 use crate::host::Host;
 use crate::request::context::RequestContext;
@@ -57,7 +57,9 @@ pub async fn swap(
 /// Fills in the verification of each partition that has no obstacle.
 async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings {
     // Never trust the verification that a client sends.
-    partitions(request).for_each(|required| required.verification = Verification::default());
+    for required in partitions(request) {
+        required.verification = Verification::default();
+    }
     // The image is read before the logs, so that its epochs reveal any later change of them.
     let image = host.image();
     let mut findings = Findings::default();
@@ -68,7 +70,7 @@ async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings 
         inspection.query.last_offset = required.last_offset;
         inspection.query.last_digest = required.last_digest;
     }
-    inspect(host, &mut inspections, true).await;
+    inspect(host, &mut inspections, LogSync::SyncFirst).await;
     for (inspection, required) in inspections.iter().zip(partitions(request)) {
         let logs = inspection.current_logs();
         let replicas_min = inspection.replicas_min(host, &image);

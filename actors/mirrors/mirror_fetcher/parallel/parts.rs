@@ -70,12 +70,14 @@ impl PartFetch {
             if offsets == 0 || missing <= 0 || room == 0 || fetched.throttle_time_ms > 0 {
                 break;
             }
-            let [bytes, room] =
-                [batches.len(), room].map(|count| i64::try_from(count).unwrap_or(0));
+            let bytes = i64::try_from(batches.len()).unwrap_or(0);
+            let room = i64::try_from(room).unwrap_or(0);
             let estimate = missing.saturating_mul(bytes + bytes / 4) / offsets;
             request.max_bytes = i32::try_from(estimate.clamp(1, room)).unwrap_or(i32::MAX);
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-            partitions.for_each(|partition| partition.fetch_offset = next.0);
+            for partition in partitions {
+                partition.fetch_offset = next.0;
+            }
         }
         fetched
     }
@@ -157,8 +159,13 @@ pub fn merge(
             pieces.entry(key).or_default().push(piece);
         }
     }
-    let join = |(key, pieces)| concatenate(*positions.get(&key)?, pieces).map(|data| (key, data));
-    let mut joined: BTreeMap<PartitionKey, _> = pieces.into_iter().filter_map(join).collect();
+    let mut joined: BTreeMap<PartitionKey, _> = pieces
+        .into_iter()
+        .filter_map(|(key, pieces)| {
+            let data = concatenate(*positions.get(&key)?, pieces)?;
+            Some((key, data))
+        })
+        .collect();
     for topic in &mut response.responses {
         for data in &mut topic.partitions {
             let key = (topic.topic.clone(), TopicId(topic.topic_id), data.partition_index);

@@ -1,7 +1,8 @@
 //! Splits a fetch into parts of about equal size, one for each connection. This file does no I/O.
 //!
-//! Partitions that lack little share a part. One that lacks much gets its own, or several with
-//! consecutive ranges of offsets. Sizes are estimates from the batches that were last fetched.
+//! Partitions with a small backlog share a part. A partition with a large backlog gets its own
+//! part, or several with consecutive ranges of offsets. Sizes are estimates from the batches that
+//! were last fetched.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +79,7 @@ impl Extent {
     }
 }
 
-/// What a partition lacks of the source's log.
+/// How far a partition is behind the source's log.
 #[derive(Debug, Clone, Copy, Default)]
 struct Backlog {
     offsets: i64,
@@ -164,7 +165,8 @@ impl Backlogs {
             let skipped = part.skipped.saturating_add(length);
             if has_room && skipped < backlog.offsets {
                 let next = FetchPart { skipped, ..part.clone() };
-                (part.length, part.bytes) = (Some(length), bytes.min(part.bytes));
+                part.length = Some(length);
+                part.bytes = bytes.min(part.bytes);
                 plan.parts.push(next);
             } else {
                 part.bytes = extent.whole_batches(part.bytes).1.min(part.bytes);

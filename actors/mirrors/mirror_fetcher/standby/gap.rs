@@ -99,7 +99,7 @@ pub fn skip_to(
     assigned.standby.gap =
         Some(PendingGap { from, to, epoch: source.epoch.max(log.last_epoch()) });
     // A fetch session reports an empty log only once, so a new session is needed.
-    fetcher.renew = true;
+    fetcher.needs_new_session = true;
     fetcher.restart_partition(id);
     fetcher.wake();
 }

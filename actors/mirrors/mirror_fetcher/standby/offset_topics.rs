@@ -71,7 +71,7 @@ pub fn copy_limit(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> Option<
         return staging.is_sealed.then_some(Offset::ZERO);
     }
     let running = fetcher.running.get(&id);
-    Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))
+    Some(running.map_or(Offset::ZERO, |running| running.shared().standby.copy_limit.get()))
 }
 
 /// Removes the batches above the partition's limit. Returns true if any were removed. The
@@ -86,7 +86,7 @@ pub fn apply_copy_limit(
     let Some(length) = first_batch_above(records, limit) else { return false };
     let valid_from = assigned.valid_from;
     let since = Instant::now();
-    fetcher.session.hold(id, true);
+    fetcher.session.hold(id);
     fetcher.pacing.short_until = fetcher.pacing.short_until.max(since + SHORT_WAITS_FOR);
     check_limit_soon(fetcher, AwaitedLimit { partition: id, valid_from, limit, since });
     records.truncate(length);
@@ -123,7 +123,7 @@ pub(super) fn on_copy_limit_timeout(fetcher: &mut MirrorFetcherState, awaited: A
     if is_unchanged && awaited.since.elapsed() < REFETCH_INTERVAL {
         return check_limit_soon(fetcher, awaited);
     }
-    fetcher.session.hold(id, false);
+    fetcher.session.release(id);
     // Let a request in flight finish: abandoning it would reset the fetch session of all
     // partitions.
     if matches!(fetcher.stage, Stage::Idle) {

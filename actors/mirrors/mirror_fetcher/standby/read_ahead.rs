@@ -162,7 +162,7 @@ pub fn consider_read_ahead(
     let task = AbortOnDrop::new(task);
     let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
     fetcher.standby.read_aheads.insert(id, ahead);
-    fetcher.session.hold(id, true);
+    fetcher.session.hold(id);
 }
 
 /// Whether a partition of the session has a producer that only distance slows down.
@@ -193,14 +193,14 @@ pub(super) fn continue_read_aheads(fetcher: &mut MirrorFetcherState) {
         let ahead = fetcher.standby.read_aheads.get_mut(&id).filter(|_| !is_appending);
         match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
             Some(Ok(data)) if continues_position(fetcher, id, &data) => {
-                fetcher.take_records(id, data);
+                fetcher.on_records(id, data);
                 fetcher.report_contacts();
             }
             None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}
             Some(_) => end_read_ahead(fetcher, id),
         }
         // Its backlog is no reason to change the session's requests.
-        fetcher.sizing.set_behind(id, false);
+        fetcher.sizing.clear_behind(id);
         fetcher.backlogs.remove(id);
     }
 }
@@ -227,7 +227,7 @@ fn end_read_ahead(fetcher: &mut MirrorFetcherState, id: TopicIdPartition) {
     assigned.standby.streak.paused_until =
         (batches < BATCHES_TO_BREAK_EVEN).then(|| Instant::now() + PAUSE_AFTER_EARLY_END);
     assigned.history = HistoryCheck::Due;
-    fetcher.renew |= fetcher.session.has_sent(id);
+    fetcher.needs_new_session |= fetcher.session.has_sent(id);
     fetcher.restart_partition(id);
     if fetcher.session.is_wanted(id) {
         fetcher.wake();

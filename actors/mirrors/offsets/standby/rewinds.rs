@@ -86,15 +86,22 @@ pub fn keeps_progress(
 
 /// Removes the offsets that would move a group back, if the source may have lost data.
 pub async fn guard(context: &MirrorContext, ready: &mut GroupOffsets, known: &LocalOffsets) {
-    let rewinds = |group: &String, id: &TopicIdPartition, found: &SourceOffset| {
-        known[group].get(id).is_some_and(|at_destination| found.offset < *at_destination)
-    };
-    let has_rewinds = ready
-        .iter()
-        .any(|(group, offsets)| offsets.iter().any(|(id, found)| rewinds(group, id, found)));
+    let has_rewinds = ready.iter().any(|(group, offsets)| {
+        offsets.iter().any(|(id, found)| is_rewind(known, group, id, found))
+    });
     if has_rewinds && loss::rule_out(context).await.is_err() {
         for (group, offsets) in ready {
-            offsets.retain(|id, found| !rewinds(group, id, found));
+            offsets.retain(|id, found| !is_rewind(known, group, id, found));
         }
     }
+}
+
+/// Whether the source's commit is below the group's offset here.
+fn is_rewind(
+    known: &LocalOffsets,
+    group: &str,
+    id: &TopicIdPartition,
+    commit: &SourceOffset,
+) -> bool {
+    known[group].get(id).is_some_and(|at_destination| commit.offset < *at_destination)
 }

@@ -117,7 +117,8 @@ pub fn hold_back(
             {
                 at_log_start.entry(id.topic_id).or_default().insert(group.clone());
             }
-            (found.offset, found.metadata) = (locate::START, String::new());
+            found.offset = locate::START;
+            found.metadata = String::new();
             at_destination.is_none()
         });
     }
@@ -245,12 +246,9 @@ impl OffsetRound {
         // Topics in `mirror.offset.topics` hold offsets. Any other topic may hold output.
         let (with_offsets, with_output): (Vec<&TopicImage>, Vec<&TopicImage>) =
             running.map(AsRef::as_ref).partition(|topic| offset_topics.matches(&topic.name));
-        let names =
-            |topics: &[&TopicImage]| topics.iter().map(|topic| topic.name.clone()).collect();
-
         let mut offset_topic_ends = Watermarks::default();
         if !with_offsets.is_empty() {
-            let scan = scan(context, Some(names(&with_offsets))).await?;
+            let scan = scan(context, Some(topic_names(&with_offsets))).await?;
             offset_topic_ends = query_ends(context, &scan, &with_offsets).await;
         }
         let is_complete = groups.errors.is_empty();
@@ -266,7 +264,7 @@ impl OffsetRound {
 
         let queried_at = Instant::now();
         let discovers_topics = !config.topics_include.is_empty();
-        let scanned_topics = if discovers_topics { None } else { Some(names(&with_output)) };
+        let scanned_topics = if discovers_topics { None } else { Some(topic_names(&with_output)) };
         let scan = scan(context, scanned_topics).await?;
         let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)?;
         let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
@@ -390,4 +388,8 @@ impl Located {
         let starts = self.offsets.iter().filter(|((_, offset), _)| *offset == locate::START);
         starts.map(|((id, _), start)| (*id, Offset(start.offset))).collect()
     }
+}
+
+fn topic_names(topics: &[&TopicImage]) -> Vec<TopicName> {
+    topics.iter().map(|topic| topic.name.clone()).collect()
 }

@@ -47,9 +47,9 @@ impl LocalVersions {
     pub fn attach(&self, image: &MetadataImage, groups: &mut GroupOffsets) {
         for (group, offsets) in groups {
             let version = coordinator(image, group).and_then(|node| self.0.get(&node).copied());
-            offsets
-                .values_mut()
-                .for_each(|offset| offset.local_version = version.unwrap_or(UNKNOWN));
+            for offset in offsets.values_mut() {
+                offset.local_version = version.unwrap_or(UNKNOWN);
+            }
         }
     }
 }

@@ -117,10 +117,10 @@ fn a_missing_topic_is_confirmed_by_a_second_broker() {
     let [gone, new] = ["gone", "new"].map(TopicName::from);
     let mut scan = scan(opinion(GONE).topics);
     // Any broker may have sent the first response, and the same one may send the next.
-    scan.add_opinion(opinion(GONE));
+    scan.add_broker_response(opinion(GONE));
     assert_eq!(scan.missing(&gone), Some(Missing { is_confirmed: false }));
     assert_eq!(scan.unconfirmed(), [gone.clone(), new.clone()]);
-    scan.add_opinion(opinion(ErrorCode::None));
+    scan.add_broker_response(opinion(ErrorCode::None));
     assert_eq!(scan.missing(&gone), Some(Missing { is_confirmed: true }));
     assert_eq!(scan.missing(&new), None, "only one broker was behind");
     assert!(scan.leader(&partition("new", 1, 0)).is_ok());
@@ -135,7 +135,7 @@ fn brokers_without_any_topics_do_not_confirm_a_missing_topic() {
     };
     let mut scan = MetadataScan::new(response());
     for _ in 0..3 {
-        scan.add_opinion(response());
+        scan.add_broker_response(response());
     }
     assert_eq!(scan.missing(&TopicName::from("a")), Some(Missing { is_confirmed: false }));
 }
@@ -152,7 +152,7 @@ fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
             .to_vec(),
         ..ListMirrorsResponse::default()
     };
-    assert_eq!(mirrors_of_ours(&list, "ours").unwrap(), ["back", "dr"]);
+    assert_eq!(mirrors_copying_from(&list, "ours").unwrap(), ["back", "dr"]);
     let described = DescribeMirrorDetailsResponse {
         mirrors: vec![
             described(
@@ -194,7 +194,7 @@ fn refused_describe_mirrors_is_an_error_not_an_empty_result() {
         error_code: ErrorCode::UnsupportedVersion.code(),
         ..ListMirrorsResponse::default()
     };
-    assert_eq!(mirrors_of_ours(&off, "ours"), Ok(Vec::new()));
+    assert_eq!(mirrors_copying_from(&off, "ours"), Ok(Vec::new()));
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl SourceProfile {
 
     /// Reads the source if that is due. Whatever cannot be read keeps its last value.
     pub(super) async fn refresh(&mut self, source: &SourceChecker<'_>) {
-        let is_recent = self.read_at.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL);
+        let is_recent = self.read_at.is_some_and(|read_at| read_at.elapsed() < REFRESH_INTERVAL);
         if is_recent && !self.has_blocked_writes {
             return;
         }
@@ -134,10 +134,10 @@ impl SourceProfile {
         if result.error_code != 0 {
             return;
         }
-        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let entry = |key: &str| result.configs.iter().find(|entry| entry.name == key);
-        let own = ToleranceSettings::new(number(replicas), |key| entry(key)?.value.as_deref());
-        let expected = expected_replicas(self.default_replicas, number(self.broker_count));
+        let own =
+            ToleranceSettings::new(saturating_i64(replicas), |key| entry(key)?.value.as_deref());
+        let expected = expected_replicas(self.default_replicas, saturating_i64(self.broker_count));
         let on_topic = config::SettingSource::DynamicTopic.id();
         let defaults = ToleranceSettings::new(expected, |key| {
             let entry = entry(key)?;
@@ -202,4 +202,8 @@ fn settings_request(topics: &[&str]) -> Request {
     let resources = topics.iter().map(|name| (raft::ResourceKind::Topic.code(), *name));
     let request = DescribeConfigsRequest::for_resources(resources, Some(&ToleranceSettings::KEYS));
     DescribeConfigsRequest { include_synonyms: true, ..request }.into()
+}
+
+fn saturating_i64(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
 }

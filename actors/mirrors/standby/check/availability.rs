@@ -40,7 +40,7 @@ const CONTACT_VALID_MS: i64 = 2_000;
 /// The pause between two queries of the source's controllers.
 const CONTROLLERS_PAUSE: Duration = Duration::from_secs(5);
 
-/// The same if they deny the query, because Kafka logs each denial.
+/// The pause after the controllers deny a query. It is longer, because Kafka logs each denial.
 const DENIED_PAUSE: Duration = Duration::from_secs(30);
 
 type Faults = BTreeMap<TopicIdPartition, AvailabilityFault>;
@@ -197,7 +197,7 @@ impl Prober<'_> {
 
     fn is_fetched(&self, partition: &SourcePartition) -> bool {
         let contact = self.shared.offsets.last_contact(partition.id());
-        contact.is_some_and(|at| self.host.clock.now().0 - at.0 <= CONTACT_VALID_MS)
+        contact.is_some_and(|time| self.host.clock.now().0 - time.0 <= CONTACT_VALID_MS)
     }
 
     async fn watch_controllers(self) {

@@ -28,10 +28,10 @@ use super::settings_cache::Freshness;
 use super::watch::check_interval;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
-use crate::mirrors::offsets::group_settings::{self, SourceGroupSettings};
+use crate::mirrors::offsets::group_settings::{self, Compare, SourceGroupSettings};
 use crate::mirrors::offsets::groups;
-use crate::mirrors::settings;
 use crate::mirrors::settings::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
+use crate::mirrors::settings::{self, Retention};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{self, SOURCE_TIMEOUT, SourceSettings};
 use crate::mirrors::sync::list_source;
@@ -220,7 +220,9 @@ impl Comparer<'_> {
                 unreadable.push(group);
                 continue;
             };
-            if !group_settings::differences(self.context, &group, &settings, false).is_empty() {
+            if !group_settings::differences(self.context, &group, &settings, Compare::BeforeCopy)
+                .is_empty()
+            {
                 differing.push(group);
             }
         }
@@ -318,20 +320,23 @@ impl Comparer<'_> {
         let compared = at_source.effective.clone().into_iter().filter(|(key, _)| is_checked(key));
         let (stricter, others): (ExplicitSettings, ExplicitSettings) =
             compared.partition(|(key, _)| refuses_more(key, local, &at_source.effective));
-        let mut others = settings::differences(local, &others, false);
+        let mut others = settings::differences(local, &others, Retention::InForce);
         for (key, value) in &at_source.explicit {
             if !local.contains_key(key) && key != OLD_TIMESTAMP_LIMIT && is_checked(key) {
                 others.push(Item::UnsupportedSetting { key: key.clone(), value: value.clone() });
             }
         }
-        let min_isr = |all: &ExplicitSettings| all.get(settings::MIN_ISR)?.parse::<i32>().ok();
         TopicSettings {
             has_lower_min_isr: min_isr(local) < min_isr(&at_source.effective),
             is_unknown: at_source.is_unknown(),
             topic: name.to_owned(),
             is_read_only,
-            stricter: settings::differences(local, &stricter, false),
+            stricter: settings::differences(local, &stricter, Retention::InForce),
             others,
         }
     }
+}
+
+fn min_isr(effective: &ExplicitSettings) -> Option<i32> {
+    effective.get(settings::MIN_ISR)?.parse().ok()
 }

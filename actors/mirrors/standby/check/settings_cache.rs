@@ -42,7 +42,7 @@ impl SettingsCache {
         id: TopicId,
         age_max: Duration,
     ) -> Option<Arc<SourceSettings>> {
-        self.read_at.filter(|at| at.elapsed() <= age_max)?;
+        self.read_at.filter(|read_at| read_at.elapsed() <= age_max)?;
         self.topics.get(&id).cloned()
     }
 

@@ -160,12 +160,12 @@ impl Watcher {
     fn topics_written_since(&self, ends: &BTreeMap<(String, i32), SourceEnd>) -> BTreeSet<String> {
         let config = self.host.image().mirror_config(&self.shared.name).ok();
         let excluded = config.and_then(|config| PatternSet::new(&config.topics_exclude).ok());
-        let counts =
+        let is_included =
             |topic: &String| excluded.as_ref().is_none_or(|patterns| !patterns.matches(topic));
         let grown = ends.iter().filter(|(partition, end)| {
             self.source_ends.get(*partition).is_some_and(|now| now.shows_writes_since(**end))
         });
-        grown.map(|((topic, _), _)| topic.clone()).filter(counts).collect()
+        grown.map(|((topic, _), _)| topic.clone()).filter(is_included).collect()
     }
 
     async fn check(&self) -> Option<Readiness> {

@@ -55,8 +55,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection may be silent before a new one is tried.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// The same for batches that a retry could double. The source may merely be waiting for a dead
-/// follower, which Kafka notices after 9 s by default.
+/// [`SILENCE_MAX`] for batches that a retry could double. The source may merely be waiting for a
+/// dead follower, which Kafka notices after 9 s by default.
 const SILENCE_MAX_WITHOUT_IDEMPOTENCE: Duration = Duration::from_secs(12);
 
 /// An unused connection is closed after this long, because the source may limit their number.
@@ -165,12 +165,12 @@ fn request_length(queue: &VecDeque<ForwardedBatch>) -> usize {
 }
 
 /// Kafka refuses a transactional request whose batches differ in their producer id or epoch.
-fn may_share_request(one: &ForwardedBatch, other: &ForwardedBatch) -> bool {
-    let producer =
-        |batch: &ForwardedBatch| (batch.header.producer_id, batch.header.producer_epoch);
-    one.acks == other.acks
-        && one.transactional_id == other.transactional_id
-        && (one.transactional_id.is_none() || producer(one) == producer(other))
+fn may_share_request(left: &ForwardedBatch, right: &ForwardedBatch) -> bool {
+    let is_same_producer = left.header.producer_id == right.header.producer_id
+        && left.header.producer_epoch == right.header.producer_epoch;
+    left.acks == right.acks
+        && left.transactional_id == right.transactional_id
+        && (left.transactional_id.is_none() || is_same_producer)
 }
 
 /// Reports the outcome of each batch, and returns whether the source has responded.

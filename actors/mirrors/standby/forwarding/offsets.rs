@@ -183,8 +183,11 @@ impl SourceGroup<'_> {
 
     /// The partition that a response means. Depending on its version, it has a name or an id.
     fn local_id(&self, name: &str, source_id: Uuid, index: i32) -> Option<TopicIdPartition> {
-        let by_id = || self.by_source_id.get(&TopicId(source_id)).copied();
-        let topic_id = self.image.topics.id_of(name).or_else(by_id)?;
+        let topic_id = self
+            .image
+            .topics
+            .id_of(name)
+            .or_else(|| self.by_source_id.get(&TopicId(source_id)).copied())?;
         let id = TopicIdPartition { topic_id, partition: PartitionIndex(index) };
         self.topics.contains(&topic_id).then_some(id)
     }

@@ -118,18 +118,20 @@ impl SourceAdmin {
         deletions: &[(SourcePartition, Offset)],
         timeout_ms: i32,
     ) -> Result<LogStarts, Error> {
-        let mut names: Vec<_> = deletions.iter().map(|(at, _)| at.topic.clone()).collect();
+        let mut names: Vec<_> = deletions.iter().map(|(source, _)| source.topic.clone()).collect();
         names.dedup();
         let scan = self.scan(metadata_request(Some(&names))).await?;
         let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<_>>> = BTreeMap::new();
-        for (at, offset) in deletions {
-            if let Some(leader) = scan.leader(at).ok().and_then(|leader| leader.broker) {
-                let row =
-                    DeleteRecordsPartition { partition_index: at.partition.0, offset: offset.0 };
+        for (source, offset) in deletions {
+            if let Some(leader) = scan.leader(source).ok().and_then(|leader| leader.broker) {
+                let row = DeleteRecordsPartition {
+                    partition_index: source.partition.0,
+                    offset: offset.0,
+                };
                 by_leader
                     .entry(leader)
                     .or_default()
-                    .entry(at.topic.to_string())
+                    .entry(source.topic.to_string())
                     .or_default()
                     .push(row);
             }
@@ -160,7 +162,7 @@ impl SourceAdmin {
         Ok(starts)
     }
 
-    /// Those of the names for which the source confirms that it has no topic.
+    /// The names for which the source confirms that it has no topic.
     pub(crate) async fn missing_topics(
         &self,
         mut names: BTreeSet<TopicName>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mirror::problem::Problem;
 use protocol::batch::{self, RecordBatch};
 use protocol::ids::Offset;
-use storage::{ReadUpTo, ReadView};
+use storage::ReadView;
 
 use super::WaitingRequest;
 use crate::error::ActorRefusal;
@@ -43,8 +43,8 @@ async fn has_batch_at(
     sent: RecordBatch,
     offset: Offset,
 ) -> Option<bool> {
-    let read = move |view: &ReadView, mode| view.read(offset, 1, ReadUpTo::LogEnd, true, mode);
-    let bytes = read_cached_first(view, read).await.ok()?.bytes;
+    let read = read_cached_first(view, move |view, mode| view.read_batch(offset, mode));
+    let bytes = read.await.ok()?.bytes;
     let stored = batch::split(bytes).next()?.ok()?;
     let may_be_copy = stored.header.base_offset == offset
         && stored.header.producer_id == sent.header.producer_id

@@ -51,9 +51,9 @@ impl Controls {
                 .await;
             for partition in topic.partitions.keys().copied().collect::<Vec<_>>() {
                 let id = TopicIdPartition { topic_id: topic.id, partition };
-                let with_partition =
-                    |error: Error| error.kind.because(format!("{name}-{partition}: {error}"));
-                self.clean_partition(kind, id).await.map_err(with_partition)?;
+                self.clean_partition(kind, id).await.map_err(|error: Error| {
+                    error.kind.because(format!("{name}-{partition}: {error}"))
+                })?;
                 cleaned.push(format!("{name}-{partition}"));
             }
         }
@@ -84,8 +84,9 @@ impl Controls {
             Ok((end, partition.isr.clone()))
         })
         .await?;
-        let clean = |node| retry(move || self.clean_replica(kind, id, node, end));
-        try_join_all(isr.into_iter().map(clean)).await.map(drop)
+        let cleanings =
+            isr.into_iter().map(|node| retry(move || self.clean_replica(kind, id, node, end)));
+        try_join_all(cleanings).await.map(drop)
     }
 
     async fn clean_replica(

@@ -41,8 +41,11 @@ impl Chaos {
             let latest = |isolation| client.offsets(&partitions, OffsetSpec::Latest(isolation));
             let ends = latest(Isolation::Uncommitted).await?;
             let starts = latest(Isolation::Committed).await?;
-            if let Some(at) = partitions.iter().find(|at| starts[*at] < ends[*at]) {
-                let why = format!("nothing was deleted, because {at} has an open transaction");
+            if let Some(partition) =
+                partitions.iter().find(|partition| starts[*partition] < ends[*partition])
+            {
+                let why =
+                    format!("nothing was deleted, because {partition} has an open transaction");
                 return Err(ErrorKind::Failed.because(format!("{why}: stop its producer first")));
             }
             let mut stopped = Box::pin(client.admin.groups()).await.map_err(not_yet)?;
@@ -73,28 +76,32 @@ impl Controls {
         for group in stopped.iter().filter(|group| group.group_type != "share") {
             retry(|| move_group(client, &group.id, starts)).await?;
         }
-        let delete = |(at, start)| retry(move || self.delete_below(at, start));
-        try_join_all(starts.iter().map(|(at, start)| (at, *start)).map(delete)).await?;
-        let topics: BTreeSet<_> = starts.keys().map(|at| &at.topic).collect();
+        let deletions = starts
+            .iter()
+            .map(|(partition, &start)| retry(move || self.delete_below(partition, start)));
+        try_join_all(deletions).await?;
+        let topics: BTreeSet<_> = starts.keys().map(|partition| &partition.topic).collect();
         Ok(paths("topic", topics.into_iter()).into())
     }
 
-    async fn delete_below(&self, at: &TopicPartition, start: i64) -> Result<(), Error> {
-        let Some(topic_id) = self.image()?.topics.id_of(&at.topic) else { return Ok(()) };
-        let id = TopicIdPartition { topic_id, partition: at.partition };
-        let offline = || not_yet(format!("{at} has no leader"));
+    async fn delete_below(&self, partition: &TopicPartition, start: i64) -> Result<(), Error> {
+        let Some(topic_id) = self.image()?.topics.id_of(&partition.topic) else { return Ok(()) };
+        let id = TopicIdPartition { topic_id, partition: partition.partition };
+        let offline = || not_yet(format!("{partition} has no leader"));
         let leader = self.node(self.partition(id)?.leader.ok_or_else(offline)?)?;
         let replica = leader.partitions.get(&id).ok_or_else(offline)?;
         let deleted = replica.clear_records(Offset(start), FOLLOWERS_TIMEOUT).await;
-        deleted.map(drop).map_err(|error| not_yet(format!("{at}: {error}")))
+        deleted.map(drop).map_err(|error| not_yet(format!("{partition}: {error}")))
     }
 }
 
 /// The names of the topics to empty.
 fn select(image: &MetadataImage, named: &[String]) -> Result<BTreeSet<String>, Error> {
     for name in named {
-        let missing = || ErrorKind::NoMatch.because(format!("there is no topic '{name}'"));
-        let topic = image.topics.by_name(name).ok_or_else(missing)?;
+        let topic = image
+            .topics
+            .by_name(name)
+            .ok_or_else(|| ErrorKind::NoMatch.because(format!("there is no topic '{name}'")))?;
         let why = match (raft::is_internal(name), topic.is_read_only()) {
             (true, _) => "holds the state of groups, transactions or mirrors: use reset",
             (_, true) => "is a read-only copy: empty it at its source, or stop its mirror",
@@ -103,13 +110,14 @@ fn select(image: &MetadataImage, named: &[String]) -> Result<BTreeSet<String>, E
         return Err(ErrorKind::Invalid.because(format!("'{name}' {why}")));
     }
     // Frameworks keep their state in the topics that are spared, and would not notice its loss.
-    let is_ordinary = |topic: &&std::sync::Arc<raft::TopicImage>| {
-        !topic.name.starts_with('_')
-            && !topic.name.ends_with("-changelog")
-            && topic.mirror.is_none()
-    };
-    let ordinary = image.topics.iter().filter(is_ordinary).map(|topic| topic.name.to_string());
+    let ordinary =
+        image.topics.iter().filter(|topic| is_ordinary(topic)).map(|topic| topic.name.to_string());
     Ok(if named.is_empty() { ordinary.collect() } else { named.iter().cloned().collect() })
+}
+
+/// Whether a topic is emptied when the command names none.
+fn is_ordinary(topic: &raft::TopicImage) -> bool {
+    !topic.name.starts_with('_') && !topic.name.ends_with("-changelog") && topic.mirror.is_none()
 }
 
 /// If the running groups are idle, returns the new log starts, the groups without members, and
@@ -128,17 +136,17 @@ async fn new_starts(
     let partitions = partitions.collect::<Result<Vec<_>, _>>()?.concat();
     let mut starts = client.offsets(&partitions, OffsetSpec::Latest(Isolation::Committed)).await?;
     let old_starts = client.offsets(&partitions, OffsetSpec::Earliest).await?;
-    for (at, start) in &mut starts {
-        let Some(&end) = processed.get(at) else { continue };
-        let commits = progress.iter().filter_map(|group| group.commits.get(at).copied());
-        let lowest = commits.min().unwrap_or(end).max(old_starts[at]).min(end);
+    for (partition, start) in &mut starts {
+        let Some(&end) = processed.get(partition) else { continue };
+        let commits = progress.iter().filter_map(|group| group.commits.get(partition).copied());
+        let lowest = commits.min().unwrap_or(end).max(old_starts[partition]).min(end);
         // A commit that only markers follow stays in range, or a rebalance would reset its group.
         *start = lowest;
         let mut skip = |batch: &RecordBatch| {
             *start = batch.header.next_offset().0.min(end);
             Ok(true)
         };
-        client.visit_batches(at, (lowest..end, Isolation::Uncommitted), &mut skip).await?;
+        client.visit_batches(partition, (lowest..end, Isolation::Uncommitted), &mut skip).await?;
     }
     Ok((starts, stopped, progress.into_iter().flat_map(|group| group.doubts).collect()))
 }
@@ -146,13 +154,17 @@ async fn new_starts(
 /// Moves a group without members to the new starts of the topics that it has read.
 async fn move_group(client: &TestClient, id: &str, starts: &OffsetMap) -> Result<(), Error> {
     let group = client.admin.group(id);
-    let known = Box::pin(group.committed(false)).await.map_err(not_yet)?;
-    let topics: BTreeSet<_> = known.keys().map(|at| &at.topic).collect();
-    let moved = starts.iter().filter(|(at, start)| {
-        topics.contains(&at.topic) && known.get(at).is_none_or(|old| old.offset < **start)
+    let known = Box::pin(group.committed()).await.map_err(not_yet)?;
+    let topics: BTreeSet<_> = known.keys().map(|partition| &partition.topic).collect();
+    let moved = starts.iter().filter(|(partition, start)| {
+        topics.contains(&partition.topic)
+            && known.get(partition).is_none_or(|old| old.offset < **start)
     });
-    let commit = |offset| GroupCommit { offset, leader_epoch: -1 };
-    let commits: Commits = moved.map(|(at, start)| (at.clone(), commit(*start))).collect();
+    let commits: Commits = moved
+        .map(|(partition, start)| {
+            (partition.clone(), GroupCommit { offset: *start, leader_epoch: -1 })
+        })
+        .collect();
     if commits.is_empty() {
         return Ok(());
     }

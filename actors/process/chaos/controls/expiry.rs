@@ -131,8 +131,10 @@ impl Controls {
         command: M::Command,
     ) -> Result<M::Response, Error> {
         let leader = locate::leader(&*self.image()?, ShardId { kind: M::KIND, partition });
-        let offline = || not_yet(format!("{}-{partition} has no leader", M::KIND.topic()));
-        let node = self.node(leader.ok_or_else(offline)?)?;
+        let Some(leader) = leader else {
+            return Err(not_yet(format!("{}-{partition} has no leader", M::KIND.topic())));
+        };
+        let node = self.node(leader)?;
         let shard = locate::shard::<M>(&node.shards, partition).map_err(not_yet)?;
         shard.call(command, TIMEOUT).await.map_err(not_yet)
     }

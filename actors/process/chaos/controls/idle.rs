@@ -78,21 +78,23 @@ pub async fn check(
     let mut progress = Vec::new();
     for (id, (group, description, partitions)) in groups.iter().zip(described) {
         let commits = group.commits(&description).await?;
-        for at in &partitions {
-            let commit = commits.get(at).copied();
-            let end = ends[at];
+        for partition in &partitions {
+            let commit = commits.get(partition).copied();
+            let end = ends[partition];
             let mut fail = |record: Record| {
                 let commit = commit.map_or("it has no commit there".to_owned(), |offset| {
                     format!("its commit is {offset}")
                 });
                 Err(not_yet(format!(
-                    "group '{id}' has not committed past {at}@{}: {commit}, and the end is {end}",
+                    "group '{id}' has not committed past {partition}@{}: {commit}, and the end \
+                     is {end}",
                     record.offset
                 )))
             };
-            client.visit_records(at, commit.unwrap_or(0).max(starts[at])..end, &mut fail).await?;
+            let start = commit.unwrap_or(0).max(starts[partition]);
+            client.visit_records(partition, start..end, &mut fail).await?;
         }
-        let topics = partitions.iter().map(|at| at.topic.to_string()).collect();
+        let topics = partitions.iter().map(|partition| partition.topic.to_string()).collect();
         let doubts = group.awaited_topics(&description, &topics).into_iter().map(|topic| {
             format!(
                 "group '{id}' may not have noticed the topic '{topic}', which did not exist when \
@@ -103,8 +105,10 @@ pub async fn check(
     }
     check_transactions(client).await?;
     let written = client.offsets(&all, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
-    match all.iter().find(|at| written[*at] != ends[*at]) {
-        Some(at) => Err(not_yet(format!("{at} has new records, or an open transaction"))),
+    match all.iter().find(|partition| written[*partition] != ends[*partition]) {
+        Some(partition) => {
+            Err(not_yet(format!("{partition} has new records, or an open transaction")))
+        }
         None => Ok((progress, ends)),
     }
 }

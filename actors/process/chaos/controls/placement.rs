@@ -17,7 +17,7 @@ use raft::MetadataImage;
 use super::{Controls, TIMEOUT, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::is_ready;
 use crate::coordinators::locate;
-use crate::process::chaos::names::Name;
+use crate::process::chaos::names::{CoordinatorKey, Existence};
 use crate::process::chaos::nodes::NodeAction;
 use crate::process::chaos::{Chaos, resolve};
 use crate::process::dev::spec::{DevSpec, NODES_MAX, VOTERS_MAX, World, node_args};
@@ -79,8 +79,8 @@ impl Controls {
 
     /// Moves the leader of the internal partition that holds a group or a transactional id.
     pub async fn move_coordinator(&self, name: &str, node: &NodeRef) -> Result<Report, Error> {
-        let name = Name::parse(name);
-        let missing = name.check(&self.cluster).await?;
+        let name = CoordinatorKey::parse(name);
+        let existence = name.check(&self.cluster).await?;
         let kind = name.kind();
         self.on_any_node(|node| async move {
             Ok(locate::ensure_topic(&node.host, kind, TIMEOUT).await?)
@@ -89,8 +89,11 @@ impl Controls {
         self.await_images(|image| image.topics.by_name(kind.topic()).is_some()).await;
         let partition = name.shard(&*self.image()?).map_or(0, |shard| shard.partition.0);
         let hit = self.move_leader(kind.topic(), partition, node).await?;
-        let warning = missing.map(|missing| format!("{missing} yet: is its name right?"));
-        Ok(Report { warnings: warning.into_iter().collect(), ..hit.into() })
+        let warnings = match existence {
+            Existence::Exists => Vec::new(),
+            Existence::Missing(missing) => vec![format!("{missing} yet: is its name right?")],
+        };
+        Ok(Report { warnings, ..hit.into() })
     }
 
     /// Makes a node the leader of a partition, and returns the node's path once it serves
@@ -106,16 +109,17 @@ impl Controls {
         let [node] = resolve::in_process(&self.cluster, node).await?[..] else {
             return Err(ErrorKind::Invalid.because(format!("'{node}' is not a single node")));
         };
-        let not_running =
-            |why| ErrorKind::Failed.because(format!("{why}: start or thaw it first"));
-        self.node(node).map_err(not_running)?;
+        self.node(node)
+            .map_err(|why| ErrorKind::Failed.because(format!("{why}: start or thaw it first")))?;
         let image = self.image()?;
         let partition = PartitionIndex(index);
         let found =
             image.topics.by_name(topic).filter(|topic| topic.partitions.contains_key(&partition));
-        let unknown =
-            || ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"));
-        let topic_id = found.ok_or_else(unknown)?.id;
+        let Some(found) = found else {
+            let why = format!("there is no partition {topic}-{index}");
+            return Err(ErrorKind::NoMatch.because(why));
+        };
+        let topic_id = found.id;
         let id = TopicIdPartition { topic_id, partition };
         retry(|| self.prefer(topic, id, node)).await?;
         let is_moved = |image: &MetadataImage| {

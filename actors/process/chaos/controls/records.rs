@@ -40,24 +40,27 @@ pub async fn produce(
     let mut by_partition: BTreeMap<&TopicPartition, Vec<(usize, Record)>> = BTreeMap::new();
     for (number, given) in records.iter().enumerate() {
         let record = decode(given, is_base64)?;
-        let by_key = |key: &Bytes| partition_of_key(key, partitions.len());
-        let at = match given.partition {
-            None => &partitions[record.key.as_ref().map_or(0, by_key)],
-            Some(index) => {
-                partitions.iter().find(|at| at.partition.0 == index).ok_or_else(|| {
-                    ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"))
-                })?
+        let partition = match given.partition {
+            None => {
+                let key = record.key.as_ref();
+                &partitions[key.map_or(0, |key| partition_of_key(key, partitions.len()))]
             }
+            Some(index) => partitions
+                .iter()
+                .find(|partition| partition.partition.0 == index)
+                .ok_or_else(|| {
+                    ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"))
+                })?,
         };
-        by_partition.entry(at).or_default().push((number, record));
+        by_partition.entry(partition).or_default().push((number, record));
     }
     let producer = client.new_producer().await?;
     let mut places = vec![String::new(); records.len()];
-    for (at, records) in by_partition {
+    for (partition, records) in by_partition {
         let (numbers, records): (Vec<_>, Vec<_>) = records.into_iter().unzip();
-        let offsets = client.append(at, producer, &records).await?;
+        let offsets = client.append(partition, producer, &records).await?;
         for (number, offset) in numbers.into_iter().zip(offsets) {
-            places[number] = format!("{at}@{offset}");
+            places[number] = format!("{partition}@{offset}");
         }
     }
     Ok(places.into())
@@ -78,41 +81,52 @@ fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
             Ok(Bytes::from(text.clone()))
         }
     };
-    let header = |(key, value): (&String, &String)| {
-        Ok(RecordHeader { key: key.clone().into(), value: Some(bytes(value)?) })
-    };
     Ok(Record {
         offset: protocol::ids::Offset::NONE,
         timestamp: Clock::System.wall_time(),
         key: record.key.as_ref().map(bytes).transpose()?,
         value: record.value.as_ref().map(bytes).transpose()?,
-        headers: record.headers.iter().map(header).collect::<Result<_, Error>>()?,
+        headers: record
+            .headers
+            .iter()
+            .map(|(key, value): (&String, &String)| {
+                Ok(RecordHeader { key: key.clone().into(), value: Some(bytes(value)?) })
+            })
+            .collect::<Result<_, Error>>()?,
     })
 }
 
-fn encode(at: &TopicPartition, record: &Record, is_base64: bool) -> Result<StoredRecord, Error> {
+fn encode(
+    partition: &TopicPartition,
+    record: &Record,
+    is_base64: bool,
+) -> Result<StoredRecord, Error> {
     let offset = record.offset.0;
     let text = |bytes: &Bytes| {
         if is_base64 {
             Ok(STANDARD.encode(bytes))
         } else {
             String::from_utf8(bytes.to_vec()).map_err(|_| {
-                let why = format!("{at}@{offset} is not text: read it with the option base64");
+                let why =
+                    format!("{partition}@{offset} is not text: read it with the option base64");
                 ErrorKind::Failed.because(why)
             })
         }
     };
-    let header = |header: &RecordHeader| {
-        let value = header.value.as_ref().map(text).transpose()?;
-        Ok(Header { key: String::from_utf8_lossy(&header.key).into_owned(), value })
-    };
     Ok(StoredRecord {
-        partition: at.partition.0,
+        partition: partition.partition.0,
         offset,
         timestamp_ms: record.timestamp.0,
         key: record.key.as_ref().map(text).transpose()?,
         value: record.value.as_ref().map(text).transpose()?,
-        headers: record.headers.iter().map(header).collect::<Result<_, Error>>()?,
+        headers: record
+            .headers
+            .iter()
+            .map(|header: &RecordHeader| {
+                let value = header.value.as_ref().map(text).transpose()?;
+                Ok(Header { key: String::from_utf8_lossy(&header.key).into_owned(), value })
+            })
+            .collect::<Result<_, Error>>()?,
     })
 }
 
@@ -125,9 +139,9 @@ async fn visit_topic(
     let partitions = client.partitions_of(topic)?;
     let starts = client.offsets(&partitions, OffsetSpec::Earliest).await?;
     let ends = client.offsets(&partitions, OffsetSpec::Latest(Isolation::Committed)).await?;
-    for at in &partitions {
-        let mut each = |record| visit(at, record).map(|()| true);
-        client.visit_records(at, starts[at]..ends[at], &mut each).await?;
+    for partition in &partitions {
+        let mut each = |record| visit(partition, record).map(|()| true);
+        client.visit_records(partition, starts[partition]..ends[partition], &mut each).await?;
     }
     Ok(())
 }
@@ -168,7 +182,7 @@ pub async fn consume(
     let read = || async {
         let mut records = Vec::new();
         let mut bytes = 0;
-        let mut keep = |at: &TopicPartition, record: Record| {
+        let mut keep = |partition: &TopicPartition, record: Record| {
             let headers =
                 record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
             bytes += record
@@ -184,7 +198,7 @@ pub async fn consume(
                 let why = format!("{topic} has more than {limit}: read it with a Kafka client");
                 return Err(ErrorKind::Failed.because(why));
             }
-            records.push(encode(at, &record, is_base64)?);
+            records.push(encode(partition, &record, is_base64)?);
             Ok(())
         };
         visit_topic(client, topic, &mut keep).await?;

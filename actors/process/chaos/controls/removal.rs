@@ -122,9 +122,11 @@ fn replacements(image: &MetadataImage, leaving: NodeId) -> Result<Vec<Reassignab
             let mut replicas = partition.target_replicas().to_vec();
             let Some(place) = replicas.iter().position(|id| *id == leaving) else { continue };
             let free = loads.iter_mut().filter(|(id, _)| !replicas.contains(id));
-            let none = || not_yet(format!("no broker can take a replica of {}", topic.name));
-            let (successor, load) = free.min_by_key(|(_, load)| **load).ok_or_else(none)?;
-            (replicas[place], *load) = (*successor, *load + 1);
+            let (successor, load) = free.min_by_key(|(_, load)| **load).ok_or_else(|| {
+                not_yet(format!("no broker can take a replica of {}", topic.name))
+            })?;
+            replicas[place] = *successor;
+            *load += 1;
             let replicas = Some(replicas.iter().map(|id| id.0).collect());
             partitions.push(ReassignablePartition { partition_index: index.0, replicas });
         }

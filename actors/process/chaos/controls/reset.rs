@@ -50,7 +50,9 @@ impl Controls {
         let mirrors = paths("mirror", image.mirror_names());
         retry(|| self.replace_topics()).await?;
         self.remove_from_groups(&GroupCommand::DeleteAll).await?;
-        chaos.journal().into_iter().for_each(|journal| journal.clear());
+        if let Ok(journal) = chaos.journal() {
+            journal.clear();
+        }
         let mut report = Report::from([topics, groups, transactions, mirrors].concat());
         if let Some(state) = self.initial_state() {
             report.warnings = state.refill(chaos).await?;

@@ -75,7 +75,7 @@ pub struct Model {
     pub stubbed: BTreeMap<String, ServiceEndpoint>,
     /// The services that are not the application.
     pub others: Vec<String>,
-    /// Those of them that the application waits for, each with its condition.
+    /// The other services that the application waits for, each with its condition.
     pub conditions: Vec<(String, String)>,
     /// The arguments of `docker cp` that fill the volumes which replace mounted directories.
     pub copies: Vec<(String, String)>,
@@ -99,13 +99,19 @@ impl Model {
             ensure!(originals.contains_key(name), "--service {name} is none of {known}");
         }
         let team = root["name"].as_str().unwrap_or_default();
-        let container = |(name, service): (&String, &Value)| {
-            service["container_name"].as_str().map_or(format!("{team}-{name}-1"), str::to_owned)
-        };
-        let team_containers = originals.iter().map(container).collect();
+        let team_containers = originals
+            .iter()
+            .map(|(name, service)| {
+                service["container_name"]
+                    .as_str()
+                    .map_or(format!("{team}-{name}-1"), str::to_owned)
+            })
+            .collect();
         root["name"] = project.into();
         root["networks"] = json!({"default": {"name": project, "external": true}});
-        entries(&mut root, "volumes").values_mut().for_each(|volume| *volume = json!({}));
+        for volume in entries(&mut root, "volumes").values_mut() {
+            *volume = json!({});
+        }
         for kind in ["secrets", "configs"] {
             for (name, definition) in entries(&mut root, kind) {
                 ensure!(definition["external"] != true, "the {kind} have the external {name}");
@@ -185,12 +191,8 @@ impl Model {
     fn ports_named(&self, names: &[String]) -> Vec<u16> {
         let mut services = Value::from(self.originals.clone());
         let mut ports = Vec::new();
-        let is_internal = |part: &str| {
-            part.contains("CONTROLLER://")
-                || part.split_once('@').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
-        };
         for_each_text(&mut services, &mut |text| {
-            for part in text.split(',').filter(|part| !is_internal(part)) {
+            for part in text.split(',').filter(|part| !is_controller_address(part)) {
                 let addresses = names.iter().flat_map(|name| addresses_in(part, name));
                 ports.extend(addresses.map(|(_, port)| port));
             }
@@ -206,9 +208,6 @@ impl Model {
         service: &mut Value,
         directory: &Path,
     ) -> Result<()> {
-        let is_harmless = |value: &Value| {
-            [json!(null), json!(false), json!("private"), json!("shareable")].contains(value)
-        };
         if let Some(key) = REFUSED.into_iter().find(|key| !is_harmless(&service[*key])) {
             bail!("it has '{key}'. Give --compose a copy of the file without that");
         }
@@ -234,7 +233,9 @@ impl Model {
             build.retain(|key, _| !["tags", "cache_to"].contains(&&**key));
             fields.remove("image");
         }
-        shared.into_iter().for_each(|builder| use_image_of(service, &self.project, &builder));
+        if let Some(builder) = shared {
+            use_image_of(service, &self.project, &builder);
+        }
         if let Some(Value::Object(deploy)) = service.get_mut("deploy") {
             deploy.retain(|key, _| key == "resources");
         }
@@ -286,10 +287,9 @@ impl Model {
             let needs = entries(service, "depends_on");
             needs.retain(|needed, _| self.others.contains(needed));
             if plan.services.contains(name) {
-                let condition = |(needed, need): (String, Value)| {
+                self.conditions.extend(std::mem::take(needs).into_iter().map(|(needed, need)| {
                     (needed, need["condition"].as_str().unwrap_or("service_started").to_owned())
-                };
-                self.conditions.extend(std::mem::take(needs).into_iter().map(condition));
+                }));
                 service["restart"] = "no".into();
             }
         }
@@ -344,7 +344,9 @@ impl Model {
     /// Lets an endpoint's names lead to `host`.
     pub fn give_name(&mut self, endpoint: &ServiceEndpoint, host: &str, plan: &Plan) {
         for service in self.callers(endpoint, plan) {
-            endpoint.names.iter().for_each(|name| add_host(service, name, host));
+            for name in &endpoint.names {
+                add_host(service, name, host);
+            }
         }
     }
 
@@ -368,15 +370,16 @@ impl Model {
                     .filter(|(_, port)| endpoint.ports.contains(port))
                     .collect();
                 is_told |= !found.is_empty();
-                found.into_iter().rev().for_each(|(range, _)| text.replace_range(range, address));
+                for (range, _) in found.into_iter().rev() {
+                    text.replace_range(range, address);
+                }
             }
         };
         for service in self.callers(endpoint, plan) {
             for key in ["environment", "command", "entrypoint"] {
-                service
-                    .get_mut(key)
-                    .into_iter()
-                    .for_each(|value| for_each_text(value, &mut replace));
+                if let Some(value) = service.get_mut(key) {
+                    for_each_text(value, &mut replace);
+                }
             }
         }
         let name = &endpoint.names[0];
@@ -392,7 +395,9 @@ impl Model {
 
     /// Tells the application the addresses, and adds a service for each further instance.
     pub fn complete(&mut self, plan: &Plan, addresses: &Addresses, host: &str) {
-        self.services.values_mut().for_each(|service| add_host(service, HOST, host));
+        for service in self.services.values_mut() {
+            add_host(service, HOST, host);
+        }
         for name in &plan.services {
             let first = self.services[name].clone();
             // One more replaces a frozen instance.
@@ -516,6 +521,17 @@ fn entries<'a>(parent: &'a mut Value, key: &str) -> &'a mut Map<String, Value> {
         parent[key] = json!({});
     }
     parent[key].as_object_mut().expect("it is a map by now")
+}
+
+/// Whether an entry of a list is a controller listener, or a voter such as `1@host:9093`.
+fn is_controller_address(part: &str) -> bool {
+    part.contains("CONTROLLER://")
+        || part.split_once('@').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
+}
+
+/// Whether a key in [`REFUSED`] has a value that shares nothing with the host.
+fn is_harmless(value: &Value) -> bool {
+    [json!(null), json!(false), json!("private"), json!("shareable")].contains(value)
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ struct State {
     traps: u64,
     is_holding_all: bool,
     held: Vec<oneshot::Sender<Fate>>,
-    /// Those that have been seen.
+    /// The kinds of calls that have been seen.
     kinds: BTreeSet<CallKind>,
     has_all_kinds: bool,
     refused_ms: f64,
@@ -49,6 +49,13 @@ struct State {
     /// For a stub: how many requests it has accepted, and the hashes of their keys.
     accepted: i64,
     keys: HashSet<u64>,
+}
+
+/// Whether bytes from the application begin a call, or belong to the current one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CallPart {
+    Start,
+    Continuation,
 }
 
 /// One of the kinds of call that the application makes for a record.
@@ -99,7 +106,7 @@ pub enum Notice {
     },
     /// The rest of a sentence that begins with "A call".
     Warning(&'static str),
-    /// The same for a limit of the test's own, after which the application cannot be judged.
+    /// Like `Warning`, for a limit of the test's own. The application can no longer be judged.
     Overload(&'static str),
 }
 
@@ -175,7 +182,8 @@ impl Gate {
 
     pub fn set_trap(&self, trap: Trap) {
         let mut state = self.state.lock();
-        (state.trap, state.traps) = (Some(trap), state.traps + 1);
+        state.trap = Some(trap);
+        state.traps += 1;
     }
 
     /// From now on, nothing passes in either direction.
@@ -196,8 +204,11 @@ impl Gate {
     /// Ends all faults. What is held gets this fate.
     pub fn reopen(&self, fate: Fate) {
         let mut state = self.state.lock();
-        (state.trap, state.is_holding_all) = (None, false);
-        state.held.drain(..).for_each(|caller| _ = caller.send(fate));
+        state.trap = None;
+        state.is_holding_all = false;
+        for caller in state.held.drain(..) {
+            _ = caller.send(fate);
+        }
         self.is_down.send_replace(false);
     }
 
@@ -225,8 +236,14 @@ impl Gate {
         Err(io::ErrorKind::ConnectionReset.into())
     }
 
-    /// Notes a connection's next call, or with `is_new` unset further bytes of its current one.
-    pub fn note(&self, exchange: &mut CallExchange, is_new: bool, records: BTreeSet<Number>) {
+    /// Notes the ids in a part of a connection's call.
+    pub fn note_call_part(
+        &self,
+        exchange: &mut CallExchange,
+        part: CallPart,
+        records: BTreeSet<Number>,
+    ) {
+        let is_new = part == CallPart::Start;
         let mut state = self.state.lock();
         let has_id = !records.is_empty();
         if has_id {
@@ -314,8 +331,7 @@ impl Gate {
         // With its place reserved, no reset can come between a request's key and its result.
         let Ok(place) = self.notices.reserve().await else { return };
         let state = &mut *self.state.lock();
-        let hash = |key| RandomState::hash_one(state.keys.hasher(), key);
-        let key = key.map(hash);
+        let key = key.map(|key| RandomState::hash_one(state.keys.hasher(), key));
         if !records.is_empty() && key.is_none_or(|key| state.keys.insert(key)) {
             let records = records.clone();
             let position = state.accepted;

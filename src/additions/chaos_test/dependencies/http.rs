@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 
-use super::gate::{CallExchange, Fate, Gate, GateSide, Notice};
+use super::gate::{CallExchange, CallPart, Fate, Gate, GateSide, Notice};
 
 /// The headers that are about one connection. Some clients offer HTTP/2 in them.
 const NOT_RELAYED: [&str; 5] =
@@ -62,18 +62,19 @@ async fn respond(
     let values = head.headers.values().map(HeaderValue::as_bytes);
     let records = gate.ids.find(values.chain([target.as_bytes(), &body]));
     let mut exchange = CallExchange::of_route(route);
-    gate.note(&mut exchange, true, records);
+    gate.note_call_part(&mut exchange, CallPart::Start, records);
     if let Some(reply) = apply(gate.pass(&exchange, GateSide::Request).await)? {
         return Ok(reply);
     }
     let reply = if let Some(address) = address {
         // `Host` stays, so that signatures hold, and the service's links lead through the relay.
-        NOT_RELAYED.into_iter().for_each(|name| drop(head.headers.remove(name)));
+        for name in NOT_RELAYED {
+            head.headers.remove(name);
+        }
         let request = Request::from_parts(head, Full::from(body));
         gate.reach(send(address, request)).await?.map(Either::Right)
     } else {
-        let is_key = |name: &str| name.contains("idempotency") || name == "paypal-request-id";
-        let key = head.headers.iter().find(|(name, _)| is_key(name.as_str()));
+        let key = head.headers.iter().find(|(name, _)| is_idempotency_header(name.as_str()));
         let key = key.map(|(_, value)| value.as_bytes());
         // A repeated PUT or GET changes nothing.
         let content = (key.is_none() && head.method.is_idempotent()).then_some((&target, &body));
@@ -143,4 +144,8 @@ pub async fn send(address: &str, request: Request<Full<Bytes>>) -> io::Result<Re
     let (mut sender, connection) = opened.map_err(io::Error::other)?;
     tokio::spawn(connection);
     sender.send_request(request).await.map_err(io::Error::other)
+}
+
+fn is_idempotency_header(name: &str) -> bool {
+    name.contains("idempotency") || name == "paypal-request-id"
 }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 
-use super::gate::{CallExchange, Fate, Gate, GateSide};
+use super::gate::{CallExchange, CallPart, Fate, Gate, GateSide};
 
 /// What each direction of a connection keeps in memory.
 const BUFFER_BYTES: usize = 16 << 10;
@@ -32,7 +32,11 @@ pub async fn relay(client: &mut TcpStream, address: &str, gate: &Gate) -> io::Re
                 let (exchange, last_side) = &mut *state.lock();
                 if side == GateSide::Request {
                     let records = gate.ids.find([&buffer[..length]]);
-                    gate.note(exchange, *last_side == GateSide::Response, records);
+                    let part = match last_side {
+                        GateSide::Response => CallPart::Start,
+                        GateSide::Request => CallPart::Continuation,
+                    };
+                    gate.note_call_part(exchange, part, records);
                 }
                 *last_side = side;
                 gate.pass(exchange, side)

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chaos_api::{PartitionEntry, RequestEntry};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 
-use super::requests::{is_commit, is_write};
+use super::requests::{api_of, error_name, is_commit, is_write};
 use crate::plan::Plan;
 
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ pub struct Habits {
     /// The topics that it has written to, and those that it has created, besides the plan's.
     pub written_topics: BTreeSet<String>,
     pub created_topics: BTreeSet<String>,
-    /// Those of `written_topics` that it also writes to without faults.
+    /// The `written_topics` that the application also writes to without faults.
     pub usual_topics: BTreeSet<String>,
     /// The topics outside the plan that it has asked for before they existed.
     pub awaited_topics: BTreeSet<String>,
@@ -64,20 +66,21 @@ impl Habits {
         let timeout_ms = request.rebalance_timeout_ms.and_then(|millis| millis.try_into().ok());
         let intervals = timeout_ms.map(Duration::from_millis).into_iter();
         self.poll_interval = intervals.chain(self.poll_interval).min();
-        match &*request.api {
-            "Metadata" => {
+        match api_of(request) {
+            Some(ApiKey::Metadata) => {
+                let unknown_topic = error_name(ErrorCode::UnknownTopicOrPartition);
                 let is_unknown = |entry: &&PartitionEntry| {
-                    entry.error.as_deref() == Some("UNKNOWN_TOPIC_OR_PARTITION")
+                    entry.error.as_ref() == Some(&unknown_topic)
                         && plan.topics().all(|name| name != entry.topic)
                 };
                 let unknown = request.partitions.iter().filter(is_unknown);
                 self.awaited_topics.extend(unknown.map(|entry| entry.topic.clone()));
             }
-            "Produce" => self.written_topics.extend(unplanned().cloned()),
-            "CreateTopics" => self.created_topics.extend(unplanned().cloned()),
-            "InitProducerId" => self.has_producer_id = true,
-            "TxnOffsetCommit" => self.commits_in_transactions = true,
-            "EndTxn" => self.transactional_id.clone_from(&request.transactional_id),
+            Some(ApiKey::Produce) => self.written_topics.extend(unplanned().cloned()),
+            Some(ApiKey::CreateTopics) => self.created_topics.extend(unplanned().cloned()),
+            Some(ApiKey::InitProducerId) => self.has_producer_id = true,
+            Some(ApiKey::TxnOffsetCommit) => self.commits_in_transactions = true,
+            Some(ApiKey::EndTxn) => self.transactional_id.clone_from(&request.transactional_id),
             _ => {}
         }
     }

@@ -1,26 +1,46 @@
 //! Reads the requests of the journal.
 
 use chaos_api::{PartitionEntry, RequestEntry};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 
 /// The errors with which the test refuses a write. Clients do not simply repeat such a write.
-pub const REFUSAL: &str = "INVALID_RECORD";
-pub const TOO_LARGE: &str = "MESSAGE_TOO_LARGE";
+pub const REFUSAL: ErrorCode = ErrorCode::InvalidRecord;
+pub const TOO_LARGE: ErrorCode = ErrorCode::MessageTooLarge;
 
 pub fn is_refused(request: &RequestEntry) -> bool {
-    matches!(request.error.as_deref(), Some(REFUSAL | TOO_LARGE))
+    has_error(request, REFUSAL) || has_error(request, TOO_LARGE)
+}
+
+/// The name of an error code in the journal and in rules, such as `INVALID_RECORD`.
+pub fn error_name(code: ErrorCode) -> String {
+    client::upper_snake_case(&format!("{code:?}"))
+}
+
+pub fn has_error(request: &RequestEntry, code: ErrorCode) -> bool {
+    request.error.as_ref().is_some_and(|name| *name == error_name(code))
+}
+
+/// The API of a request. The journal only keeps its name.
+pub fn api_of(request: &RequestEntry) -> Option<ApiKey> {
+    ApiKey::ALL.iter().copied().find(|api| is_api(request, *api))
+}
+
+pub fn is_api(request: &RequestEntry, api: ApiKey) -> bool {
+    request.api == api.name()
 }
 
 pub fn is_commit(request: &RequestEntry) -> bool {
-    matches!(&*request.api, "OffsetCommit" | "TxnOffsetCommit")
+    is_api(request, ApiKey::OffsetCommit) || is_api(request, ApiKey::TxnOffsetCommit)
 }
 
 pub fn is_delivery(request: &RequestEntry) -> bool {
-    matches!(&*request.api, "Fetch" | "ShareFetch") && request.responded
+    (is_api(request, ApiKey::Fetch) || is_api(request, ApiKey::ShareFetch)) && request.responded
 }
 
 pub fn is_write(request: &RequestEntry) -> bool {
-    request.api == "Produce"
+    is_api(request, ApiKey::Produce)
 }
 
 pub fn is_write_to(request: &RequestEntry, topic: &str) -> bool {
@@ -43,23 +63,23 @@ pub fn partition_of(entry: &PartitionEntry) -> Option<TopicPartition> {
 /// A share fetch can have several entries for one partition.
 pub fn entries_for<'a>(
     request: &'a RequestEntry,
-    at: &'a TopicPartition,
+    partition: &'a TopicPartition,
 ) -> impl Iterator<Item = &'a PartitionEntry> {
     let entries = request.partitions.iter();
     entries.filter(|entry| {
-        entry.partition == Some(at.partition.0) && entry.topic == at.topic.as_str()
+        entry.partition == Some(partition.partition.0) && entry.topic == partition.topic.as_str()
     })
 }
 
 /// The offset that was committed, looked up or first fetched in a partition.
-pub fn offset_in(request: &RequestEntry, at: &TopicPartition) -> Option<i64> {
-    entries_for(request, at).find_map(|entry| entry.offset)
+pub fn offset_in(request: &RequestEntry, partition: &TopicPartition) -> Option<i64> {
+    entries_for(request, partition).find_map(|entry| entry.offset)
 }
 
 /// Whether a leader has later stored other records at the offsets of an acknowledged write.
 pub fn is_overwritten_by(write: &RequestEntry, later: &RequestEntry) -> bool {
     let is_reused = |entry: &PartitionEntry| {
-        let offset = partition_of(entry).and_then(|at| offset_in(later, &at));
+        let offset = partition_of(entry).and_then(|partition| offset_in(later, &partition));
         offset.is_some_and(|offset| offset < entry.offsets().end)
     };
     is_write(later)

@@ -56,7 +56,7 @@ impl History {
     /// For each sample, how many results it has had in a sink in the current round.
     pub fn counts_by_sample(&self, results: &Results) -> Result<Vec<u32>, Unlearnable> {
         let mut counts = vec![BTreeSet::new(); self.samples];
-        for number in self.current() {
+        for number in self.round_inputs() {
             if let Some(sample) = self.inputs[number].kind.sample() {
                 counts[sample].insert(results.count(number));
             }
@@ -64,11 +64,7 @@ impl History {
         if counts.iter().flatten().all(|count| *count == 0) {
             return Err(Unlearnable::NoIds);
         }
-        let only = |counts: &BTreeSet<u32>| {
-            let [least, most] = [counts.first(), counts.last()].map(|end| *end.unwrap_or(&0));
-            if least == most { Ok(most) } else { Err(Unlearnable::Varies(least, most)) }
-        };
-        counts.iter().map(only).collect()
+        counts.iter().map(only_count).collect()
     }
 
     /// Whether any sink's results say something about single records.
@@ -121,4 +117,10 @@ impl History {
     pub fn has_results(&self, number: Number) -> bool {
         self.needs_results(number) && self.lacking_sink(number).is_none()
     }
+}
+
+/// The one count in a set, or 0 if the set is empty.
+fn only_count(counts: &BTreeSet<u32>) -> Result<u32, Unlearnable> {
+    let [least, most] = [counts.first(), counts.last()].map(|end| *end.unwrap_or(&0));
+    if least == most { Ok(most) } else { Err(Unlearnable::Varies(least, most)) }
 }

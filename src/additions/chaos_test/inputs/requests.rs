@@ -12,7 +12,7 @@ use client::wait::Wait;
 use futures_util::future::try_join_all;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{self, HeaderName};
-use hyper::{Request, Uri};
+use hyper::{Request, StatusCode, Uri};
 use tokio::time::{sleep, timeout};
 use wording::shell::shell_word;
 
@@ -39,6 +39,15 @@ const RESENT_MAX: usize = 8;
 
 /// How much of a response is read, so that its server can finish writing it.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+/// The reasons for a missing promise that the test's advice depends on.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestFailure {
+    #[error("no response")]
+    NoResponse,
+    #[error("the status {}", .0.as_u16())]
+    Status(StatusCode),
+}
 
 /// Plays the callers of the application.
 pub struct InputCaller<'a> {
@@ -89,25 +98,9 @@ impl<'a> InputCaller<'a> {
     /// Sends some of the round's failed requests again, as real callers do. It prefers those that
     /// have results. But it spares the first of them, whose sinks must agree without such help.
     pub async fn resend_some(&self) -> Result<()> {
-        let choose = |history: &History| {
-            let failed = (history.round.first..history.inputs.len()).filter(|number| {
-                let Input { kind, offset, .. } = &history.inputs[*number];
-                let is_accepted = |sample| history.accepted_samples.contains(&sample);
-                offset.is_none() && kind.sample().is_some_and(is_accepted)
-            });
-            let (mut begun, others): (Vec<_>, Vec<_>) =
-                failed.partition(|number| history.is_begun(*number));
-            let spared = begun.iter().position(|number| !history.has_results(*number));
-            spared.map(|index| begun.remove(index));
-            begun
-                .into_iter()
-                .chain(others.into_iter().step_by(2))
-                .take(RESENT_MAX)
-                .collect::<Vec<_>>()
-        };
         if self.stage.history(|history| history.round.refused.is_none()) {
             self.stage.refresh().await?;
-            for record in self.stage.history(choose) {
+            for record in self.stage.history(requests_to_resend) {
                 self.stage.record(Event::Resent(record));
                 self.attempt(record, 0).await.ok();
             }
@@ -153,7 +146,7 @@ impl<'a> InputCaller<'a> {
             }
         };
         let outcome = timeout(stage.plan.stuck_after, Box::pin(call)).await;
-        let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("no response")));
+        let outcome = outcome.unwrap_or_else(|_| Err(anyhow!(RequestFailure::NoResponse)));
         stage.record(match &outcome {
             Ok(()) => Event::Stored { record, offset: record.try_into()? },
             // Its further lines can repeat the request's body.
@@ -196,10 +189,24 @@ pub fn request<'a>(
 }
 
 async fn post((address, request): (String, Request<Full<Bytes>>)) -> Result<()> {
-    let response = http::send(&address, request).await.context("no response")?;
+    let response = http::send(&address, request).await.context(RequestFailure::NoResponse)?;
     let status = response.status();
     // The status is the promise, whatever the server still does before it ends the body.
     tokio::spawn(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect());
-    ensure!(status.is_success(), "the status {}", status.as_u16());
+    ensure!(status.is_success(), RequestFailure::Status(status));
     Ok(())
+}
+
+/// The failed requests that [`InputCaller::resend_some`] sends again.
+fn requests_to_resend(history: &History) -> Vec<Number> {
+    let failed = (history.round.first..history.inputs.len()).filter(|number| {
+        let Input { kind, offset, .. } = &history.inputs[*number];
+        let is_accepted = |sample| history.accepted_samples.contains(&sample);
+        offset.is_none() && kind.sample().is_some_and(is_accepted)
+    });
+    let (mut begun, others): (Vec<_>, Vec<_>) =
+        failed.partition(|number| history.is_begun(*number));
+    let spared = begun.iter().position(|number| !history.has_results(*number));
+    spared.map(|index| begun.remove(index));
+    begun.into_iter().chain(others.into_iter().step_by(2)).take(RESENT_MAX).collect()
 }

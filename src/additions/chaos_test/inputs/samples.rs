@@ -32,8 +32,10 @@ impl InputSample {
     pub fn read_all(plan: &Plan) -> Result<Vec<InputSample>> {
         if plan.requests.is_some() {
             let lines = read_lines(plan, plan.samples.as_deref(), "--samples ")?;
-            let sample = |(value, origin)| InputSample { value, origin, ..InputSample::default() };
-            return Ok(lines.into_iter().map(sample).collect());
+            return Ok(lines
+                .into_iter()
+                .map(|(value, origin)| InputSample { value, origin, ..InputSample::default() })
+                .collect());
         }
         let mut samples = Vec::new();
         for InputTopic { topic, samples: path } in &plan.inputs {

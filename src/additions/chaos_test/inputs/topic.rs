@@ -77,14 +77,15 @@ impl<'a> InputWriter<'a> {
     /// Orders for valid records, which take the samples in turn.
     pub fn valid(&self, count: usize) -> Vec<Order> {
         let first = self.stage.history(|history| history.inputs.len());
-        let order = |number| Order {
-            kind: InputKind::Valid(number % self.stage.subject.samples.len()),
-            at: None,
-        };
-        (first..first + count).map(order).collect()
+        (first..first + count)
+            .map(|number| Order {
+                kind: InputKind::Valid(number % self.stage.subject.samples.len()),
+                at: None,
+            })
+            .collect()
     }
 
-    /// The same for records that need no result.
+    /// Returns orders for records that need no result.
     pub fn unusual(&self, count: usize, kind: fn(usize) -> InputKind) -> Vec<Order> {
         let samples = self.valid(count).into_iter().filter_map(|order| order.kind.sample());
         samples.map(|sample| Order { kind: kind(sample), at: None }).collect()
@@ -104,12 +105,14 @@ impl<'a> InputWriter<'a> {
         Some(Order { kind: InputKind::Valid(sample), at: Some(at) })
     }
 
-    /// The same for any partition of a topic.
+    /// Returns an order for a valid record in any partition of a topic.
     pub fn valid_in_topic(&self, topic: &str) -> Order {
         let indexes = (0..self.first_sample(topic).partitions).rev();
         let orders = indexes.filter_map(|index| self.valid_in(TopicPartition::new(topic, index)));
-        let has_results =
-            |order: &Order| matches!(order.kind, InputKind::Valid(it) if self.results_of(it) > 0);
+        let has_results = |order: &Order| {
+            let InputKind::Valid(sample) = order.kind else { return false };
+            self.results_of(sample) > 0
+        };
         orders.max_by_key(has_results).expect("each input has a sample")
     }
 
@@ -123,8 +126,8 @@ impl<'a> InputWriter<'a> {
         while !is_over.get() {
             let (written, passed) = self.stage.history(|history| {
                 (
-                    history.current().count(),
-                    history.current().filter(|input| history.is_passed(*input)).count(),
+                    history.round_inputs().count(),
+                    history.round_inputs().filter(|input| history.is_passed(*input)).count(),
                 )
             });
             let millis = usize::try_from(began.elapsed().as_millis()).unwrap_or(usize::MAX);
@@ -138,7 +141,7 @@ impl<'a> InputWriter<'a> {
             // A consumer that retries by seeking back first waits for its pending fetch. With
             // further input, it uses up its attempts as quickly as it would in production.
             let retries = self.stage.history(|history| {
-                let oldest = history.current().find(|number| !history.is_passed(*number))?;
+                let oldest = history.round_inputs().find(|number| !history.is_passed(*number))?;
                 Some(history.deliveries(&history.inputs[oldest]).skip(1).take(RETRIES_MAX).count())
             });
             let backlog = backlog + 6 * retries.unwrap_or(0);
@@ -192,7 +195,8 @@ impl<'a> InputWriter<'a> {
             client::check(CLIENT_ID, response.error_code, None).map(|()| response)
         };
         let InitProducerIdResponse { producer_id, producer_epoch, .. } = admin.retry(init).await?;
-        (self.id, self.epoch) = (ProducerId(producer_id), ProducerEpoch(producer_epoch));
+        self.id = ProducerId(producer_id);
+        self.epoch = ProducerEpoch(producer_epoch);
         let (_, drafts) = self.offer(orders)?;
         for (at, (batch, drafts)) in self.batches(drafts, BatchBuilder::transactional) {
             let write = || async {
@@ -305,7 +309,7 @@ impl<'a> InputWriter<'a> {
         };
         let sample = &subject.samples[index];
         let turn = number / subject.samples.len();
-        let given = order.at.as_ref().map(|at| at.partition.0);
+        let given = order.at.as_ref().map(|target| target.partition.0);
         let mut key = sample.key(&id).unwrap_or_else(|| {
             let wanted =
                 given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % sample.partitions;

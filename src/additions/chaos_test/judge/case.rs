@@ -17,7 +17,7 @@ pub struct Case<'a> {
     pub number: Number,
     /// The record as the test has written it.
     pub origin: &'a Input,
-    /// The same, or for a loss its last copy in a topic between two services.
+    /// Equal to `origin`, or for a loss its last copy in a topic between two services.
     pub input: &'a Input,
     /// The sink that has too few or too many of its results, or else the first that has any.
     pub results: Option<&'a Results>,
@@ -41,7 +41,7 @@ impl<'a> Case<'a> {
         let is_handed_on = kind.lacks_results() && !history.is_begun(number);
         let hops = history.round.hops.get(&number).filter(|_| is_handed_on).into_iter().flatten();
         let first_fetch = |hop| history.deliveries(hop).next().map_or(f64::MAX, ended_ms);
-        let last_hop = hops.max_by(|one, other| first_fetch(one).total_cmp(&first_fetch(other)));
+        let last_hop = hops.max_by(|left, right| first_fetch(left).total_cmp(&first_fetch(right)));
         let input = last_hop.unwrap_or(origin);
         let deliveries = history.deliveries(input).collect();
         let committed_ms = history.committed_ms(input);
@@ -144,11 +144,7 @@ impl<'a> Case<'a> {
     }
 
     pub fn has_broker_crash_since(&self, time_ms: f64) -> bool {
-        let is_crash = |event: &Event| {
-            let Event::Commanded(command) = event else { return false };
-            matches!(**command, chaos_api::Command::Crash { .. })
-        };
-        self.first_since(time_ms, is_crash).is_some()
+        self.first_since(time_ms, is_broker_crash).is_some()
     }
 
     /// Whether no instance has ended, no write or call has failed, and no fault has hit its
@@ -168,7 +164,7 @@ impl<'a> Case<'a> {
         sightings.filter(move |(_, records)| records.contains(&record)).map(|(topic, _)| topic)
     }
 
-    /// Those with this record's id that the application does not write to without faults.
+    /// The topics with this record's id that the application does not write to without faults.
     pub fn unusual_topics(&self) -> impl Iterator<Item = &'a String> {
         self.other_topics(self.number)
             .filter(|topic| !self.history.habits.usual_topics.contains(*topic))
@@ -176,6 +172,11 @@ impl<'a> Case<'a> {
 
     /// Whether the application also reads a topic.
     pub fn reads(&self, topic: &str) -> bool {
-        self.history.positions.keys().any(|at| at.topic.as_str() == topic)
+        self.history.positions.keys().any(|partition| partition.topic.as_str() == topic)
     }
+}
+
+fn is_broker_crash(event: &Event) -> bool {
+    let Event::Commanded(command) = event else { return false };
+    matches!(**command, chaos_api::Command::Crash { .. })
 }

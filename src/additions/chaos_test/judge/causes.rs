@@ -61,7 +61,7 @@ const RULES: &[Row] = &[
     ("unordered", &[Reordered], results::unordered),
 ];
 
-/// The same for input that comes as a request, and so has neither deliveries nor commits.
+/// The rules for input that comes as a request, and so has neither deliveries nor commits.
 const REQUEST_RULES: &[Row] = &[
     ("weak-acks", &[Lost], losses::weak_acks),
     ("responds-before-write", &[Lost], promises::responds_before_write),

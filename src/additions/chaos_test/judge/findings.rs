@@ -70,7 +70,7 @@ pub(super) fn find(
         lost.sort_unstable();
         add(FindingKind::Lost, &mut lost.into_iter());
         add(FindingKind::Inconsistent, &mut half_done.into_iter());
-        let waiting = history.current().filter(|record| !history.is_passed(*record));
+        let waiting = history.round_inputs().filter(|record| !history.is_passed(*record));
         add(FindingKind::Stuck, &mut waiting.chain(round.refused));
     }
     if let Some((ended_ms, _)) = round.fault_end {

@@ -73,8 +73,9 @@ pub fn spelling(
     setting: fn(&Library) -> &'static str,
 ) -> String {
     let name = history.habits.software.get(&request.client_id).unwrap_or(&request.client_id);
-    let is_sender = |library: &&Library| library.names.iter().any(|start| name.starts_with(start));
-    match LIBRARIES.iter().find(is_sender).map(setting) {
+    let sender =
+        LIBRARIES.iter().find(|library| library.names.iter().any(|start| name.starts_with(start)));
+    match sender.map(setting) {
         None | Some("") => String::new(),
         Some(text) => format!(" ({text}, or your framework's option for it)"),
     }

@@ -76,11 +76,12 @@ pub fn hidden(history: &History) -> Option<String> {
 
 /// Why the order was asked for, but not checked.
 pub fn gap(history: &History) -> Option<String> {
-    let has_pair = |all: &Sequences| {
-        all.iter().flat_map(|sequence| sequence.windows(2)).any(|pair| pair[0].1 != pair[1].1)
-    };
     hidden(history).or_else(|| {
         let sink = &sequences(history).find(|(_, all)| !has_pair(all))?.0.sink;
         Some(format!("no two results of one key follow each other in {sink}, so it has no order"))
     })
+}
+
+fn has_pair(all: &Sequences) -> bool {
+    all.iter().flat_map(|sequence| sequence.windows(2)).any(|pair| pair[0].1 != pair[1].1)
 }

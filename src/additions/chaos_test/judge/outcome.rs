@@ -13,7 +13,7 @@ use super::order;
 use super::story::InputStory;
 use crate::history::History;
 use crate::history::event::FaultKind;
-use crate::plan::{Plan, PlannedScenario, Sink};
+use crate::plan::{BREAK_DEPENDENCY, Plan, PlannedScenario, Sink};
 
 const UNDECLARED: &str = "any database or other service that the application calls";
 
@@ -162,17 +162,15 @@ impl ScenarioOutcome {
         warnings
     }
 
-    /// The names of the dependencies that no scenario has hit. With `is_planned`, only those for
-    /// which the plan had one.
-    fn spared<'a>(&self, plan: &'a Plan, is_planned: bool) -> Vec<&'a str> {
-        let is_spared = |index: &usize| {
-            let own =
-                || plan.scenarios.iter().filter(|scenario| scenario.dependency == Some(*index));
-            !own().any(|scenario| self.has_hit(&scenario.name))
-                && (!is_planned || own().count() > 0)
-        };
-        let indexes = (0..plan.dependencies.len()).filter(is_spared);
-        indexes.map(|index| &*plan.dependencies[index].name).collect()
+    /// The dependencies that no scenario has hit, by index and name.
+    fn spared<'a>(&self, plan: &'a Plan) -> Vec<(usize, &'a str)> {
+        let names = plan.dependencies.iter().map(|dependency| dependency.name.as_str());
+        names
+            .enumerate()
+            .filter(|(index, _)| {
+                !scenarios_of(plan, *index).any(|scenario| self.has_hit(&scenario.name))
+            })
+            .collect()
     }
 
     fn never_broken(&self, history: &History) -> String {
@@ -188,7 +186,8 @@ impl ScenarioOutcome {
             (true, false) => &[UNDECLARED],
             (false, _) => &["any other service that the application calls"],
         };
-        let names = parts.map(|(_, name)| name).chain(self.spared(plan, false));
+        let spared = self.spared(plan).into_iter().map(|(_, name)| name);
+        let names = parts.map(|(_, name)| name).chain(spared);
         names.chain(others.iter().copied()).collect::<Vec<_>>().join("; ")
     }
 
@@ -200,11 +199,15 @@ impl ScenarioOutcome {
         let unchecked = self.scenarios.iter().find_map(|result| {
             Some(format!("in {}, {}", result.scenario.name, result.unchecked.as_ref()?))
         });
+        let spared_despite_plan = self
+            .spared(&history.plan)
+            .into_iter()
+            .find(|(index, _)| scenarios_of(&history.plan, *index).next().is_some());
         if let Some(reason) = self.baseline.obstacle.clone().or(unchecked) {
             Some(reason)
-        } else if let Some(name) = self.spared(&history.plan, true).first() {
-            Some(match *name {
-                "break" => "--break has not disturbed the application's work".to_owned(),
+        } else if let Some((_, name)) = spared_despite_plan {
+            Some(match name {
+                BREAK_DEPENDENCY => "--break has not disturbed the application's work".to_owned(),
                 _ => format!(
                     "no fault of {name} has hit the application's work: does it call the \
                      address in {{{name}}}?"
@@ -249,4 +252,9 @@ impl ScenarioOutcome {
             None => (Status::Passed, format!("PASSED: {passed} of {all}{others}.")),
         }
     }
+}
+
+/// The scenarios that the plan has for one of its dependencies.
+fn scenarios_of(plan: &Plan, dependency: usize) -> impl Iterator<Item = &PlannedScenario> {
+    plan.scenarios.iter().filter(move |scenario| scenario.dependency == Some(dependency))
 }

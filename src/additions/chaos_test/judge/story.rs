@@ -43,7 +43,7 @@ impl InputStory {
         let own = case.into_iter().flat_map(moments).chain(exits.take(EXITS_SHOWN));
         let own = own.map(|(time_ms, text)| Moment { time_ms, is_fault: false, text });
         let mut moments: Vec<_> = faults.chain(own).collect();
-        moments.sort_by(|one, other| one.time_ms.total_cmp(&other.time_ms));
+        moments.sort_by(|left, right| left.time_ms.total_cmp(&right.time_ms));
         let (ending, quotation) = match case {
             Some(case) => (ending(case), round.printed.get(&case.number)),
             None => {
@@ -54,8 +54,10 @@ impl InputStory {
     }
 
     pub fn lines(&self) -> Vec<String> {
-        let line = |moment: &Moment| format!("{} {}", time_of_day(moment.time_ms), moment.text);
-        let moments = self.moments.iter().map(line);
+        let moments = self
+            .moments
+            .iter()
+            .map(|moment| format!("{} {}", time_of_day(moment.time_ms), moment.text));
         moments.chain([self.ending.clone()]).chain(self.quotation.clone()).collect()
     }
 }

@@ -82,14 +82,9 @@ impl GivenOptions {
     }
 
     pub fn parse(&self) -> Result<TestOptions> {
-        let word = |key: &str, value: &String| match key {
-            COMMAND => value.clone(),
-            _ if is_switch(key) => format!("--{key}"),
-            _ => format!("--{key}={value}"),
-        };
         let options = self
             .options()
-            .flat_map(|(key, values)| values.iter().map(move |value| word(key, value)));
+            .flat_map(|(key, values)| values.iter().map(move |value| argument_of(key, value)));
         let command = self.get(COMMAND).into_iter().flatten().cloned();
         let words = options.chain(["--".to_owned()]).chain(command);
         let matches = parser().no_binary_name(true).try_get_matches_from(words);
@@ -213,6 +208,15 @@ fn values_of(key: &str, node: &YamlNode) -> Result<Vec<String>> {
         values.push(item.text(&expected)?.to_owned());
     }
     if values.is_empty() { Err(node.unexpected(&expected).into()) } else { Ok(values) }
+}
+
+/// A setting as it is written on the command line.
+fn argument_of(key: &str, value: &str) -> String {
+    match key {
+        COMMAND => value.to_owned(),
+        _ if is_switch(key) => format!("--{key}"),
+        _ => format!("--{key}={value}"),
+    }
 }
 
 #[cfg(test)]

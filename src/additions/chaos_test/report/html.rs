@@ -19,9 +19,6 @@ const INTERVALS: u8 = 4;
 
 /// `logs` has the names of the files with the application's output.
 pub(super) fn page(plan: &Plan, outcome: &ScenarioOutcome, logs: &[String]) -> String {
-    let paragraphs = |lines: Vec<String>| {
-        lines.iter().map(|line| format!("<p>{}</p>\n", escaped(line))).collect::<String>()
-    };
     let links: Vec<_> = logs.iter().map(|name| format!("<a href=\"{name}\">{name}</a>")).collect();
     let scenarios = || outcome.scenarios.iter().enumerate();
     let failed = scenarios().filter(|(_, result)| !result.failures.is_empty());
@@ -32,7 +29,7 @@ pub(super) fn page(plan: &Plan, outcome: &ScenarioOutcome, logs: &[String]) -> S
         escaped(&outcome.verdict().1),
         escaped(&[&plan.command[..], &plan.services].concat().join(" ")),
         scenarios().map(row).collect::<String>(),
-        paragraphs([limits(outcome), notes(outcome)].concat()),
+        paragraphs(&[limits(outcome), notes(outcome)].concat()),
         failed
             .map(|(index, result)| section(index, result, &links.join(", ")))
             .collect::<String>(),
@@ -109,4 +106,8 @@ fn timeline(moments: &[Moment]) -> String {
         bottom + ROW / 2.0,
         time_of_day(first.time_ms),
     )
+}
+
+fn paragraphs(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("<p>{}</p>\n", escaped(line))).collect()
 }

@@ -36,7 +36,9 @@ pub async fn run(stage: &Stage<'_>) -> Result<Duration> {
     let members = stage.members.get().0.div_ceil(stage.plan.instances.into());
     stage.record(Event::Members(members));
     stage.record(Event::Learned);
-    stage.subject.dependencies.iter().for_each(|dependency| dependency.gate.keep_kinds());
+    for dependency in &stage.subject.dependencies {
+        dependency.gate.keep_kinds();
+    }
     let obstacle = stage.subject.recorder.judge().outcome().baseline.obstacle.clone();
     match obstacle {
         Some(obstacle) if stage.history(History::has_ids) => bail!(obstacle),
@@ -95,7 +97,7 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
     let count = samples * RECORDS_PER_SAMPLE.max(RECORDS_MIN.div_ceil(samples));
     let is_committed = History::is_round_committed;
     let has_commit =
-        |history: &History| history.current().any(|record| history.is_committed(record));
+        |history: &History| history.round_inputs().any(|record| history.is_committed(record));
     // From now on, it is expected to commit only as much as it has shown.
     let has_committed: fn(&History) -> bool =
         match (stage.history(is_committed), stage.history(has_commit)) {
@@ -107,7 +109,9 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
         let round_ms = now_ms();
         stage.record(Event::Excused(stage.history(|history| (0..history.inputs.len()).collect())));
         stage.begin_round();
-        stage.subject.dependencies.iter().for_each(|dependency| dependency.gate.forget_kinds());
+        for dependency in &stage.subject.dependencies {
+            dependency.gate.forget_kinds();
+        }
         let quiet =
             if stage.plan.sinks.is_empty() { QUIET_AFTER_WARM_UP } else { stage.plan.wait };
         process(stage, count, has_committed, quiet).await?;

@@ -114,21 +114,19 @@ impl Rehearsal<'_> {
     /// Lets the standby catch up and then fall behind, and ends the application in a batch.
     async fn work_with_lag(&self, stage: &Stage<'_>, choice: Choice<'_>) -> Result<()> {
         let group = group(stage)?;
-        let address = |cluster: &'_ Cluster| {
-            cluster.bootstrap().split(',').next().unwrap_or_default().to_owned()
-        };
-        self.run(&["create", "--from", &address(stage.cluster), "--on", &address(self.standby)])
-            .await?;
+        let source = first_address(stage.cluster);
+        let standby = first_address(self.standby);
+        self.run(&["create", "--from", &source, "--on", &standby]).await?;
         let client = ClientSettings::plain(CLIENT_ID).client(self.standby.bootstrap());
         let copy = Admin::new(client, MIRROR_TIMEOUT).group(&group);
         let work = async {
             let is_copied = async || {
-                let commits = Box::pin(copy.committed(false)).await.unwrap_or_default();
+                let commits = Box::pin(copy.committed()).await.unwrap_or_default();
                 let is_past = |input: &Input| {
                     commits.get(&input.at).map(|commit| commit.offset) > input.offset
                 };
                 stage.history(|history| {
-                    history.current().any(|index| is_past(&history.inputs[index]))
+                    history.round_inputs().any(|index| is_past(&history.inputs[index]))
                 })
             };
             let is_copied = Wait::new(MIRROR_TIMEOUT, POLL_INTERVAL)
@@ -189,8 +187,10 @@ impl Crossing {
         stage.record(Event::Excused(processed.clone()));
         stage.record(Event::Moved);
         for topic in stage.plan.input_topics() {
-            let store = |record, (_, offset)| stage.record(Event::Stored { record, offset });
-            sinks::topic::read_all(stage, topic, MIRROR_TIMEOUT, store).await?;
+            sinks::topic::read_all(stage, topic, MIRROR_TIMEOUT, |record, (_, offset)| {
+                stage.record(Event::Stored { record, offset })
+            })
+            .await?;
         }
         stage.history(|History { inputs, .. }| {
             waiting.retain(|number| inputs[*number].offset.is_none());
@@ -226,4 +226,8 @@ impl Crossing {
         );
         Ok(())
     }
+}
+
+fn first_address(cluster: &Cluster) -> String {
+    cluster.bootstrap().split(',').next().unwrap_or_default().to_owned()
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use chaos_api::{EventFilter, EventKind, RequestEntry, RequestFilter};
 use client::admin::offsets::OffsetMap;
+use protocol::api::ApiKey;
 use tokio::time::sleep;
 
 use crate::application::Application;
 use crate::dependencies::gate::Notice;
 use crate::history::event::{Event, FaultKind};
 use crate::history::now_ms;
-use crate::history::requests::{ended_ms, is_write_to, partition_of};
+use crate::history::requests::{ended_ms, is_api, is_write_to, partition_of};
 use crate::plan::Sink;
 use crate::sinks;
 use crate::stage::{CLIENT_ID, POLL_INTERVAL, Stage};
@@ -53,10 +54,10 @@ async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
     // What a cluster has seen before a failover is over.
     let after = Some(chaos.requests(&RequestFilter { last: Some(0), ..Default::default() })?.next);
     let kind = "rebalance,rebalance-end,commit,abort";
-    let api = "ListOffsets,Fetch,ShareFetch";
+    let apis = [ApiKey::ListOffsets, ApiKey::Fetch, ApiKey::ShareFetch].map(ApiKey::name);
     let mut events = EventFilter { after, kind: Some(kind.into()), ..Default::default() };
     // Only this filter also selects the fetches that have returned nothing.
-    let mut lookups = RequestFilter { after, api: Some(api.into()), ..Default::default() };
+    let mut lookups = RequestFilter { after, api: Some(apis.join(",")), ..Default::default() };
     let mut requests = RequestFilter { after, ..Default::default() };
     let is_theirs = |request: &RequestEntry| {
         request.client_id != CLIENT_ID
@@ -68,19 +69,20 @@ async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
             let mut page = chaos.requests(&requests)?;
             ensure!(!page.dropped, "the journal has dropped requests before they were read");
             requests.after = Some(page.next);
-            page.entries.sort_by(|one, other| ended_ms(one).total_cmp(&ended_ms(other)));
+            page.entries.sort_by(|left, right| ended_ms(left).total_cmp(&ended_ms(right)));
             for request in page.entries.into_iter().filter(is_theirs) {
                 stage.record(Event::Request(Box::new(request)));
             }
             let page = chaos.requests(&lookups)?;
             lookups.after = Some(page.next);
-            page.entries
-                .into_iter()
-                .filter(is_theirs)
-                .for_each(|request| note_positions(stage, &request));
+            for request in page.entries.into_iter().filter(is_theirs) {
+                note_positions(stage, &request);
+            }
             let page = chaos.events(&events)?;
             events.after = Some(page.next);
-            page.entries.into_iter().for_each(|event| note_event(stage, event));
+            for event in page.entries {
+                note_event(stage, event);
+            }
             Ok(())
         };
         reader.attempt(reading).await?;
@@ -90,12 +92,13 @@ async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
 
 fn note_positions(stage: &Stage<'_>, request: &RequestEntry) {
     for entry in request.partitions.iter().filter(|entry| entry.error.is_none()) {
-        let Some(at) = partition_of(entry) else { continue };
+        let Some(partition) = partition_of(entry) else { continue };
         // Clients also look offsets up only to measure their lag.
-        let offset = entry.offset.filter(|_| request.api == "Fetch" && entry.count.is_none());
-        let known = stage.history(|history| history.positions.get(&at).copied());
+        let offset =
+            entry.offset.filter(|_| is_api(request, ApiKey::Fetch) && entry.count.is_none());
+        let known = stage.history(|history| history.positions.get(&partition).copied());
         if known.is_none_or(|known| offset.is_some() && known != offset) {
-            stage.record(Event::Positioned { at, offset });
+            stage.record(Event::Positioned { at: partition, offset });
         }
     }
 }
@@ -136,11 +139,15 @@ fn note_call(stage: &Stage<'_>, dependency: String, time_ms: f64, notice: Notice
         Notice::Warning(text) => stage.warn(format!("A call to {dependency} {text}.")),
         Notice::Overload(text) => bail!("a call to {dependency} {text}"),
         Notice::Accepted { records, position } => {
-            let is_own = |sink: &Sink| matches!(sink, Sink::Stub(name) if *name == dependency);
-            let sink = stage.plan.sinks.iter().position(is_own).expect("a stub is a sink");
-            records
-                .into_iter()
-                .for_each(|record| sinks::add_result(stage, sink, record, (0, position)));
+            let sink = stage
+                .plan
+                .sinks
+                .iter()
+                .position(|sink| matches!(sink, Sink::Stub(name) if *name == dependency))
+                .expect("a stub is a sink");
+            for record in records {
+                sinks::add_result(stage, sink, record, (0, position));
+            }
         }
     }
     Ok(())
@@ -173,12 +180,12 @@ async fn read_groups(stage: &Stage<'_>) -> Result<()> {
         let Some(description) = group.describe().await? else { continue };
         members += description.members.len();
         is_stable &= matches!(&*description.state, "Stable" | "Empty");
-        for (at, commit) in group.of_type(description.group_type).committed(false).await? {
+        for (partition, commit) in group.of_type(description.group_type).committed().await? {
             let (offsets, choose): (_, fn(i64, i64) -> i64) = match description.members.len() {
                 0 => (&mut stopped, i64::max),
                 _ => (&mut running, i64::min),
             };
-            let offset = offsets.entry(at).or_insert(commit.offset);
+            let offset = offsets.entry(partition).or_insert(commit.offset);
             *offset = choose(*offset, commit.offset);
         }
     }

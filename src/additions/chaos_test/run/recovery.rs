@@ -66,12 +66,13 @@ async fn restart_at(stage: &Stage<'_>, offsets: OffsetMap) -> Result<()> {
 
 async fn raise(stage: &Stage<'_>, group: &str, offsets: &OffsetMap) -> Result<()> {
     let group = stage.admin.with_timeout(stage.plan.stuck_after).group(group);
-    let known = Box::pin(group.committed(false)).await?;
-    let is_behind = |(at, offset): &(&TopicPartition, &i64)| {
-        known.keys().any(|other| other.topic == at.topic)
-            && known.get(at).is_none_or(|commit| commit.offset < **offset)
+    let known = Box::pin(group.committed()).await?;
+    let is_behind = |(partition, offset): &(&TopicPartition, &i64)| {
+        known.keys().any(|other| other.topic == partition.topic)
+            && known.get(partition).is_none_or(|commit| commit.offset < **offset)
     };
-    let commit = |offset: &i64| GroupCommit { offset: *offset, leader_epoch: -1 };
-    let raised = offsets.iter().filter(is_behind).map(|(at, offset)| (at.clone(), commit(offset)));
+    let raised = offsets.iter().filter(is_behind).map(|(partition, offset)| {
+        (partition.clone(), GroupCommit { offset: *offset, leader_epoch: -1 })
+    });
     Ok(Box::pin(group.commit(&Committer::OUTSIDER, &raised.collect::<Commits>())).await?)
 }

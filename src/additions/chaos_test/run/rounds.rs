@@ -86,8 +86,8 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
 async fn search_other_topics(stage: &Stage<'_>) {
     for topic in stage.history(|history| history.habits.written_topics.clone()) {
         let mut found = Vec::new();
-        // What cannot be read is merely no evidence.
         let add = |record, place| found.push((record, place));
+        // What cannot be read is merely no evidence.
         sinks::topic::read_all(stage, &topic, SEARCH_TIMEOUT, add).await.ok();
         let (records, places) = found.into_iter().unzip();
         stage.record(Event::Sighted { topic, records, places });

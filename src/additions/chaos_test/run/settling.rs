@@ -66,12 +66,6 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     {
         stage.record(Event::WaitEnded);
     }
-    // Without commits, only a later result shows that it has left some records behind.
-    let needs_probes = |history: &History| {
-        !history.has_offsets()
-            && history.progress() == RoundProgress::Behind
-            && history.has_fetched_everything()
-    };
     let steps = stage.history(History::steps);
     stage
         .watch_progress(|history, quiet| {
@@ -158,4 +152,11 @@ async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
     let timeout = stage.plan.wait.saturating_mul(2);
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
     stage.refresh().await
+}
+
+/// Without commits, only a later result shows that it has left some records behind.
+fn needs_probes(history: &History) -> bool {
+    !history.has_offsets()
+        && history.progress() == RoundProgress::Behind
+        && history.has_fetched_everything()
 }

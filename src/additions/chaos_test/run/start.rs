@@ -9,7 +9,7 @@ use humantime::format_duration;
 use protocol::ids::TopicPartition;
 
 use crate::history::{History, now_ms};
-use crate::inputs::requests::InputCaller;
+use crate::inputs::requests::{InputCaller, RequestFailure};
 use crate::plan::{Plan, Requests};
 use crate::progress::EXITS_MAX;
 use crate::stage::Stage;
@@ -65,7 +65,9 @@ async fn await_consumers(
     let partitions: BTreeSet<TopicPartition> =
         topics.iter().flat_map(|topic| topic.topic_partitions()).collect();
     let unread = || {
-        stage.history(|history| partitions.iter().find(|at| !history.positions.contains_key(at)))
+        stage.history(|history| {
+            partitions.iter().find(|partition| !history.positions.contains_key(partition))
+        })
     };
     let is_ready = || {
         let (members, is_stable) = stage.members.get();
@@ -96,13 +98,13 @@ async fn await_consumers(
             "the application has not connected within {limit}. {}",
             connection_advice(stage)
         ),
-        Some(at) if !others.is_empty() => format!(
-            "the application has asked for {others}, but not read {at} within {limit}: is \
-             --input right?"
+        Some(partition) if !others.is_empty() => format!(
+            "the application has asked for {others}, but not read {partition} within {limit}: \
+             is --input right?"
         ),
-        Some(at) => format!(
-            "the application has connected, but not read {at} within {limit}. Check --input, and \
-             raise --stuck-after if it starts slowly"
+        Some(partition) => format!(
+            "the application has connected, but not read {partition} within {limit}. Check \
+             --input, and raise --stuck-after if it starts slowly"
         ),
         None => format!(
             "the application's instances have not formed a stable group within {limit}. If they \
@@ -113,7 +115,7 @@ async fn await_consumers(
 
 /// The topics outside the plan that the application reads, or has asked for.
 fn other_topics(History { habits, positions, plan, .. }: &History) -> BTreeSet<String> {
-    let read = positions.keys().map(|at| at.topic.to_string());
+    let read = positions.keys().map(|partition| partition.topic.to_string());
     let all = read.chain(habits.awaited_topics.iter().cloned());
     all.filter(|name| !plan.is_input(name) && !name.starts_with('_')).collect()
 }
@@ -121,10 +123,7 @@ fn other_topics(History { habits, positions, plan, .. }: &History) -> BTreeSet<S
 /// Whether its output names Kafka's usual port, on which the test does not listen.
 fn calls_default_port(stage: &Stage<'_>) -> bool {
     let lines = stage.application(|application| application.logs.last_lines(1));
-    let is_local = |line: &String| {
-        ["localhost:9092", "127.0.0.1:9092"].iter().any(|address| line.contains(address))
-    };
-    stage.plan.port != Some(9092) && lines.iter().any(is_local)
+    stage.plan.port != Some(9092) && lines.iter().any(|line| names_default_port(line))
 }
 
 fn connection_advice(stage: &Stage<'_>) -> &'static str {
@@ -153,38 +152,30 @@ async fn await_acceptance(
     has_failed: &dyn Fn() -> bool,
 ) -> Result<Option<String>> {
     let is_fed = matches!(stage.plan.requests, Some(Requests::Feed(_)));
-    let is_ready = |history: &History| {
-        let visible = || history.results.iter().filter(|results| results.sink.shows_writes());
-        let has_result = visible().any(|results| !results.by_record.is_empty());
-        let is_hidden = visible().count() == 0 || !unread_topics(history).is_empty();
-        let is_elsewhere =
-            !history.habits.written_topics.is_empty() && history.plan.checks_only_setup;
-        (has_result || is_hidden || is_elsewhere) && !(is_fed && history.requests.is_empty())
-    };
     let wait = Wait::new(stage.plan.stuck_after, ACCEPTANCE_INTERVAL);
     let mut suspicion = Suspicion(None);
-    let mut error = anyhow!("no response");
+    let mut error = anyhow!(RequestFailure::NoResponse);
     let mut is_accepted = false;
     while !has_failed() && wait.pause().await {
         match Box::pin(caller.send(caller.next_sample(), 0)).await? {
             Ok(()) => is_accepted = true,
             Err(latest) => error = latest,
         }
-        if is_accepted && stage.history(is_ready) {
+        if is_accepted && stage.history(|history| has_input_come_through(history, is_fed)) {
             return Ok(None);
         }
-        let is_refused =
-            || !is_accepted && (is_fed || error.to_string().starts_with("the status 4"));
-        if suspicion.is_confirmed(stage.plan, || is_refused() || calls_default_port(stage)) {
+        let is_refused = !is_accepted && (is_fed || is_client_error(&error));
+        if suspicion.is_confirmed(stage.plan, || is_refused || calls_default_port(stage)) {
             break;
         }
     }
     ensure!(is_accepted || !is_fed || has_failed(), "--feed keeps failing: {error:#}");
-    let advice = if error.to_string().starts_with("no response") {
-        "Check the URL of --post, and raise --stuck-after if it starts slowly"
-    } else {
-        "Check the URL of --post, and give it what it needs with --samples or --header"
-    };
+    let advice =
+        if matches!(error.downcast_ref::<RequestFailure>(), Some(RequestFailure::NoResponse)) {
+            "Check the URL of --post, and raise --stuck-after if it starts slowly"
+        } else {
+            "Check the URL of --post, and give it what it needs with --samples or --header"
+        };
     let is_connected = stage.history(|history| !history.requests.is_empty());
     Ok(match (is_accepted, is_connected || !(is_accepted || calls_default_port(stage))) {
         (_, false) => {
@@ -198,9 +189,16 @@ async fn await_acceptance(
     })
 }
 
+/// Whether the application has responded with a 4xx status.
+fn is_client_error(error: &anyhow::Error) -> bool {
+    let failure = error.downcast_ref::<RequestFailure>();
+    matches!(failure, Some(RequestFailure::Status(status)) if status.is_client_error())
+}
+
 /// The topics outside the plan that the application has asked for in vain, and does not read.
 pub fn unread_topics(History { habits, positions, .. }: &History) -> Vec<String> {
-    let is_read = |name: &String| positions.keys().any(|at| at.topic.as_str() == name);
+    let is_read =
+        |name: &String| positions.keys().any(|partition| partition.topic.as_str() == name);
     let foreign = habits.awaited_topics.difference(&habits.created_topics);
     foreign.filter(|name| !is_read(name)).cloned().collect()
 }
@@ -222,4 +220,17 @@ pub fn failure(stage: &Stage<'_>, sentence: &str) -> anyhow::Error {
 pub fn keeps_exiting(stage: &Stage<'_>, since_ms: f64) -> bool {
     stage.history(|history| history.exits_since(since_ms))
         >= EXITS_MAX * usize::from(stage.plan.instances)
+}
+
+fn names_default_port(line: &str) -> bool {
+    ["localhost:9092", "127.0.0.1:9092"].iter().any(|address| line.contains(address))
+}
+
+/// Whether an accepted request has had a result, or the test cannot expect to see one.
+fn has_input_come_through(history: &History, is_fed: bool) -> bool {
+    let visible = || history.results.iter().filter(|results| results.sink.shows_writes());
+    let has_result = visible().any(|results| !results.by_record.is_empty());
+    let is_hidden = visible().count() == 0 || !unread_topics(history).is_empty();
+    let is_elsewhere = !history.habits.written_topics.is_empty() && history.plan.checks_only_setup;
+    (has_result || is_hidden || is_elsewhere) && !(is_fed && history.requests.is_empty())
 }

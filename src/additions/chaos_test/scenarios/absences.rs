@@ -37,11 +37,12 @@ pub async fn retention(stage: &Stage<'_>) -> Result<()> {
     writer.write(&writer.unusual(DELETED_RECORDS, InputKind::Deleted)).await?;
     let ends =
         stage.history(|history| History::ends(history.inputs[history.round.first..].iter()));
-    for (at, end) in &ends {
-        let delete = || async {
-            Topic::open(admin.client(), &at.topic).await?.delete_below(at.partition.0, *end).await
-        };
-        Box::pin(admin.retry(delete)).await?;
+    for (partition, end) in &ends {
+        Box::pin(admin.retry(|| async {
+            let topic = Topic::open(admin.client(), &partition.topic).await?;
+            topic.delete_below(partition.partition.0, *end).await
+        }))
+        .await?;
     }
     let sentence =
         "While the application was down, retention deleted the records at its position.";
@@ -50,7 +51,7 @@ pub async fn retention(stage: &Stage<'_>) -> Result<()> {
     stage.undo_all().await?;
     // A consumer that begins at the end would skip what is written before it has got there.
     let has_reacted = |history: &History| {
-        ends.iter().all(|(at, end)| history.positions.get(at) >= Some(&Some(*end)))
+        ends.iter().all(|(partition, end)| history.positions.get(partition) >= Some(&Some(*end)))
             || history.exits_since(started_ms) >= EXITS_MAX
     };
     stage.until_history(stage.plan.stuck_after, has_reacted).await;
@@ -100,9 +101,11 @@ pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
         && interval.is_some_and(|interval| interval > began.elapsed());
     if is_healthy || is_undecided {
         let warning = stage.history(|history| pace_warning(history, began.elapsed()));
-        warning.into_iter().for_each(|warning| stage.warn(warning));
+        if let Some(warning) = warning {
+            stage.warn(warning);
+        }
         let ahead = |history: &History| {
-            history.current().filter(|record| !history.is_passed(*record)).collect()
+            history.round_inputs().filter(|record| !history.is_passed(*record)).collect()
         };
         stage.record(Event::Excused(stage.history(ahead)));
         // What it is already past still needs its results.
@@ -116,7 +119,7 @@ pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
 /// Says how large a batch may be, if the test has not seen the current one end.
 fn pace_warning(history: &History, elapsed: Duration) -> Option<String> {
     let interval = history.habits.poll_interval.filter(|interval| *interval > elapsed)?;
-    let finished = history.current().filter(|record| history.has_results(*record)).count();
+    let finished = history.round_inputs().filter(|record| history.has_results(*record)).count();
     let allowed = finished as f64 * interval.div_duration_f64(elapsed);
     let is_open = history.commits_offsets()
         && now_ms() - history.last_commit_ms() > history.plan.wait.as_secs_f64() * 1000.0;

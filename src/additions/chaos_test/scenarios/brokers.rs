@@ -7,10 +7,13 @@ use anyhow::{Context, Result, ensure};
 use chaos_api::{Command, Effect, Endpoint, NodeRef, RequestEntry, Rule, actor_path};
 use client::wait::Wait;
 use humantime::format_duration;
+use protocol::api::ApiKey;
 
 use super::{Miss, catch_in_batch, group, hit_output, request_timeout};
 use crate::history::event::{Event, FaultKind};
-use crate::history::requests::{is_acknowledged, is_overwritten_by, is_write, is_write_to};
+use crate::history::requests::{
+    is_acknowledged, is_api, is_overwritten_by, is_write, is_write_to,
+};
 use crate::history::{History, now_ms};
 use crate::stage::Stage;
 
@@ -42,7 +45,7 @@ async fn crash(stage: &Stage<'_>, role: NodeRef, holds: &[String], what: &str) -
     crash_node(stage, node, role, holds, what).await
 }
 
-/// The same for a node that may have lost the role a moment ago.
+/// Crashes a node, which may have lost its role a moment ago.
 async fn crash_node(
     stage: &Stage<'_>,
     node: i32,
@@ -84,11 +87,8 @@ pub async fn crash_leader(stage: &Stage<'_>) -> Result<()> {
     stage.until_history(ACKNOWLEDGEMENT_WAIT, |history| !at_risk(history).is_empty()).await;
     // Until their input is committed, an exit after the crash would make up for the lost writes.
     let has_leader_acks = stage.history(at_risk).iter().any(|write| write.acks == Some(1));
-    let is_past_a_write = |history: &History| {
-        let mut committed = history.current().filter(|record| history.is_committed(*record));
-        committed.any(|record| history.lacking_sink(record).is_some())
-    };
-    let is_exposed = has_leader_acks && stage.until_history(COMMIT_WAIT, is_past_a_write).await;
+    let is_exposed =
+        has_leader_acks && stage.until_history(COMMIT_WAIT, has_committed_without_result).await;
     let role = NodeRef::Leader { topic: outputs[0].clone(), partition: 0 };
     let crashed_ms = now_ms();
     let what = "the leader of the output, while its followers were cut off";
@@ -151,8 +151,9 @@ async fn gather_output(stage: &Stage<'_>) -> Result<i32> {
     }
     let has_followed = || {
         stage.history(|history| {
-            let mut writes =
-                history.requests_since(moved_ms).filter(|request| request.api == "Produce");
+            let mut writes = history
+                .requests_since(moved_ms)
+                .filter(|request| is_api(request, ApiKey::Produce));
             writes.any(|request| {
                 request.node == victim && request.error.is_none() && request.time_ms >= moved_ms
             })
@@ -172,7 +173,10 @@ pub async fn crash_coordinator(stage: &Stage<'_>) -> Result<()> {
 pub async fn crash_transaction_coordinator(stage: &Stage<'_>) -> Result<()> {
     let id = stage.history(|history| history.habits.transactional_id.clone());
     let id = id.expect("the scenario needs transactions");
-    let rule = Rule { transactional_id: Some(id.clone()), ..Rule::new("EndTxn", Effect::Hold) };
+    let rule = Rule {
+        transactional_id: Some(id.clone()),
+        ..Rule::new(ApiKey::EndTxn.name(), Effect::Hold)
+    };
     let holds = stage.execute(Command::Inject(rule)).await?.hit;
     let is_hit = stage.await_hit(&holds, request_timeout(stage)).await;
     ensure!(is_hit, Miss::WrongMoment("it has not used its transactional id again"));
@@ -210,8 +214,6 @@ fn last_work(
     history: &History,
     is_wanted: impl Fn(&RequestEntry) -> bool,
 ) -> Option<&RequestEntry> {
-    let has_records =
-        |request: &RequestEntry| request.partitions.iter().any(|entry| entry.count.is_some());
     let mut requests = history.requests_since(history.round.began_ms);
     requests.rfind(|request| has_records(request) && is_wanted(request))
 }
@@ -240,7 +242,8 @@ pub async fn kill_actors(stage: &Stage<'_>) -> Result<()> {
     ensure!(!names.is_empty(), Miss::NoMoment("it uses no topic"));
     let topics = Box::pin(stage.admin.topics(&names)).await?;
     let partitions = topics.iter().flat_map(|topic| topic.topic_partitions());
-    let mut paths: Vec<_> = partitions.map(|at| actor_path(&format!("leader:{at}"))).collect();
+    let mut paths: Vec<_> =
+        partitions.map(|partition| actor_path(&format!("leader:{partition}"))).collect();
     if let Ok(group) = group(stage)
         && let Some(node) = resolve(stage, &NodeRef::Coordinator(group)).await
     {
@@ -278,4 +281,13 @@ pub async fn isolate_partition(stage: &Stage<'_>, topic: &str) -> Result<i32> {
         }
     }
     Ok(chosen)
+}
+
+fn has_committed_without_result(history: &History) -> bool {
+    let mut committed = history.round_inputs().filter(|record| history.is_committed(*record));
+    committed.any(|record| history.lacking_sink(record).is_some())
+}
+
+fn has_records(request: &RequestEntry) -> bool {
+    request.partitions.iter().any(|entry| entry.count.is_some())
 }

@@ -51,14 +51,23 @@ async fn catch_id(stage: &Stage<'_>, dependency: &Dependency) -> bool {
     catch(stage, dependency, Trap { side: GateSide::Request, kind }, timeout).await
 }
 
-/// Holds one call. It has missed unless that is part of the work. Only the first kind of call is
-/// due: the others may be health checks, or come only now and then.
+/// Whether the application must make the call that a scenario waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallExpectation {
+    /// The first kind of call, which it makes for each record.
+    Due,
+    /// Any other kind, which may be a health check, or come only now and then.
+    Optional,
+}
+
+/// Holds one call. The scenario has missed unless that call is part of the work.
 async fn catch_work(
     stage: &Stage<'_>,
     dependency: &Dependency,
     trap: Trap,
-    is_due: bool,
+    expectation: CallExpectation,
 ) -> Result<()> {
+    let is_due = expectation == CallExpectation::Due;
     let latency = stage.history(History::usual_latency);
     let is_work = trap.kind.is_work;
     let timeout = if is_due { request_timeout(stage) } else { OPTIONAL_CALL };
@@ -94,7 +103,9 @@ pub async fn fail(
             break;
         }
         let route = kind.route.clone().filter(|_| kind.is_work);
-        let caught = catch_work(stage, dependency, Trap { side, kind }, index == 0).await;
+        let expectation =
+            if index == 0 { CallExpectation::Due } else { CallExpectation::Optional };
+        let caught = catch_work(stage, dependency, Trap { side, kind }, expectation).await;
         has_failed = caught.is_ok();
         dependency.gate.reopen(if has_failed { fate } else { Fate::Pass });
         if index == 0 {
@@ -184,7 +195,8 @@ pub async fn hang(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
 /// A correct application does not get past a record while its call is held.
 pub async fn kill_before_call(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     let kind = dependency.gate.kinds().into_iter().next().unwrap_or_default();
-    catch_work(stage, dependency, Trap { side: GateSide::Request, kind }, true).await?;
+    catch_work(stage, dependency, Trap { side: GateSide::Request, kind }, CallExpectation::Due)
+        .await?;
     dependency.gate.hold_all();
     let sentence = format!("The test began to hold the calls to {}.", dependency.planned.name);
     stage.note_fault(FaultKind::Dependency, sentence);

@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use chaos_api::{Command, Effect};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 
 use super::{Miss, catch_in_batch, commit_apis, group, hit_commit, prove, request_timeout};
 use crate::application::Application;
 use crate::history::event::FaultKind;
+use crate::history::requests::{error_name, is_api};
 use crate::history::{History, now_ms};
 use crate::ids::Number;
 use crate::progress::EXITS_MAX;
@@ -42,7 +45,8 @@ pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
 
 pub async fn fail_commit(stage: &Stage<'_>) -> Result<()> {
     let (_, api) = commit_apis(stage)?;
-    let rules = hit_commit(stage, api, Effect::Error("UNKNOWN_MEMBER_ID".to_owned())).await?;
+    let rules =
+        hit_commit(stage, api, Effect::Error(error_name(ErrorCode::UnknownMemberId))).await?;
     let sentence = "A commit failed, because its consumer was removed from the group.";
     prove(stage, &rules, |commit| commit.error.is_some(), FaultKind::Group, sentence.to_owned())
         .await
@@ -63,7 +67,7 @@ pub async fn freeze(stage: &Stage<'_>) -> Result<()> {
     // A held commit must meet the successor. An empty group would merely ask it to join again.
     let is_decided = |history: &History| {
         let has_successor =
-            history.requests_since(frozen_ms).any(|request| request.api == "OffsetFetch");
+            history.requests_since(frozen_ms).any(|request| is_api(request, ApiKey::OffsetFetch));
         holds.is_empty() || has_successor || history.exits_since(frozen_ms) > 0
     };
     stage.until_history(stage.plan.stuck_after, is_decided).await;
@@ -104,17 +108,16 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)>
                     && (stage.plan.services.len() <= 1 || history.lacking_sink(*number).is_none())
             });
             passed.map(partition).collect::<BTreeSet<_>>()
-                == history.current().map(partition).collect()
+                == history.round_inputs().map(partition).collect()
         })
     };
     let is_alone = stage.plan.instances == 1 && stage.plan.services.len() <= 1;
     let keeps_exiting =
         || is_alone && stage.history(|history| history.exits_since(began_ms)) >= EXITS_MAX;
-    let is_decided = || has_taken_over() || keeps_exiting();
     // The frozen instance's transaction can block its successor until it times out.
     let blocking = stage.open_transactions().await?;
     let timeout = if blocking.is_empty() { timeout } else { timeout.saturating_mul(2) };
-    if !stage.until(timeout, is_decided).await {
+    if !stage.until(timeout, || has_taken_over() || keeps_exiting()).await {
         let reason = "its open transaction blocks a second instance: raise --stuck-after";
         ensure!(blocking.is_disjoint(&stage.open_transactions().await?), Miss::NoMoment(reason));
     }
@@ -138,8 +141,9 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)>
     stage.note_fault(FaultKind::Process, "Its replacement was killed.");
     // Another instance can have taken any of those ids over.
     let is_shared = stage.history(|history| {
-        let mut starts =
-            history.requests_since(woken_ms).filter(|request| request.api == "InitProducerId");
+        let mut starts = history
+            .requests_since(woken_ms)
+            .filter(|request| is_api(request, ApiKey::InitProducerId));
         starts.any(|request| {
             request.transactional_id.as_ref().is_some_and(|id| new_ids.contains(id))
         })

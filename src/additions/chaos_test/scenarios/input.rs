@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_api::{Command, Effect, RequestEntry, Rule};
+use protocol::api::ApiKey;
 use protocol::ids::TopicPartition;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
 use super::{Miss, group};
 use crate::history::event::{Event, FaultKind, InputKind};
-use crate::history::requests::{entries_for, is_delivery};
+use crate::history::requests::{entries_for, is_api, is_delivery};
 use crate::history::{History, now_ms};
 use crate::inputs::topic::{InputWriter, Order};
 use crate::progress::RoundProgress;
@@ -75,18 +76,15 @@ async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result
     }
     await_fetches(stage).await?;
     // The input that follows the fault should not share a batch with these records.
-    let has_reacted = |history: &History| {
-        history.current().all(|record| history.is_passed(record))
-            || history.exits_since(history.round.began_ms) > 0
-    };
-    stage.until_history(stage.plan.wait, has_reacted).await;
+    stage.until_history(stage.plan.wait, has_passed_all_or_exited).await;
     Ok(())
 }
 
 /// Whether the application keeps state in a compacted topic that it has created, or reads back.
 async fn has_changelog(stage: &Stage<'_>) -> Result<bool> {
     let names = stage.history(|History { habits, positions, .. }| {
-        let is_read = |name: &&String| positions.keys().any(|at| at.topic.as_str() == *name);
+        let is_read =
+            |name: &&String| positions.keys().any(|partition| partition.topic.as_str() == *name);
         let read_back = habits.written_topics.iter().filter(is_read);
         read_back.chain(&habits.created_topics).cloned().collect::<BTreeSet<_>>()
     });
@@ -115,7 +113,8 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
         topics.push(CreatePartitionsTopic { name, count: index + 1, assignments: None });
     }
     let mut writer = InputWriter::new(stage).await?;
-    let orders = added.iter().map(|at| Some(vec![writer.valid_in(at.clone())?; FOLLOWERS]));
+    let orders =
+        added.iter().map(|partition| Some(vec![writer.valid_in(partition.clone())?; FOLLOWERS]));
     let orders: Option<Vec<_>> = orders.collect();
     let orders = orders.ok_or(Miss::NoMoment("the samples' keys have their partitions"))?;
     Box::pin(stage.admin.grow_topics(topics)).await?.into_iter().collect::<Result<(), _>>()?;
@@ -124,8 +123,11 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
         FaultKind::Input,
         format!("The input got the new partition {}, and records in it.", added[0]),
     );
-    let has_noticed =
-        || stage.history(|history| added.iter().all(|at| history.positions.contains_key(at)));
+    let has_noticed = || {
+        stage.history(|history| {
+            added.iter().all(|partition| history.positions.contains_key(partition))
+        })
+    };
     // With several groups, the work of one would hide that another has not noticed.
     if stage.history(|history| history.habits.groups.len() <= 1) {
         Box::pin(prompt_a_lookup(stage, has_noticed)).await?;
@@ -147,11 +149,11 @@ pub async fn add_partition(stage: &Stage<'_>) -> Result<()> {
     stage.undo_all().await?;
     // A consumer that begins at the end would skip what is written before it has got there.
     let has_position = |history: &History| {
-        let is_named = |at| {
+        let is_named = |partition| {
             let mut requests = history.requests_since(started_ms);
             requests.any(|request| {
-                (request.api == "ListOffsets" || is_delivery(request))
-                    && entries_for(request, at).next().is_some()
+                (is_api(request, ApiKey::ListOffsets) || is_delivery(request))
+                    && entries_for(request, partition).next().is_some()
             })
         };
         added.iter().all(is_named) || history.progress() != RoundProgress::Behind
@@ -187,4 +189,9 @@ async fn prompt_a_lookup(stage: &Stage<'_>, has_noticed: impl Fn() -> bool) -> R
         stage.execute(Command::Rebalance { group: group(stage)?, timeout_ms }).await.ok();
     }
     Ok(())
+}
+
+fn has_passed_all_or_exited(history: &History) -> bool {
+    history.round_inputs().all(|record| history.is_passed(record))
+        || history.exits_since(history.round.began_ms) > 0
 }

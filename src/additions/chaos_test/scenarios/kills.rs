@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_api::{Command, Effect, Rule};
+use protocol::api::ApiKey;
 
 use super::{
     Miss, brokers, catch_in_batch, commit_apis, hit_commit, hit_output, hit_writes, prove,
@@ -39,8 +40,7 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The commit is held until the application is dead, so that this gets no further meanwhile.
 pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
     let (api, _) = commit_apis(stage)?;
-    let committed = |history: &History| history.commits.values().sum::<i64>();
-    let before = stage.history(committed);
+    let before = stage.history(sum_of_commits);
     let holds = hit_commit(stage, api, Effect::Hold).await?;
     // In a chain of services, nothing shows which group is that of the target.
     for hold in holds.chunks(1).filter(|_| holds.len() > 1) {
@@ -57,7 +57,7 @@ pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
     }
     stage.kill(&[]).await?;
     // The markers of a transaction follow its commit.
-    let has_advanced = stage.until(RESULT_DELAY, || stage.history(committed) > before).await;
+    let has_advanced = stage.until(RESULT_DELAY, || stage.history(sum_of_commits) > before).await;
     ensure!(has_advanced, Miss::WrongMoment("its commit had no new offset"));
     Ok(())
 }
@@ -72,7 +72,7 @@ pub async fn await_early_commit(stage: &Stage<'_>) {
             history.is_committed(*number) && history.lacking_sink(*number).is_some()
         };
         suspect = suspect.filter(|(number, _)| is_early(number));
-        suspect = suspect.or_else(|| Some((history.current().find(is_early)?, now_ms())));
+        suspect = suspect.or_else(|| Some((history.round_inputs().find(is_early)?, now_ms())));
         suspect.is_some_and(|(_, since_ms)| now_ms() - since_ms > READING_MS)
     };
     stage.until(commit_timeout(stage), || stage.history(&mut is_too_far)).await;
@@ -86,7 +86,8 @@ pub async fn before_output(stage: &Stage<'_>, topics: &[String]) -> Result<()> {
 /// The writes to the other partitions go on, so they end in another order than they began.
 pub async fn with_slow_partition(stage: &Stage<'_>, topics: &[String]) -> Result<()> {
     let partition = brokers::isolate_partition(stage, &topics[0]).await?;
-    let rule = Rule { partition: Some(partition), ..Rule::new("Produce", Effect::Hold) };
+    let rule =
+        Rule { partition: Some(partition), ..Rule::new(ApiKey::Produce.name(), Effect::Hold) };
     let holds = hit_writes(stage, topics, rule).await?;
     with_held_writes(stage, &holds, &format!("{}-{partition}", topics[0])).await
 }
@@ -111,11 +112,6 @@ async fn with_held_writes(stage: &Stage<'_>, holds: &[String], place: &str) -> R
 
 /// Results are stored, and their input will be delivered again.
 pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
-    let is_ahead = |history: &History| {
-        history
-            .current()
-            .any(|number| history.has_results(number) && !history.is_committed(number))
-    };
     let is_visible =
         stage.history(|history| history.has_ids() && !history.habits.commits_in_transactions);
     let holds = match commit_apis(stage) {
@@ -134,19 +130,22 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
                 }
         };
         tokio::select! {
-            _ = stage.until(request_timeout(stage), || stage.history(is_ahead)) => {}
+            _ = stage.until_history(request_timeout(stage), has_uncommitted_results) => {}
             true = has_sent_commit => {}
         }
-        ensure!(stage.history(is_ahead), Miss::NoMoment("no result came before its commit"));
+        let is_ahead = stage.history(has_uncommitted_results);
+        ensure!(is_ahead, Miss::NoMoment("no result came before its commit"));
     }
     stage.note_fault(
         FaultKind::Process,
         "The application was killed, after its output and before its commit.",
     );
     stage.kill(&holds).await?;
-    let is_uncommitted =
-        |history: &History| history.current().any(|input| !history.is_committed(input));
-    let has_hit = if is_visible { stage.history(is_ahead) } else { stage.history(is_uncommitted) };
+    let has_hit = if is_visible {
+        stage.history(has_uncommitted_results)
+    } else {
+        stage.history(has_uncommitted_input)
+    };
     ensure!(has_hit, Miss::WrongMoment("it had committed everything"));
     Ok(())
 }
@@ -155,15 +154,20 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
 /// moment, in which a service that waits for them promises nothing.
 pub async fn after_promise(stage: &Stage<'_>) -> Result<()> {
     let topics = stage.history(History::written_topics);
-    let mut holds = stage.inject_into(&topics, Rule::new("Produce", Effect::Hold)).await?;
+    let mut holds =
+        stage.inject_into(&topics, Rule::new(ApiKey::Produce.name(), Effect::Hold)).await?;
     let gates = || stage.subject.dependencies.iter().map(|dependency| &dependency.gate);
-    gates().for_each(|gate| gate.hold_all());
+    for gate in gates() {
+        gate.hold_all();
+    }
     let first = stage.history(|history| history.inputs.len());
     let has_promise =
         |history: &History| history.inputs[first..].iter().any(|input| input.offset.is_some());
     if !stage.until_history(HELD_FOR_A_PROMISE, has_promise).await {
         // It may wait for its database, and still not for Kafka.
-        gates().for_each(|gate| gate.reopen(Fate::Pass));
+        for gate in gates() {
+            gate.reopen(Fate::Pass);
+        }
         if !stage.until_history(HELD_FOR_A_PROMISE, has_promise).await {
             stage.release(&std::mem::take(&mut holds)).await?;
         }
@@ -175,7 +179,9 @@ pub async fn after_promise(stage: &Stage<'_>) -> Result<()> {
     stage.application(Application::kill)?;
     let sentence = "The application was killed, just after a request had been confirmed.";
     stage.note_fault(FaultKind::Process, sentence);
-    gates().for_each(|gate| gate.reopen(Fate::Reset));
+    for gate in gates() {
+        gate.reopen(Fate::Reset);
+    }
     stage.kill(&holds).await
 }
 
@@ -257,4 +263,18 @@ pub async fn await_stop(stage: &Stage<'_>) -> Result<()> {
         stage.warn("The application was still running 30 s after SIGTERM, and was killed.");
     }
     stage.kill(&[]).await
+}
+
+fn has_uncommitted_results(history: &History) -> bool {
+    history
+        .round_inputs()
+        .any(|number| history.has_results(number) && !history.is_committed(number))
+}
+
+fn has_uncommitted_input(history: &History) -> bool {
+    history.round_inputs().any(|input| !history.is_committed(input))
+}
+
+fn sum_of_commits(history: &History) -> i64 {
+    history.commits.values().sum()
 }

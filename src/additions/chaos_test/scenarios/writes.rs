@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use chaos_api::{Effect, RequestEntry, Rule};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 
 use super::{Miss, await_delivery, commit_apis, hit_commit, hit_output, prove};
 use crate::history::event::{Event, FaultKind, InputKind};
-use crate::history::requests::REFUSAL;
+use crate::history::requests::{REFUSAL, error_name};
 use crate::history::{History, now_ms};
 use crate::inputs::Pace;
 use crate::inputs::topic::{InputWriter, Order};
@@ -16,8 +18,9 @@ use crate::stage::Stage;
 /// How long after a later record's result the dead letter of an earlier one may come.
 const DEAD_LETTER_DELAY: Duration = Duration::from_secs(2);
 
-pub async fn fail(stage: &Stage<'_>, topics: &[String], error: &str) -> Result<()> {
-    let rules = hit_output(stage, topics, Effect::Error(error.to_owned())).await?;
+pub async fn fail(stage: &Stage<'_>, topics: &[String], code: ErrorCode) -> Result<()> {
+    let error = error_name(code);
+    let rules = hit_output(stage, topics, Effect::Error(error.clone())).await?;
     prove_refusal(stage, &rules, format!("Kafka refused a write to {} ({error}).", topics[0]))
         .await
 }
@@ -36,7 +39,7 @@ pub async fn fail_dead_letter(stage: &Stage<'_>) -> Result<()> {
 }
 
 async fn refuse_dead_letter(stage: &Stage<'_>) -> Result<Vec<String>> {
-    let rule = Rule::new("Produce", Effect::Error(REFUSAL.to_owned()));
+    let rule = Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL)));
     stage.inject_into(&stage.plan.dead_letters, rule).await
 }
 
@@ -44,7 +47,8 @@ async fn refuse_dead_letter(stage: &Stage<'_>) -> Result<Vec<String>> {
 async fn await_refusal(stage: &Stage<'_>, rules: &[String], timeout: Duration) -> Result<bool> {
     let is_hit = stage.await_hit(rules, timeout).await;
     if is_hit {
-        let sentence = format!("Kafka refused the write of a dead letter ({REFUSAL}).");
+        let sentence =
+            format!("Kafka refused the write of a dead letter ({}).", error_name(REFUSAL));
         prove_refusal(stage, rules, sentence).await?;
     }
     Ok(is_hit)
@@ -96,7 +100,7 @@ async fn with_failures(stage: &Stage<'_>) -> Result<bool> {
             dependency.take_down(&stage.subject.recorder, |text| stage.shell(text)).await?;
         }
         let outputs = stage.plan.output_topics();
-        let refusal = Rule::new("Produce", Effect::Error(REFUSAL.to_owned()));
+        let refusal = Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL)));
         if !stage.inject_into(&outputs, Rule { share: Some(1.0), ..refusal }).await?.is_empty() {
             stage.note_fault(FaultKind::Write, "Kafka began to refuse all writes of results.");
         }
@@ -111,15 +115,12 @@ async fn with_failures(stage: &Stage<'_>) -> Result<bool> {
 pub async fn lose_acknowledgement(stage: &Stage<'_>, topics: &[String]) -> Result<()> {
     if let Some(topic) = topics.first() {
         let rules = hit_output(stage, topics, Effect::LoseResponse).await?;
-        let is_lost = |write: &RequestEntry| {
-            !write.responded && write.partitions.iter().any(|entry| entry.stored)
-        };
         let sentence = format!("The acknowledgement of a write to {topic} was lost.");
-        prove(stage, &rules, is_lost, FaultKind::Write, sentence).await?;
+        prove(stage, &rules, is_stored_without_response, FaultKind::Write, sentence).await?;
     }
     let has_transactions = stage.history(|history| history.habits.transactional_id.is_some());
     if has_transactions || topics.is_empty() {
-        let api = if has_transactions { "EndTxn" } else { commit_apis(stage)?.0 };
+        let api = if has_transactions { ApiKey::EndTxn } else { commit_apis(stage)?.0 };
         let rules = hit_commit(stage, api, Effect::LoseResponse).await?;
         let sentence = "The acknowledgement of a commit was lost.".to_owned();
         prove(
@@ -132,4 +133,8 @@ pub async fn lose_acknowledgement(stage: &Stage<'_>, topics: &[String]) -> Resul
         .await?;
     }
     Ok(())
+}
+
+fn is_stored_without_response(write: &RequestEntry) -> bool {
+    !write.responded && write.partitions.iter().any(|entry| entry.stored)
 }

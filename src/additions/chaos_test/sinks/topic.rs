@@ -87,7 +87,7 @@ impl<'a> TopicReader<'a> {
     async fn read(&mut self, add: &mut dyn FnMut(Number, ResultPlace)) -> Result<()> {
         let admin = &self.stage.admin;
         let name = self.name;
-        let described = admin.topics_once(&[name.to_owned()], false).await?;
+        let described = admin.topics_once(&[name.to_owned()]).await?;
         let topic = described.first().with_context(|| format!("{name} is missing"))?;
         let mut by_leader: BTreeMap<i32, Vec<ReadPosition>> = BTreeMap::new();
         for partition in topic.topic_partitions() {

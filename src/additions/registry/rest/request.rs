@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::error::{BAD_REQUEST, Error, INVALID_SCHEMA, INVALID_VERSION, UNPROCESSABLE};
 use crate::record::{self, Object, is_set};
-use crate::state::{LATEST, NewSchema, Submission};
+use crate::state::{LATEST, NewSchema, SoftDeleted, Submission};
 
 /// These would change the response of Confluent's registry. Like it, we skip unknown names.
 const UNSUPPORTED_PARAMETERS: [&str; 9] = [
@@ -35,17 +35,15 @@ pub struct RestRequest {
 
 impl RestRequest {
     pub(super) fn segments(&self) -> Vec<String> {
-        let decode = |segment: &str| {
-            // These characters have a meaning in a form, but not in a path.
-            let form = segment.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
-            form_urlencoded::parse(form.as_bytes()).map(|(name, _)| name).collect()
-        };
-        self.path.trim_matches('/').split('/').map(decode).collect()
+        self.path.trim_matches('/').split('/').map(decode_segment).collect()
     }
 
     pub(super) fn check_parameters(&self) -> Result<(), Error> {
         let used = UNSUPPORTED_PARAMETERS.iter().find(|name| self.flag(name).unwrap_or(true));
-        used.map_or(Ok(()), |name| Err(Error::unsupported(name)))
+        match used {
+            Some(name) => Err(Error::unsupported(name)),
+            None => Ok(()),
+        }
     }
 
     /// A parameter of the query, which is empty if it is absent.
@@ -60,6 +58,11 @@ impl RestRequest {
             "false" | "" => Ok(false),
             _ => Err(Error::new(BAD_REQUEST, format!("'{name}' must be true or false."))),
         }
+    }
+
+    /// What the parameter `deleted` asks for.
+    pub(super) fn soft_deleted(&self) -> Result<SoftDeleted, Error> {
+        self.flag("deleted").map(SoftDeleted::include_if)
     }
 
     /// The part of a list that `offset` and `limit` select.
@@ -145,4 +148,10 @@ pub(super) fn parse_version(text: &str) -> Result<i32, Error> {
         );
         Error::new(INVALID_VERSION, message)
     })
+}
+
+fn decode_segment(segment: &str) -> String {
+    // These characters have a meaning in a form, but not in a path.
+    let form = segment.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
+    form_urlencoded::parse(form.as_bytes()).map(|(name, _)| name).collect()
 }

@@ -2,7 +2,7 @@
 
 use schemas::{Incompatibility, Policy, Schema};
 
-use super::{NewSchema, RegistryState, Version};
+use super::{NewSchema, RegistryState, SoftDeleted, Version};
 use crate::error::{Error, INCOMPATIBLE_SCHEMA, INVALID_COMPATIBILITY};
 
 /// How many reasons a refusal lists.
@@ -35,7 +35,10 @@ impl RegistryState {
         schema: &NewSchema,
         version: Option<&Version>,
     ) -> Result<CompatibilityVerdict, Error> {
-        let versions = version.map_or_else(|| self.versions_of(subject, false), |one| vec![one]);
+        let versions = match version {
+            Some(version) => vec![version],
+            None => self.versions_of(subject, SoftDeleted::Exclude),
+        };
         self.check_reference_names(subject, &schema.references)?;
         let schema = self.parse(subject, schema)?;
         schema.check_new()?;
@@ -43,7 +46,8 @@ impl RegistryState {
     }
 
     pub(super) fn check_compatible(&self, subject: &str, schema: &Schema) -> Result<(), Error> {
-        let verdict = self.judge(subject, schema, &self.versions_of(subject, false))?;
+        let verdict =
+            self.judge(subject, schema, &self.versions_of(subject, SoftDeleted::Exclude))?;
         if verdict.reasons.is_empty() {
             return Ok(());
         }

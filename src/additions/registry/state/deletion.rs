@@ -2,17 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ARCHIVE, LATEST, RegistryDecision, RegistryState, Version};
+use super::{ARCHIVE, LATEST, RegistryDecision, RegistryState, SoftDeleted, Version};
 use crate::error::{
     Error, REFERENCE_EXISTS, SUBJECT_NOT_SOFT_DELETED, SUBJECT_SOFT_DELETED,
     VERSION_NOT_SOFT_DELETED, VERSION_SOFT_DELETED,
 };
 use crate::record::{Record, Reference};
 
+/// Why versions are moved to the archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Removal {
+    /// Their schemas are still served by id.
+    Reset,
+    /// Their ids only stay taken.
+    Purge,
+}
+
 impl RegistryState {
     /// Removes all subjects, configs and modes. Ids are still served, because clients cache them.
     pub fn decide_reset(&self) -> RegistryDecision<()> {
-        let mut records = self.archive(&self.versions_in_scope(None), false);
+        let mut records = self.archive(&self.versions_in_scope(None), Removal::Reset);
         records.extend(self.configs.keys().map(|scope| Record::config(scope.as_deref(), None)));
         records.extend(self.modes.keys().map(|scope| Record::mode(scope.as_deref(), None)));
         RegistryDecision { records, response: () }
@@ -24,22 +33,25 @@ impl RegistryState {
         subject: &str,
         is_permanent: bool,
     ) -> Result<RegistryDecision<Vec<i32>>, Error> {
-        let highest = self.find_version(subject, LATEST, true)?.version;
+        let highest = self.find_version(subject, LATEST, SoftDeleted::Include)?.version;
         self.check_writable(Some(subject))?;
-        let versions = self.versions_of(subject, is_permanent);
+        let versions = self.versions_of(subject, SoftDeleted::include_if(is_permanent));
         let name = format!("Subject '{subject}'");
         let records = match (is_permanent, versions.iter().all(|version| version.is_deleted)) {
             (true, true) => self.decide_purge(&versions)?,
             (true, false) => return Err(not_soft_deleted(SUBJECT_NOT_SOFT_DELETED, &name)),
             (false, true) => return Err(soft_deleted(SUBJECT_SOFT_DELETED, &name)),
             (false, false) => {
-                self.check_unreferenced(&versions, false)?;
+                self.check_unreferenced(&versions, SoftDeleted::Exclude)?;
                 let mut records = vec![Record::delete_subject(subject, highest)];
                 records.extend(self.remove_settings(subject));
                 records
             }
         };
-        Ok(RegistryDecision { records, response: versions.iter().map(|v| v.version).collect() })
+        Ok(RegistryDecision {
+            records,
+            response: versions.iter().map(|version| version.version).collect(),
+        })
     }
 
     /// Responds with the number of the version that it deletes.
@@ -49,7 +61,8 @@ impl RegistryState {
         number: i32,
         is_permanent: bool,
     ) -> Result<RegistryDecision<i32>, Error> {
-        let version = self.find_version(subject, number, is_permanent || number != LATEST)?;
+        let lookup = SoftDeleted::include_if(is_permanent || number != LATEST);
+        let version = self.find_version(subject, number, lookup)?;
         if version.is_archived() {
             return Err(Error::subject_not_found(subject));
         }
@@ -60,10 +73,10 @@ impl RegistryState {
             (true, false) => return Err(not_soft_deleted(VERSION_NOT_SOFT_DELETED, &name)),
             (false, true) => return Err(soft_deleted(VERSION_SOFT_DELETED, &name)),
             (false, false) => {
-                self.check_unreferenced(&[version], false)?;
+                self.check_unreferenced(&[version], SoftDeleted::Exclude)?;
                 let deleted = Version { is_deleted: true, ..version.clone() };
                 let mut records = vec![Record::schema(&deleted)];
-                if self.versions_of(subject, false).len() == 1 {
+                if self.versions_of(subject, SoftDeleted::Exclude).len() == 1 {
                     records.extend(self.remove_settings(subject));
                 }
                 records
@@ -75,13 +88,13 @@ impl RegistryState {
     /// Deletes versions permanently.
     pub(super) fn decide_purge(&self, versions: &[&Version]) -> Result<Vec<Record>, Error> {
         // A soft-deleted schema is still served by its id, so it still needs its references.
-        self.check_unreferenced(versions, true)?;
-        Ok(self.archive(versions, true))
+        self.check_unreferenced(versions, SoftDeleted::Include)?;
+        Ok(self.archive(versions, Removal::Purge))
     }
 
-    fn check_unreferenced(&self, versions: &[&Version], with_deleted: bool) -> Result<(), Error> {
+    fn check_unreferenced(&self, versions: &[&Version], users: SoftDeleted) -> Result<(), Error> {
         let keys: BTreeSet<_> = versions.iter().map(|version| version.key()).collect();
-        for user in self.all_versions(with_deleted) {
+        for user in self.all_versions(users) {
             if let Some(target) = self.targets(user).find(|target| keys.contains(&target.key()))
                 && !keys.contains(&user.key())
             {
@@ -105,7 +118,8 @@ impl RegistryState {
 
     /// Copies versions and their dependencies to the archive, and then removes the versions. In
     /// this order, a crash between two records loses no id.
-    fn archive(&self, versions: &[&Version], is_purged: bool) -> Vec<Record> {
+    fn archive(&self, versions: &[&Version], removal: Removal) -> Vec<Record> {
+        let is_purged = removal == Removal::Purge;
         let mut copies = BTreeMap::new();
         let mut pending = versions.to_vec();
         while let Some(version) = pending.pop() {

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use schemas::{Dependency, Format, NearestTargets, Schema};
 
-use super::{LATEST, NewSchema, ParsedVersion, RegistryState, Version, VersionKey, split_context};
+use super::{
+    LATEST, NewSchema, ParsedVersion, RegistryState, SoftDeleted, Version, VersionKey,
+    split_context,
+};
 use crate::error::{Error, INVALID_SCHEMA};
 use crate::record::Reference;
 
@@ -20,7 +23,8 @@ type Targets<'a> = BTreeMap<String, &'a Version>;
 struct Walk<'a> {
     state: &'a RegistryState,
     format: Format,
-    /// For a name that this lacks, the first use counts.
+    /// The versions chosen in advance. Any other name resolves to the target of the first
+    /// reference with that name that the walk meets.
     targets: Targets<'a>,
     names: BTreeSet<String>,
     bytes: usize,
@@ -29,21 +33,31 @@ struct Walk<'a> {
 }
 
 impl RegistryState {
+    /// Parses a stored version on first use. The cache is not locked meanwhile.
     pub(crate) fn parse_version(&self, version: &Version) -> Result<Arc<Schema>, Error> {
-        let parse = || {
-            let Version { subject, format, text, references, .. } = version;
-            let text = text.to_string();
-            let references = references.clone();
-            let schema = NewSchema { format: *format, text, references };
-            let mut dependencies = BTreeSet::new();
-            let mut attempt =
-                |targets| self.parse_with(subject, &schema, targets, &mut dependencies);
-            // Another registry may have accepted it only because the first use of a name counted.
-            let outcome = attempt(self.nearest_targets(subject, &schema.references))
-                .or_else(|error| attempt(Targets::new()).or(Err(error)));
-            ParsedVersion { schema: outcome.map(Arc::new), dependencies }
+        let key = version.key();
+        if let Some(cached) = self.parsed.lock().get(&key) {
+            return cached.schema.clone();
+        }
+        let parsed = self.parse_uncached(version);
+        self.parsed.lock().entry(key).or_insert(parsed).schema.clone()
+    }
+
+    fn parse_uncached(&self, version: &Version) -> ParsedVersion {
+        let subject = &version.subject;
+        let schema = NewSchema {
+            format: version.format,
+            text: version.text.to_string(),
+            references: version.references.clone(),
         };
-        self.parsed.lock().entry(version.key()).or_insert_with(parse).schema.clone()
+        let mut dependencies = BTreeSet::new();
+        let nearest = self.nearest_targets(subject, &schema.references);
+        let outcome =
+            self.parse_with(subject, &schema, nearest, &mut dependencies).or_else(|error| {
+                // Another registry may have accepted it by resolving each name at its first use.
+                self.parse_with(subject, &schema, Targets::new(), &mut dependencies).or(Err(error))
+            });
+        ParsedVersion { schema: outcome.map(Arc::new), dependencies }
     }
 
     pub(super) fn parse(&self, subject: &str, schema: &NewSchema) -> Result<Schema, Error> {
@@ -51,6 +65,7 @@ impl RegistryState {
         self.parse_with(subject, schema, targets, &mut BTreeSet::new())
     }
 
+    /// Resolves each name by the reference that is the fewest levels away from the schema.
     fn nearest_targets<'a>(&'a self, subject: &'a str, direct: &'a [Reference]) -> Targets<'a> {
         let mut nearest = NearestTargets::<&Version>::default();
         let mut users = vec![(subject, direct)];
@@ -97,8 +112,8 @@ impl RegistryState {
             (_, name) if name == reference.subject => (split_context(subject).0, name),
             qualified => qualified,
         };
-        let with_deleted = reference.version != LATEST;
-        self.find_version(&format!("{context}{name}"), reference.version, with_deleted)
+        let soft_deleted = SoftDeleted::include_if(reference.version != LATEST);
+        self.find_version(&format!("{context}{name}"), reference.version, soft_deleted)
             .map_err(|_| missing_target(reference))
     }
 
@@ -122,11 +137,13 @@ impl RegistryState {
     }
 
     /// The versions that refer directly to `target`.
-    pub(crate) fn referrers(&self, target: &Version, with_deleted: bool) -> Vec<&Version> {
-        let refers = |version: &&Version| self.targets(version).any(|t| std::ptr::eq(t, target));
-        self.all_versions(with_deleted).filter(refers).collect()
+    pub(crate) fn referrers(&self, target: &Version, soft_deleted: SoftDeleted) -> Vec<&Version> {
+        self.all_versions(soft_deleted)
+            .filter(|version| self.targets(version).any(|other| std::ptr::eq(other, target)))
+            .collect()
     }
 
+    /// The versions that `user` refers to directly. References without a target are skipped.
     pub(super) fn targets<'a>(&'a self, user: &'a Version) -> impl Iterator<Item = &'a Version> {
         user.references.iter().filter_map(|reference| self.target(&user.subject, reference).ok())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use schemas::{Format, Schema, Spelling};
 
 use super::references::missing_target;
-use super::{ARCHIVE, NewSchema, RegistryDecision, RegistryState, Version};
+use super::{ARCHIVE, NewSchema, RegistryDecision, RegistryState, SoftDeleted, Version};
 use crate::error::{
     Error, INVALID_SCHEMA, INVALID_SUBJECT, NOT_PERMITTED, SCHEMA_NOT_FOUND, SCHEMA_TOO_LARGE,
 };
@@ -59,7 +59,7 @@ impl RegistryState {
         submission: &Submission,
     ) -> Result<RegistryDecision<Version>, Error> {
         let candidate = Candidate::new(self, subject, submission)?;
-        let mut versions = self.versions_of(subject, false);
+        let mut versions = self.versions_of(subject, SoftDeleted::Exclude);
         versions.retain(|known| {
             submission.id.is_none_or(|id| id == known.id)
                 && submission.version.is_none_or(|version| version == known.version)
@@ -98,9 +98,9 @@ impl RegistryState {
         &self,
         subject: &str,
         submission: &Submission,
-        with_deleted: bool,
+        soft_deleted: SoftDeleted,
     ) -> Result<&Version, Error> {
-        let versions = self.versions_of(subject, with_deleted);
+        let versions = self.versions_of(subject, soft_deleted);
         if versions.is_empty() {
             return Err(Error::subject_not_found(subject));
         }
@@ -246,7 +246,7 @@ impl<'a> Candidate<'a> {
     }
 
     fn new_version(&self) -> Result<Version, Error> {
-        let latest = self.state.versions_of(self.subject, false).pop();
+        let latest = self.state.versions_of(self.subject, SoftDeleted::Exclude).pop();
         let mut contract = latest.map(|latest| latest.contract.clone()).unwrap_or_default();
         contract.extend(self.submission.contract.clone());
         contract.retain(|_, field| is_set(field));
@@ -291,7 +291,7 @@ impl<'a> Candidate<'a> {
     }
 
     fn choose_version_number(&self, id: i32) -> Result<i32, Error> {
-        let versions = self.state.versions_of(self.subject, true);
+        let versions = self.state.versions_of(self.subject, SoftDeleted::Include);
         let highest = versions.last().map_or(0, |last| last.version);
         let Some(number) = self.submission.version else { return next(highest, "version") };
         if self.submission.id.is_none() && number != next(highest, "version")? {

@@ -84,7 +84,9 @@ impl RegistryState {
         subject: Option<&str>,
         update: &Object,
     ) -> Result<Vec<Record>, Error> {
-        subject.map_or(Ok(()), check_subject)?;
+        if let Some(subject) = subject {
+            check_subject(subject)?;
+        }
         let mut changes = Object::new();
         for (name, field) in update.iter().filter(|(_, field)| !field.is_null()) {
             if name == "compatibility" || name == LEVEL {
@@ -133,7 +135,9 @@ impl RegistryState {
         mode: &str,
         force: bool,
     ) -> Result<Vec<Record>, Error> {
-        subject.map_or(Ok(()), check_subject)?;
+        if let Some(subject) = subject {
+            check_subject(subject)?;
+        }
         let Some(mode) = MODES.into_iter().find(|known| known.eq_ignore_ascii_case(mode)) else {
             let message = format!("Invalid mode. Valid values are {}.", MODES.join(", "));
             return Err(Error::new(INVALID_MODE, message));

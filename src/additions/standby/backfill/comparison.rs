@@ -59,8 +59,7 @@ impl LogComparison {
         let step = context.events.begin(ProgressStep::ReadingSource);
         Box::pin(compare_logs(context, partitions, &ends)).await?;
         let scans = partitions.iter_mut().map(async |partition| {
-            let scan = async || scan_partition(partition, &ends).await;
-            let scanned = despite_deletions(scan).await;
+            let scanned = despite_deletions(async || scan_partition(partition, &ends).await).await;
             scanned.map_err(|error| error.in_partition(&partition.id))
         });
         let scans = concurrently_up_to(COMPARISONS_MAX, scans).await?;
@@ -186,8 +185,9 @@ async fn compare_tails(partition: &mut PartitionPair, hanging: &[OpenTransaction
         return Ok(());
     }
     let PartitionPair { source, retries, .. } = partition;
-    let add_original = |batch: &_| retries.add_original(batch);
-    let reading = LostRecords::find(&source.topic, source.index, untyped(tail), add_original);
+    let reading = LostRecords::find(&source.topic, source.index, untyped(tail), |batch: &_| {
+        retries.add_original(batch)
+    });
     let at_source = Box::pin(reading).await?;
     partition.disagreements = Box::pin(outcomes::compare(partition, &at_source, hanging)).await?;
     let end = partition.standby.end(Isolation::Uncommitted).await?;

@@ -8,7 +8,7 @@ use super::error::Result;
 /// much memory, up to 20 MB each.
 pub const CONCURRENCY: usize = net::IN_FLIGHT_MAX;
 
-/// The same limit for comparisons of logs. Without a read slot, each holds at most a peek of both
+/// The limit on concurrent log comparisons. Without a read slot, each holds at most a peek of both
 /// logs, which it does not keep unpacked.
 pub const COMPARISONS_MAX: usize = 8 * CONCURRENCY;
 

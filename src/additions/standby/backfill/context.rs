@@ -90,7 +90,7 @@ impl BackfillContext<'_> {
 
     /// The offsets that a group has committed at the source.
     pub async fn commits_at_source(&self, group: &BackfillGroup) -> Result<Commits> {
-        match self.group_at_source(group).committed(false).await {
+        match self.group_at_source(group).committed().await {
             // The plan reports this missing permission together with the others.
             Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
                 Ok(Commits::new())
@@ -110,7 +110,10 @@ async fn log_offsets<const ON_STANDBY: bool>(
     loop {
         let found = Box::pin(admin.offsets(ids, spec)).await?;
         let Some(missing) = ids.iter().find(|id| !found.contains_key(id)) else {
-            return Ok(found.into_iter().map(|(id, at)| (id, LogOffset::new(at))).collect());
+            return Ok(found
+                .into_iter()
+                .map(|(id, offset)| (id, LogOffset::new(offset)))
+                .collect());
         };
         wait.note_left(ids.len().saturating_sub(found.len()));
         if !wait.pause().await {

@@ -46,9 +46,6 @@ impl DivergedLogs {
         topics: Option<TopicSelector>,
         now: TimestampMs,
     ) -> Result<DivergedLogs> {
-        let is_halted = |partition: &PartitionRow| {
-            partition.is(MirroringState::Failed) || partition.is_failing_back()
-        };
         let are_named = topics.is_some();
         let options = Options {
             mirror: mirror.to_owned(),
@@ -86,7 +83,7 @@ impl DivergedLogs {
         Ok(records)
     }
 
-    /// The same for the records that only the standby has.
+    /// Exports the records that only the standby has.
     pub async fn export_standby_records(&self, mut sink: Box<dyn Sink>) -> Result<u64> {
         let mut records = 0;
         for PartitionPair { standby, checkpoint, .. } in &self.partitions {
@@ -250,4 +247,8 @@ pub async fn export_hanging(
         records += Box::pin(tail.save(|_, batch| is_in_doubt(batch), sink)).await?;
     }
     Ok(records)
+}
+
+fn is_halted(partition: &PartitionRow) -> bool {
+    partition.is(MirroringState::Failed) || partition.is_failing_back()
 }

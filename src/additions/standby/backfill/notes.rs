@@ -118,8 +118,6 @@ fn partition_notes(all: &[PartitionReport]) -> Vec<Note> {
         partitions_where(all, |partition| partition.shift == Some(shift))
             .map(|partitions| Note::OffsetsShift { partitions, reason: shift.into() })
     });
-    let has_abandoned_records =
-        |partition: &PartitionReport| partition.totals.only_at_source > 0 && !partition.is_frozen;
     let others = [
         partitions_where(all, has_abandoned_records)
             .map(|partitions| Note::SourceRecordsStay { partitions }),
@@ -242,6 +240,10 @@ impl From<Shift> for Detail {
             Shift::Stranded => Detail::CommittedOnlyOnStandby,
         }
     }
+}
+
+fn has_abandoned_records(partition: &PartitionReport) -> bool {
+    partition.totals.only_at_source > 0 && !partition.is_frozen
 }
 
 #[cfg(test)]

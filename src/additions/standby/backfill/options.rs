@@ -12,7 +12,7 @@ pub struct Options {
     pub topics: Option<TopicSelector>,
     /// Whether to write no fillers or padding, so that records may get other offsets.
     pub shifts_offsets: bool,
-    /// The same choice for single topics.
+    /// The topics to treat as if `shifts_offsets` were set.
     pub shifted_topics: Vec<String>,
     /// Whether the `topics` are copies that were never stopped. A real run needs them frozen.
     pub are_frozen: bool,

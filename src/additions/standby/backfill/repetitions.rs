@@ -38,7 +38,7 @@ enum Decision {
     NeedsChoice,
     /// It can only be written, and the operator has not agreed to that.
     PartlyCopied,
-    /// The same, because the run could not hold back all its offsets.
+    /// It can only be written, because the run could not hold back all its offsets.
     NotWhole,
     /// The operator has confirmed a plan that did not say what happens to it.
     Unconfirmed,

@@ -221,12 +221,13 @@ impl OffsetConflict {
             BackfillCluster::Standby => conflict.with_standby_offset,
         };
         let groups = conflicts.chunk_by(|a, b| a.group == b.group);
-        let sum = |all: &[OffsetConflict]| FailbackDetail::CostOfChoice {
-            group: all[0].group.clone(),
-            repeated: all.iter().map(|group| cost(group).repeated).sum(),
-            skipped: all.iter().map(|group| cost(group).skipped).sum(),
-        };
-        groups.map(sum).collect()
+        groups
+            .map(|all| FailbackDetail::CostOfChoice {
+                group: all[0].group.clone(),
+                repeated: all.iter().map(|group| cost(group).repeated).sum(),
+                skipped: all.iter().map(|group| cost(group).skipped).sum(),
+            })
+            .collect()
     }
 
     pub(crate) fn blocker(conflicts: &[OffsetConflict]) -> Blocker {

@@ -88,8 +88,10 @@ fn note_final_values(noted: &mut SettingChanges, ours: &Settings, theirs: &Setti
     if noted.is_empty() && is_relaxed(theirs) {
         // The checkpoint with the source's own values was given up.
         let known = RELAXED.into_iter().filter(|(key, _)| theirs.contains_key(*key));
-        let our_value = |key: &str| ours.get(key).and_then(|setting| setting.value.clone());
-        noted.extend(known.map(|(key, _)| (key.to_owned(), our_value(key))));
+        noted.extend(known.map(|(key, _)| {
+            let our_value = ours.get(key).and_then(|setting| setting.value.clone());
+            (key.to_owned(), our_value)
+        }));
     }
     for key in relaxation(theirs).into_keys() {
         let Setting { value, is_explicit, .. } = &theirs[&key];

@@ -25,7 +25,7 @@ use super::topics::partition::PartitionPair;
 use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::codes::FailbackFailure;
-use crate::requests::staging::{StagedLogs, is_fenced};
+use crate::requests::staging::{LogSync, StagedLogs, is_fenced};
 
 /// Limits of the pause between two descriptions of the staging logs.
 pub const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -140,7 +140,7 @@ impl StagingTopics {
                 }
                 source_check_at = Instant::now() + SOURCE_CHECK_PAUSE;
             }
-            let logs = describe(backfill, false).await?;
+            let logs = describe(backfill, LogSync::Skip).await?;
             blocking.check(&logs, ends, Instant::now())?;
             let idle_time = backlog.update(logs, ends, Instant::now());
             let logs = &backlog.awaited;
@@ -179,8 +179,8 @@ impl StagingTopics {
     }
 }
 
-/// Describes the staging logs. With `sync`, the brokers also write them to disk.
-pub async fn describe(backfill: &Backfill<'_>, sync: bool) -> Result<StagedLogs> {
+/// Describes the staging logs of the backfill's topics.
+pub async fn describe(backfill: &Backfill<'_>, sync: LogSync) -> Result<StagedLogs> {
     let names: Vec<_> =
         topics::of(&backfill.partitions).map(|topic| topic.name().to_owned()).collect();
     backfill.staging().describe(&names, sync).await.map_err(staging_error)
@@ -197,7 +197,7 @@ async fn seed_end(
     at_source: Range<SourceOffset>,
 ) -> Result<SourceOffset> {
     let divergence = partition.checkpoint.start;
-    let limit = CommonPrefix::up_to(partition.mirrored_end.max(divergence).into(), true);
+    let limit = CommonPrefix::proven(partition.mirrored_end.max(divergence).into());
     let mut source_start = Offset::from(at_source.start);
     let mut end = Offset::from(divergence);
     // The source's first batch may begin below its log start, where no records could be compared.
@@ -207,7 +207,8 @@ async fn seed_end(
         && let Some(first) = partition.source.first_batch(at_source).await?
         && first.header.base_offset < end
     {
-        (source_start, end) = (first.header.base_offset, first.header.base_offset);
+        source_start = first.header.base_offset;
+        end = first.header.base_offset;
     }
     Ok(truncation::point(limit, CommonPrefix { source_start, end, ..limit }).into())
 }

@@ -78,8 +78,9 @@ impl<'a> Tail<'a> {
                 && !(batch.header.base_offset.0..batch.header.next_offset().0).all(is_left_out)
                 && is_wanted(&lost, &batch.header)
             {
-                let is_saved = |offset| offset >= first && !is_left_out(offset);
-                count += save_batch(sink, self.topic, self.partition, &batch, is_saved)?;
+                count += save_batch(sink, self.topic, self.partition, &batch, |offset| {
+                    offset >= first && !is_left_out(offset)
+                })?;
             }
         }
         Ok(count)

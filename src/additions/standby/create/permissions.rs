@@ -295,26 +295,30 @@ impl Needs<'_> {
 
     /// Returns `None` if the source is too old for the request.
     async fn probe(&self, request: Request) -> Result<Option<Response>> {
-        let attempt = || async {
-            let call = self.source.client().call_any(request.clone(), self.source.timeout());
-            match Box::pin(call).await {
-                Err(net::Error::Unsupported { .. }) => Ok(None),
-                response => Ok(Some(response?)),
-            }
-        };
-        self.source.retry(attempt).await
+        self.source
+            .retry(|| async {
+                let call = self.source.client().call_any(request.clone(), self.source.timeout());
+                match Box::pin(call).await {
+                    Err(net::Error::Unsupported { .. }) => Ok(None),
+                    response => Ok(Some(response?)),
+                }
+            })
+            .await
     }
 }
 
 /// The narrowest resource that is sure to cover a pattern, and a made-up topic in it.
 fn resource_of(pattern: &str) -> (Resource, String) {
-    // An unescaped dot matches any character, and so ends the prefix.
-    let has_no_wildcard = |stem: &&str| !stem.replace(r"\.", "").contains('.');
-    let stem = pattern.strip_suffix(".*").filter(has_no_wildcard);
+    let stem = pattern.strip_suffix(".*").filter(|stem| has_no_wildcard(stem));
     match stem.map(|stem| stem.replace(r"\.", ".")).filter(|prefix| is_literal(prefix)) {
         Some(prefix) => (Resource::TopicPrefix(prefix.clone()), format!("{prefix}{PROBE}")),
         None => (Resource::AllTopics, PROBE.to_owned()),
     }
+}
+
+/// An unescaped dot matches any character, and so ends the prefix.
+fn has_no_wildcard(stem: &str) -> bool {
+    !stem.replace(r"\.", "").contains('.')
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub struct AclDifferences {
 }
 
 impl MissingAccess {
-    /// Compares the clusters, and changes nothing.
+    /// Compares the clusters, and has the source validate the missing quotas. Changes nothing.
     pub(super) async fn plan(
         admin: &MirrorAdmin,
         source: &Admin,
@@ -56,7 +56,7 @@ impl MissingAccess {
         }
         if !access.quotas.is_empty() {
             remove_existing(&mut access.quotas, &source.quotas(Vec::new()).await?);
-            source.set_quotas(&access.quotas, true).await?;
+            source.validate_quotas(&access.quotas).await?;
         }
         if !has_authorizer(&standby).await? {
             return Ok(access);

@@ -39,7 +39,7 @@ type Settings = BTreeMap<String, Setting>;
 
 /// The topics of one run, by what the source has of them.
 pub(super) struct RunTopics<'a> {
-    /// Those that were created during the outage, and that no run has begun to copy.
+    /// Topics that were created during the outage, and that no run has begun to copy.
     pub(super) new: &'a [String],
     pub(super) lost: &'a [String],
     /// The mirror's selected topics, and its running ones.

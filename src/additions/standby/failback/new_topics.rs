@@ -25,16 +25,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The topics that were never mirrored, and were created or written since the failover.
 #[derive(Debug, Default)]
 pub struct NewTopics {
-    /// Those that go to the source. The value says whether an earlier run has attached it.
+    /// The topics that go to the source, each with whether an earlier run has attached it.
     pub returning: BTreeMap<String, bool>,
-    /// Those that the mirror's patterns or the operator's selection do not match. They may belong
+    /// Topics that the mirror's patterns or the operator's selection do not match. They may belong
     /// to other applications.
     pub unmatched: Vec<String>,
 }
 
 impl NewTopics {
     /// Finds the topics. `stopped` has the mirror's stopped partitions that it does not exclude.
-    /// Those that are left behind count too, because they tell when the failover was.
+    /// Topics that are left behind count too, because they tell when the failover was.
     pub(crate) async fn find(
         admin: &MirrorAdmin,
         settings: &StoredSettings,

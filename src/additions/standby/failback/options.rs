@@ -29,7 +29,7 @@ pub struct Options {
     pub taken_along: Vec<String>,
     /// Whether to write no fillers, so that records may get other offsets at the source.
     pub shifts_offsets: bool,
-    /// The same for only these topics.
+    /// The topics to treat as if `shifts_offsets` were set.
     pub shifted_topics: Vec<String>,
     /// Whose offsets count for groups that have worked on both clusters since the failover.
     pub preferred_offsets: Option<BackfillCluster>,

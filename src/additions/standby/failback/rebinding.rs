@@ -65,7 +65,7 @@ impl Rebinding {
                     is_old_cluster_alive,
                 }));
             }
-            // `start::check` reports the failed connection, if this run needs it.
+            // `start::check_can_start` reports the failed connection, if this run needs it.
             _ if !is_new && !has_lost_topics => return Ok(None),
             SourceContact::Reached { cluster_id } => {
                 format!("they reach the cluster {cluster_id}")

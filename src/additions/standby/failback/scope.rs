@@ -430,10 +430,6 @@ pub(super) fn port_leads_to_standby(rows: &[PartitionRow]) -> bool {
 /// Describes the mirror, once the partitions that an earlier run has swapped have opened and
 /// compared their logs. Only then is it known whether they need anything more.
 async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<PartitionRow>> {
-    let is_comparing = |row: &PartitionRow| {
-        row.is(MirroringState::Unknown)
-            || (row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some())
-    };
     let mut wait = Wait::new(COMPARISON_TIMEOUT, POLL_PAUSE);
     loop {
         let rows = admin.describe(Some(mirror)).await?;
@@ -443,6 +439,11 @@ async fn compared_rows(admin: &MirrorAdmin, mirror: &str) -> Result<Vec<Partitio
             return Ok(rows);
         }
     }
+}
+
+fn is_comparing(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Unknown)
+        || (row.is(MirroringState::Preparing) && row.stop.failover.time_ms.is_some())
 }
 
 #[cfg(test)]

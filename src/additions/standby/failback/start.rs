@@ -1,4 +1,4 @@
-//! The start that makes the standby mirror the source again after a failover, and its preview.
+//! Starts mirroring from the source again after a failover, and checks beforehand that it can.
 
 use operations::admin::{MirrorAdmin, TopicOutcome, TopicPreview};
 use operations::request::TopicRequest;
@@ -11,8 +11,9 @@ use super::run::{FailbackRun, RunResult};
 use crate::backfill;
 use crate::requests::staging::is_fenced;
 
-/// Fails if the start would fail or lose records, so that no application is stopped in vain.
-pub(super) async fn check<O: Operator>(
+/// Fails if starting the topics would fail or lose records, so that no application is stopped in
+/// vain.
+pub(super) async fn check_can_start<O: Operator>(
     run: &FailbackRun<'_, O>,
     lost_topics: &[String],
 ) -> RunResult<O, Vec<TopicPreview>> {
@@ -23,12 +24,14 @@ pub(super) async fn check<O: Operator>(
             run.show(FailbackEvent::CannotResumeYet(Box::new(failure)));
             Vec::new()
         }
-        previews => previews?,
+        result => result?,
     };
     refuse_if_any(scope.staying_topics_in(&previews))?;
     if options.goal == Goal::Mirroring {
         let topics = scope.uncopied_topics(&previews);
-        refuse_if_any((!topics.is_empty()).then_some(Blocker::UncopiedRecords { topics }))?;
+        if !topics.is_empty() {
+            return Err(Error::Blocked(vec![Blocker::UncopiedRecords { topics }]));
+        }
     }
     Ok(previews)
 }
@@ -38,8 +41,8 @@ async fn preview<O>(
     run: &FailbackRun<'_, O>,
     lost: &[String],
 ) -> Result<Vec<TopicPreview>, RunFailure> {
-    let previews = run.admin.preview_start(&run.scope.start_request(&run.options.mirror)).await;
-    let mut previews = previews.map_err(RunFailure::of_preview)?;
+    let result = run.admin.preview_start(&run.scope.start_request(&run.options.mirror)).await;
+    let mut previews = result.map_err(RunFailure::of_preview)?;
     let gone = [lost, &run.scope.deleted_topics].concat();
     previews.retain(|preview| !gone.contains(&preview.outcome.topic));
     let failed = run.scope.unstartable_topics(&previews);
@@ -47,7 +50,7 @@ async fn preview<O>(
 }
 
 /// Starts the topics. Fails if somebody has failed over again since this run has begun.
-pub(super) async fn send<E>(
+pub(super) async fn start_topics<E>(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
 ) -> Result<Vec<TopicOutcome>, Error<E>> {

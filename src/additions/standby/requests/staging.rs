@@ -26,6 +26,14 @@ pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 const SYNC_RETRIES: usize = 40;
 const SYNC_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
+/// Whether the brokers write the staging logs to disk before they describe them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogSync {
+    Skip,
+    /// A leader that does not respond is queried a few more times.
+    ToDisk,
+}
+
 /// The staging topics of one run of a failback.
 #[derive(Clone, Copy)]
 pub struct RunStaging<'a> {
@@ -88,10 +96,12 @@ impl<'a> RunStaging<'a> {
         Ok(response.brokers)
     }
 
-    /// The staging log of each partition of the topics. With `sync`, they are written to disk,
-    /// and a leader that does not respond is queried a few more times.
-    pub async fn describe(&self, topics: &[String], sync: bool) -> Result<StagedLogs> {
-        let mut retries = 0..if sync { SYNC_RETRIES } else { 0 };
+    /// The staging log of each partition of the topics.
+    pub async fn describe(&self, topics: &[String], sync: LogSync) -> Result<StagedLogs> {
+        let mut retries = 0..match sync {
+            LogSync::ToDisk => SYNC_RETRIES,
+            LogSync::Skip => 0,
+        };
         loop {
             let logs = self.describe_once(topics, sync).await?;
             if logs.values().all(|log| log.stable_end >= 0) || retries.next().is_none() {
@@ -101,26 +111,31 @@ impl<'a> RunStaging<'a> {
         }
     }
 
-    async fn describe_once(&self, topics: &[String], sync: bool) -> Result<StagedLogs> {
-        let query =
-            |name: &String| QueriedTopic { topic_name: name.clone(), ..Default::default() };
+    async fn describe_once(&self, topics: &[String], sync: LogSync) -> Result<StagedLogs> {
         let request = DescribeStagedTopicsRequest {
             mirror_name: self.mirror.to_owned(),
-            sync,
+            sync: sync == LogSync::ToDisk,
             only_space: false,
-            topics: topics.iter().map(query).collect(),
+            topics: topics
+                .iter()
+                .map(|name| QueriedTopic { topic_name: name.clone(), ..Default::default() })
+                .collect(),
         };
         let response: DescribeStagedTopicsResponse =
             self.admin.send_patiently(request.into()).await?;
         if response.logs.iter().any(|log| log.stable_end < 0) {
             // Only the controller knows whether a staging topic is gone or merely new.
-            let named =
-                |name: &String| TopicToStage { topic_name: name.clone(), ..Default::default() };
-            let named: Vec<_> = topics.iter().map(named).collect();
+            let named: Vec<_> = topics
+                .iter()
+                .map(|name| TopicToStage { topic_name: name.clone(), ..Default::default() })
+                .collect();
             self.act(StagingAction::Renew, named).await?;
         }
-        let id = |log: &DescribedLog| TopicPartition::new(&log.topic_name, log.partition_index);
-        Ok(response.logs.into_iter().map(|log| (id(&log), log)).collect())
+        Ok(response
+            .logs
+            .into_iter()
+            .map(|log| (TopicPartition::new(&log.topic_name, log.partition_index), log))
+            .collect())
     }
 
     /// Swaps all of the run's topics, or else returns what keeps partitions from being swapped.

@@ -4,7 +4,6 @@ use client::text::plural;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::{Clusters, List, Problem};
 use operations::count::Count;
-use operations::description::BootstrapPort;
 use operations::stop::report::StopSummary;
 use wording::line::{Line, lay_out};
 use wording::text::partition_list;
@@ -113,8 +112,6 @@ pub fn next_step(
     clusters: Clusters,
 ) -> String {
     let Clusters { source, destination } = clusters;
-    let leads_to_destination =
-        |port: &BootstrapPort| port.leads_to == BootstrapTarget::Destination;
     if standby.rows.iter().all(|row| row.forwarding.is_some()) {
         format!(
             "Applications that are already connected to {destination} keep running. Point all \
@@ -125,7 +122,7 @@ pub fn next_step(
         .rows
         .iter()
         .flat_map(|row| &row.mirror_status.bootstrap)
-        .any(leads_to_destination)
+        .any(|port| port.leads_to == BootstrapTarget::Destination)
     {
         format!(
             "Clients that connect to {destination}'s bootstrap port are now sent to \

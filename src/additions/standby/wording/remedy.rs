@@ -271,14 +271,17 @@ fn create_user(item: &Item) -> Option<RemedyCommand> {
 fn alter_topic(item: &Item) -> Option<RemedyCommand> {
     let Item::TopicSettings { topic, settings } = item else { return None };
     let is_complete = settings.items.len() == settings.count;
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-,".contains(letter);
     let setting = |difference: &Item| {
         let Item::DifferentSetting { key, original: value, .. } = difference else { return None };
-        let is_safe = key.chars().chain(value.chars()).all(is_plain);
+        let is_safe = key.chars().chain(value.chars()).all(needs_no_quoting);
         is_safe.then(|| format!("{key}=[{value}]"))
     };
     let settings: Vec<String> = settings.items.iter().map(setting).collect::<Option<_>>()?;
     (is_complete && is_literal(topic)).then(|| alter("topics", topic, &settings.join(",")))
+}
+
+fn needs_no_quoting(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "._-,".contains(letter)
 }
 
 #[cfg(test)]

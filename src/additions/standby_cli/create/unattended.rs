@@ -71,8 +71,6 @@ fn skip_after_intervention(rows: &[PartitionRow]) -> DialogResult {
     let is_running = rows.iter().any(PartitionRow::is_running);
     let has_stopped_patterns =
         rows.iter().any(|row| !row.mirror_status.stopped_patterns.is_empty());
-    let is_paused =
-        |row: &PartitionRow| row.is(MirroringState::Pausing) || row.is(MirroringState::Paused);
     let reason = if rows.iter().any(PartitionRow::is_failing_back) {
         StandbyNotice::SkippedDuringFailback
     } else if has_stopped && (!is_running || has_stopped_patterns) {
@@ -111,4 +109,8 @@ fn keep_exclusions(
     }
     *declared = exclusions.join(",");
     Ok(())
+}
+
+fn is_paused(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Pausing) || row.is(MirroringState::Paused)
 }

@@ -20,7 +20,7 @@ pub type OffsetsByGroup = BTreeMap<String, OffsetMap>;
 pub async fn read(admin: &Admin, ends: &OffsetMap) -> Result<OffsetsByGroup> {
     let listings = admin.groups().await?.into_iter().filter(GroupListing::has_offsets);
     let reads = listings.map(async |GroupListing { id, group_type, .. }| {
-        let commits = admin.group(&id).of_type(&group_type).committed(false).await?;
+        let commits = admin.group(&id).of_type(&group_type).committed().await?;
         let wanted = commits.into_iter().filter(|(partition, _)| ends.contains_key(partition));
         let offsets = wanted.map(|(partition, commit)| (partition, commit.offset));
         anyhow::Ok((id, offsets.collect::<OffsetMap>()))

@@ -184,11 +184,11 @@ impl<'a> Rehearsal<'a> {
     ) -> bool {
         let began = Instant::now();
         let limit = self.arguments.timeout;
-        let timed_out = |_| {
-            anyhow!("This step did not finish within {}; raise --timeout.", span(millis(limit)))
-        };
         let result = tokio::time::timeout(limit, Box::pin(work(self))).await;
-        let result = result.map_err(timed_out).flatten();
+        let result = result.unwrap_or_else(|_| {
+            let limit = span(millis(limit));
+            Err(anyhow!("This step did not finish within {limit}; raise --timeout."))
+        });
         let passed = result.is_ok();
         let detail = result.unwrap_or_else(|error| format!("{error:#}"));
         let verdict = if passed { "ok" } else { "FAILED" };

@@ -10,6 +10,7 @@ use client::text::plural;
 use mirror::problem::Clusters;
 use operations::export::file::ExportFile;
 use operations::export::sink::{Sink, SinkError};
+use operations::note::Mode;
 use operations::outcome::TopicsOutcome;
 use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
@@ -30,7 +31,6 @@ use standby::wording::failback::{UNUSED, export_advice, losses, start_applicatio
 use tools::export;
 use tools::progress::with_spinner;
 use tools::waiting::with_progress;
-use wording::notes::Mode;
 use wording::text::some_of;
 use wording::timestamp::utc;
 
@@ -41,7 +41,7 @@ use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::{Dialog, DialogResult, Halt};
 use crate::endpoint::Endpoint;
 use crate::memory::Remembered;
-use crate::status::{CHECK_TIMEOUT, StandbyStatus};
+use crate::status::{CHECK_TIMEOUT, StandbyStatus, StatusLength};
 
 /// The operator's side of one run. What it remembers of the events only chooses words.
 pub struct Conversation<'a> {
@@ -180,7 +180,6 @@ impl<'a> Conversation<'a> {
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");
         let run = options.noun();
-        let dated = || connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"));
         Conversation {
             dialog,
             connection,
@@ -190,7 +189,9 @@ impl<'a> Conversation<'a> {
             kafka: OnceCell::new(),
             new_address: OnceCell::new(),
             users_reminder: RefCell::default(),
-            export_path: arguments.export.clone().unwrap_or_else(dated),
+            export_path: arguments.export.clone().unwrap_or_else(|| {
+                connection.machine.working_file(&format!("only-on-kafka-{time}.jsonl"))
+            }),
             notes: Notes::new(
                 dialog,
                 connection.machine.working_file(&format!("{run}-{time}.txt")),
@@ -494,7 +495,9 @@ impl<'a> Conversation<'a> {
                 let mirrors = connection.admin.list().await?;
                 let listed = mirrors.into_iter().find(|row| row.mirror == connection.mirror);
                 let connection = &StandbyConnection { listed, ..connection.clone() };
-                StandbyStatus::check(connection, CHECK_TIMEOUT).await?.show(dialog, false)?;
+                StandbyStatus::check(connection, CHECK_TIMEOUT)
+                    .await?
+                    .show(dialog, StatusLength::OneScreen)?;
             }
             Ending::StillCatchingUp => dialog.say(&format!(
                 "The standby keeps copying. To follow its progress, run:\n{}",

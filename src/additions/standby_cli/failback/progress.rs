@@ -167,8 +167,9 @@ impl FailbackView {
         if let Some(pass) = &mut self.pass
             && pass.began.elapsed() >= SILENCE
         {
-            let new_bar = || StepProgress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"));
-            let bar = pass.bar.get_or_insert_with(new_bar);
+            let bar = pass.bar.get_or_insert_with(|| {
+                StepProgress::new(pass.label, LINE_PERIOD, |line| eprint!("{line}"))
+            });
             bar.show(progress.offsets_done, progress.offsets_total, text);
         }
     }

@@ -46,8 +46,8 @@ impl<'a> Notes<'a> {
         if mapping.is_empty() && !notes.iter().any(is_detail) {
             return;
         }
-        let paragraph = |note: &FailbackNote| fit(&note.to_string(), Some(REPORT_COLUMNS));
-        let mut paragraphs: Vec<_> = notes.iter().map(paragraph).collect();
+        let mut paragraphs: Vec<_> =
+            notes.iter().map(|note| fit(&note.to_string(), Some(REPORT_COLUMNS))).collect();
         paragraphs.extend((!mapping.is_empty()).then(|| tables::mapping(&mapping)));
         let text = paragraphs.join("\n");
         let path = self.path.display();

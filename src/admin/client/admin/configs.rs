@@ -80,7 +80,7 @@ impl Admin {
         self.topic_settings_at(None, names, None).await
     }
 
-    /// The same, or only some `keys`. A particular `broker` is queried without retries.
+    /// The topics' settings, or only some `keys`. A given `broker` is queried without retries.
     pub async fn topic_settings_at(
         &self,
         broker: Option<i32>,
@@ -214,15 +214,17 @@ fn entries(
 fn alter_request(
     changes: &[(SettingsResource, Vec<SettingChange>)],
 ) -> IncrementalAlterConfigsRequest {
-    let config = |(name, value): &SettingChange| AlterableConfig {
-        name: name.clone(),
-        config_operation: if value.is_some() { SET } else { DELETE },
-        value: value.clone(),
-    };
     let resources = changes.iter().map(|(resource, changes)| AlterConfigsResource {
         resource_type: resource.kind,
         resource_name: resource.name.clone(),
-        configs: changes.iter().map(config).collect(),
+        configs: changes
+            .iter()
+            .map(|(name, value)| AlterableConfig {
+                name: name.clone(),
+                config_operation: if value.is_some() { SET } else { DELETE },
+                value: value.clone(),
+            })
+            .collect(),
     });
     IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false }
 }

@@ -23,9 +23,9 @@ const FETCH_LANE: u16 = 1;
 /// Which records are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All below the high watermark.
+    /// All records below the high watermark.
     Uncommitted,
-    /// Those below the last stable offset, but none of an aborted transaction.
+    /// The records below the last stable offset, but none of an aborted transaction.
     Committed,
 }
 

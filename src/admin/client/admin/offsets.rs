@@ -22,8 +22,8 @@ pub enum OffsetSpec {
     Earliest,
     /// The high watermark; for committed records, the last stable offset.
     Latest(Isolation),
-    /// That of the first record at or after this time, in milliseconds since 1970; -1 if there is
-    /// no such record.
+    /// The offset of the first record at or after this time, in milliseconds since 1970; -1 if
+    /// there is no such record.
     Timestamp(i64),
     /// Not an offset, but the time of the last write to the log, in milliseconds since 1970; -1 if
     /// it is unknown. Only Heliograph reports it.
@@ -45,7 +45,7 @@ impl Admin {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<OffsetMap> {
-        let topics = self.topics_once(&topic_names(partitions), false).await?;
+        let topics = self.topics_once(&topic_names(partitions)).await?;
         let routes = Routes::new(&topics, partitions);
         let mut queries = Vec::new();
         for (leader, led) in &routes.by_leader {

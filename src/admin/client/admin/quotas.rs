@@ -9,7 +9,7 @@ use protocol::messages::{
     DescribeClientQuotasResponse,
 };
 
-use super::Admin;
+use super::{Admin, ChangeMode};
 use crate::{Result, check_code};
 
 /// Well below the number of entities that Kafka changes in one request.
@@ -43,16 +43,30 @@ impl Admin {
     }
 
     /// Sets these quotas, and leaves all others alone.
-    pub async fn set_quotas(
+    pub async fn set_quotas(&self, quotas: &BTreeMap<Entity, Quotas>) -> Result<()> {
+        self.alter_quotas(quotas, ChangeMode::Apply).await
+    }
+
+    /// Fails if [`Admin::set_quotas`] would, and changes nothing.
+    pub async fn validate_quotas(&self, quotas: &BTreeMap<Entity, Quotas>) -> Result<()> {
+        self.alter_quotas(quotas, ChangeMode::ValidateOnly).await
+    }
+
+    async fn alter_quotas(
         &self,
         quotas: &BTreeMap<Entity, Quotas>,
-        validate_only: bool,
+        mode: ChangeMode,
     ) -> Result<()> {
-        let part = |(entity_type, entity_name)| EntityData { entity_type, entity_name };
-        let operation = |(key, value)| OpData { key, value, remove: false };
+        let validate_only = mode == ChangeMode::ValidateOnly;
         let entries = quotas.clone().into_iter().map(|(entity, quotas)| EntryData {
-            entity: entity.into_iter().map(part).collect(),
-            ops: quotas.into_iter().map(operation).collect(),
+            entity: entity
+                .into_iter()
+                .map(|(entity_type, entity_name)| EntityData { entity_type, entity_name })
+                .collect(),
+            ops: quotas
+                .into_iter()
+                .map(|(key, value)| OpData { key, value, remove: false })
+                .collect(),
         });
         for entries in entries.collect::<Vec<_>>().chunks(ENTITIES_MAX) {
             let request = AlterClientQuotasRequest { entries: entries.to_vec(), validate_only };

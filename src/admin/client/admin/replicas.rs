@@ -37,6 +37,14 @@ impl Reassignment {
     }
 }
 
+/// Whether a reassignment may change the number of a partition's replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicationFactor {
+    /// The controller refuses a change, which could only come from outdated metadata.
+    Keep,
+    MayChange,
+}
+
 impl Admin {
     /// The sizes of some of a broker's logs, or with `None` of all. Sent once.
     pub async fn log_sizes(
@@ -45,7 +53,7 @@ impl Admin {
         partitions: Option<Vec<&TopicPartition>>,
     ) -> Result<Sizes> {
         let topics = partitions.map(|partitions| {
-            by_topic(partitions.into_iter().map(|at| (at, at.partition.0)))
+            by_topic(partitions.into_iter().map(|id| (id, id.partition.0)))
                 .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions })
                 .collect()
         });
@@ -89,24 +97,22 @@ impl Admin {
         Ok(running)
     }
 
-    /// Starts reassignments to these replicas, or with `None` cancels them. The controller refuses
-    /// a change of the replication factor, which could only come from outdated metadata, unless
-    /// `may_resize`.
-    /// Partitions that were deleted, or have nothing left to cancel, are skipped.
+    /// Starts reassignments to these replicas, or with `None` cancels them. Partitions that were
+    /// deleted, or have nothing left to cancel, are skipped.
     pub async fn reassign(
         &self,
         targets: &[(&TopicPartition, Option<&[i32]>)],
-        may_resize: bool,
+        factor: ReplicationFactor,
     ) -> Result<()> {
-        let partitions = targets.iter().map(|(at, replicas)| {
+        let partitions = targets.iter().map(|(id, replicas)| {
             let replicas = replicas.map(<[i32]>::to_vec);
-            (*at, ReassignablePartition { partition_index: at.partition.0, replicas })
+            (*id, ReassignablePartition { partition_index: id.partition.0, replicas })
         });
         let topics =
             by_topic(partitions).map(|(name, partitions)| ReassignableTopic { name, partitions });
         let request = AlterPartitionReassignmentsRequest {
             topics: topics.collect(),
-            allow_replication_factor_change: may_resize,
+            allow_replication_factor_change: factor == ReplicationFactor::MayChange,
             ..AlterPartitionReassignmentsRequest::default()
         };
         // Safe to repeat: the same target changes nothing.

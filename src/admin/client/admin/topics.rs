@@ -15,8 +15,8 @@ use protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, MetadataRequest, MetadataResponse,
 };
 
-use super::Admin;
 use super::acls::Operation;
+use super::{Admin, ChangeMode};
 use crate::{Result, check, only};
 
 /// How long the controller may take for a change.
@@ -43,40 +43,50 @@ pub struct PartitionDescription {
     pub isr: Vec<i32>,
 }
 
+/// What a metadata request does about topics that do not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MissingTopics {
+    Skip,
+    AutoCreate,
+}
+
 impl Admin {
     /// All topics that the user may describe, sorted by name.
     pub async fn all_topics(&self) -> Result<Vec<TopicDescription>> {
-        self.retry(|| self.metadata(None, false)).await
+        self.retry(|| self.metadata(None, MissingTopics::Skip)).await
     }
 
-    /// Those of the topics that exist, sorted by name.
+    /// The named topics that exist, sorted by name.
     pub async fn topics(&self, names: &[String]) -> Result<Vec<TopicDescription>> {
-        self.retry(|| self.topics_once(names, false)).await
+        self.retry(|| self.topics_once(names)).await
     }
 
-    /// Like [`Admin::topics`], without retries. With `auto_create`, brokers that allow it begin to
-    /// create the missing topics.
-    pub async fn topics_once(
+    /// Like [`Admin::topics`], without retries.
+    pub async fn topics_once(&self, names: &[String]) -> Result<Vec<TopicDescription>> {
+        self.metadata(Some(by_name(names)), MissingTopics::Skip).await
+    }
+
+    /// Like [`Admin::topics_once`], and brokers that allow it begin to create the missing topics.
+    pub async fn topics_with_auto_create(
         &self,
         names: &[String],
-        auto_create: bool,
     ) -> Result<Vec<TopicDescription>> {
-        self.metadata(Some(by_name(names)), auto_create).await
+        self.metadata(Some(by_name(names)), MissingTopics::AutoCreate).await
     }
 
-    /// Those of the topics that one broker knows, without retries.
+    /// The named topics that one broker knows, without retries.
     pub async fn topics_at(&self, broker: i32, names: &[String]) -> Result<Vec<TopicDescription>> {
         descriptions(self.call(broker, metadata_request(Some(names))).await?)
     }
 
-    /// Those of the topics with these ids that exist, sorted by name. Needs Kafka 3.1.
+    /// The topics with these ids that exist, sorted by name. Needs Kafka 3.1.
     pub async fn topics_by_id(&self, ids: &[TopicId]) -> Result<Vec<TopicDescription>> {
-        let by_id = |id: &TopicId| MetadataRequestTopic { topic_id: id.0, name: None };
-        let topics: Vec<_> = ids.iter().map(by_id).collect();
-        self.retry(|| self.metadata(Some(topics.clone()), false)).await
+        let topics: Vec<_> =
+            ids.iter().map(|id| MetadataRequestTopic { topic_id: id.0, name: None }).collect();
+        self.retry(|| self.metadata(Some(topics.clone()), MissingTopics::Skip)).await
     }
 
-    /// Those of the topics on which the user may not perform an operation.
+    /// The named topics on which the user may not perform an operation.
     pub async fn denied_topics(
         &self,
         names: &[String],
@@ -91,25 +101,25 @@ impl Admin {
 
     /// Creates a topic. Its partitions may have no leaders yet.
     pub async fn create_topic(&self, topic: CreatableTopic) -> Result<()> {
-        self.request_creation(topic, false).await.map(drop)
+        self.request_creation(topic, ChangeMode::Apply).await.map(drop)
     }
 
     /// Fails if [`Admin::create_topic`] would, and creates nothing. Returns the settings that the
     /// topic would have, as far as the cluster reports them.
     pub async fn validate_topic(&self, topic: CreatableTopic) -> Result<Properties> {
-        self.request_creation(topic, true).await
+        self.request_creation(topic, ChangeMode::ValidateOnly).await
     }
 
     async fn request_creation(
         &self,
         topic: CreatableTopic,
-        validate_only: bool,
+        mode: ChangeMode,
     ) -> Result<Properties> {
         let name = topic.name.clone();
         let request = CreateTopicsRequest {
             topics: vec![topic],
             timeout_ms: CHANGE_TIMEOUT_MS,
-            validate_only,
+            validate_only: mode == ChangeMode::ValidateOnly,
         };
         let response: CreateTopicsResponse = self.send(request).await?;
         let result = only(&name, response.topics)?;
@@ -146,7 +156,7 @@ impl Admin {
         self.send_deletion(topics, names.to_vec()).await
     }
 
-    /// The same for topics that must not be confused with newer ones of the same names.
+    /// Deletes topics that must not be confused with newer ones of the same names.
     pub async fn delete_topics_by_id(&self, ids: &[TopicId]) -> Result<Vec<Result<()>>> {
         let topics = ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 });
         self.send_deletion(topics.collect(), Vec::new()).await
@@ -172,11 +182,15 @@ impl Admin {
     async fn metadata(
         &self,
         topics: Option<Vec<MetadataRequestTopic>>,
-        allow_auto_topic_creation: bool,
+        missing: MissingTopics,
     ) -> Result<Vec<TopicDescription>> {
-        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+        let request = MetadataRequest {
+            topics,
+            allow_auto_topic_creation: missing == MissingTopics::AutoCreate,
+            ..Default::default()
+        };
         let mut response: MetadataResponse = self.call_any(request).await?;
-        if allow_auto_topic_creation {
+        if missing == MissingTopics::AutoCreate {
             // A cluster with ZooKeeper responds like this while it creates a topic.
             response
                 .topics
@@ -213,9 +227,10 @@ pub fn metadata_request(names: Option<&[String]>) -> MetadataRequest {
 }
 
 fn by_name(names: &[String]) -> Vec<MetadataRequestTopic> {
-    let topic =
-        |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
-    names.iter().map(topic).collect()
+    names
+        .iter()
+        .map(|name| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() })
+        .collect()
 }
 
 /// Fails if a response is an error as a whole.
@@ -261,7 +276,7 @@ fn description(topic: MetadataResponseTopic) -> Result<TopicDescription> {
 
 /// The topic with this name in a list that is sorted by name.
 pub fn find<'a>(topics: &'a [TopicDescription], name: &str) -> Option<&'a TopicDescription> {
-    topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok().map(|at| &topics[at])
+    topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok().map(|index| &topics[index])
 }
 
 impl TopicDescription {

@@ -174,9 +174,9 @@ impl Session<'_> {
         &mut self,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>> {
-        let chosen =
-            |assignor: &Assignor| Some(assignor.name()) == joined.protocol_name.as_deref();
-        let assignor = Assignor::ALL.into_iter().find(chosen);
+        let assignor = Assignor::ALL
+            .into_iter()
+            .find(|assignor| Some(assignor.name()) == joined.protocol_name.as_deref());
         let assignor = assignor.ok_or_else(|| self.malformed("the chosen assignor"))?;
         let mut members = Subscriptions::new();
         for member in &joined.members {
@@ -205,7 +205,7 @@ impl Session<'_> {
     }
 
     async fn sizes(&self, names: &[String]) -> Result<BTreeMap<String, usize>> {
-        let topics = self.member.admin.topics_once(names, false).await?;
+        let topics = self.member.admin.topics_once(names).await?;
         Ok(topics.into_iter().map(|topic| (topic.name, topic.partitions.len())).collect())
     }
 

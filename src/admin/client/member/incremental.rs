@@ -26,6 +26,21 @@ const UNASSIGNED_INTERVAL: Duration = Duration::from_millis(500);
 /// Partitions by the id of their topic.
 type Owned = BTreeMap<TopicId, Vec<i32>>;
 
+/// The coordinator's response to a heartbeat.
+struct Heartbeat {
+    interval: Duration,
+    /// `None` if it has not changed.
+    assignment: Option<Owned>,
+}
+
+/// What the member does after a heartbeat.
+enum NextAction {
+    /// Takes over these partitions, and confirms them with another heartbeat at once.
+    Assign(Vec<TopicPartition>),
+    /// Waits for at most the heartbeat interval.
+    Wait(Duration),
+}
+
 /// Takes part in the group until a non-retriable error.
 pub async fn run(
     member: &ConsumerClient,
@@ -33,8 +48,7 @@ pub async fn run(
     assignor: Option<String>,
     rebalance_timeout: Duration,
 ) -> Result<Infallible> {
-    let random = || RandomState::new().hash_one(std::process::id());
-    let member_id = format!("{:016x}{:016x}", random(), random());
+    let member_id = new_member_id();
     member.committer.send_replace(Committer { member_id, generation: JOINING });
     let template = ConsumerGroupHeartbeatRequest {
         group_id: group.id().to_owned(),
@@ -46,12 +60,25 @@ pub async fn run(
     let mut target = Owned::new();
     let mut notice = member.admin.retry_notice();
     loop {
-        match Box::pin(heartbeat(member, group, &template, &owned, &mut target)).await {
-            Ok((_, Some(partitions))) => {
+        let next_action = async {
+            let Heartbeat { interval, assignment } =
+                heartbeat(member, group, &template, &owned).await?;
+            if let Some(assignment) = assignment {
+                target = assignment;
+            }
+            if target != owned
+                && let Some(partitions) = resolve(member, &target).await?
+            {
+                return Ok(NextAction::Assign(partitions));
+            }
+            Ok::<_, Error>(NextAction::Wait(interval))
+        };
+        match Box::pin(next_action).await {
+            Ok(NextAction::Assign(partitions)) => {
                 member.assign(partitions).await?;
                 owned.clone_from(&target);
             }
-            Ok((interval, None)) => {
+            Ok(NextAction::Wait(interval)) => {
                 notice.succeeded();
                 let is_waiting = owned.is_empty() || owned != target;
                 let pause = if is_waiting { interval.min(UNASSIGNED_INTERVAL) } else { interval };
@@ -62,7 +89,8 @@ pub async fn run(
                 ..
             }) => {
                 member.assign(Vec::new()).await?;
-                (owned, target) = (Owned::new(), Owned::new());
+                owned.clear();
+                target.clear();
                 member.committer.send_modify(|committer| committer.generation = JOINING);
             }
             Err(error) => pause_after(error, &mut notice).await?,
@@ -70,15 +98,21 @@ pub async fn run(
     }
 }
 
-/// Sends a heartbeat with all fields, so that a lost one does no harm. Returns the interval, and
-/// the partitions of `target` if they are new and their topics are known.
+/// 32 random hexadecimal digits. The id must be unique but need not be secret, so the random keys
+/// of the standard library's hasher do, and the crate needs no generator.
+fn new_member_id() -> String {
+    let high = RandomState::new().hash_one(std::process::id());
+    let low = RandomState::new().hash_one(std::process::id());
+    format!("{high:016x}{low:016x}")
+}
+
+/// Sends a heartbeat with all fields, so that a lost one does no harm.
 async fn heartbeat(
     member: &ConsumerClient,
     group: &GroupClient,
     template: &ConsumerGroupHeartbeatRequest,
     owned: &Owned,
-    target: &mut Owned,
-) -> Result<(Duration, Option<Vec<TopicPartition>>)> {
+) -> Result<Heartbeat> {
     let Committer { member_id, generation } = member.committer.borrow().clone();
     let listed = owned
         .iter()
@@ -93,20 +127,22 @@ async fn heartbeat(
     let response: ConsumerGroupHeartbeatResponse = group.call(request).await?;
     group.check(response.error_code, response.error_message.as_deref())?;
     member.committer.send_modify(|committer| committer.generation = response.member_epoch);
-    if let Some(assignment) = response.assignment {
+    let assignment = response.assignment.map(|assignment| {
         let topics = assignment.topic_partitions.into_iter();
-        *target = topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect();
-    }
+        topics.map(|topic| (TopicId(topic.topic_id), topic.partitions)).collect()
+    });
     let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
-    if target == owned {
-        return Ok((interval, None));
-    }
+    Ok(Heartbeat { interval, assignment })
+}
+
+/// The partitions of `target` by the names of their topics; `None` while a topic is unknown.
+async fn resolve(member: &ConsumerClient, target: &Owned) -> Result<Option<Vec<TopicPartition>>> {
     let topics = member.admin.topics_by_id(&target.keys().copied().collect::<Vec<_>>()).await?;
     let partitions = topics.iter().flat_map(|topic| {
         let indexes = target.get(&topic.id).into_iter().flatten();
         indexes.map(|index| TopicPartition::new(&topic.name, *index))
     });
-    Ok((interval, (topics.len() == target.len()).then(|| partitions.collect())))
+    Ok((topics.len() == target.len()).then(|| partitions.collect()))
 }
 
 /// Leaves the group.

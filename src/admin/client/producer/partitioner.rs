@@ -33,13 +33,14 @@ impl Partitioner {
             return partition_of_key(key, count);
         }
         if self.sticky_bytes >= self.sticky_bytes_max {
-            (self.sticky_bytes, self.sticky_index) = (0, self.sticky_index + 1);
+            self.sticky_bytes = 0;
+            self.sticky_index += 1;
         }
         self.sticky_bytes += record.payload_bytes() + TYPICAL_OVERHEAD_BYTES;
         let first = self.sticky_index % count;
         let mut candidates = (first..count).chain(0..first);
         self.sticky_index =
-            candidates.find(|at| partitions[*at].leader.is_some()).unwrap_or(first);
+            candidates.find(|index| partitions[*index].leader.is_some()).unwrap_or(first);
         self.sticky_index
     }
 }

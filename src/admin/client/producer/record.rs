@@ -20,13 +20,17 @@ pub struct ProducerRecord {
 impl ProducerRecord {
     /// The bytes of its key, value and headers.
     pub fn payload_bytes(&self) -> usize {
-        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers = self.headers.iter().map(|header| header.key.len() + length(&header.value));
-        length(&self.key) + length(&self.value) + headers.sum::<usize>()
+        let headers =
+            self.headers.iter().map(|header| header.key.len() + length(header.value.as_ref()));
+        length(self.key.as_ref()) + length(self.value.as_ref()) + headers.sum::<usize>()
     }
 
     /// An upper bound for its size in a batch.
     pub fn size(&self) -> usize {
         self.payload_bytes() + RECORD_OVERHEAD_BYTES + self.headers.len() * HEADER_OVERHEAD_BYTES
     }
+}
+
+fn length(bytes: Option<&Bytes>) -> usize {
+    bytes.map_or(0, Bytes::len)
 }

@@ -154,7 +154,8 @@ impl PartitionReader {
                 Isolation::Committed => data.last_stable_offset,
             });
         };
-        (self.empty_responses, self.held_back_since) = (0, None);
+        self.empty_responses = 0;
+        self.held_back_since = None;
         self.range.start = last.header.next_offset().0.max(next + 1);
         batches.retain(|batch| batch.header.base_offset.0 < end);
         if let Some(RecordBatch { header, .. }) = batches.last()

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 
 use super::sink::{Sink, SinkError};
 
-/// Records on their way into a file.
+/// A sink that writes to a temporary file, and renames it when it is finished.
 #[derive(Debug)]
 pub struct ExportFile {
     path: PathBuf,

@@ -125,9 +125,9 @@ impl LostRecords {
 
     /// Whether a batch in the range has records that a `read_committed` consumer receives.
     pub fn is_committed(&self, batch: &BatchHeader) -> bool {
-        let commits =
-            || self.marker_of(batch).is_some_and(|(_, end)| end == TransactionEnd::Commit);
-        !batch.is_control() && (!batch.is_transactional() || commits())
+        !batch.is_control()
+            && (!batch.is_transactional()
+                || self.marker_of(batch).is_some_and(|(_, end)| end == TransactionEnd::Commit))
     }
 
     /// Whether a batch belongs to a transaction without a marker.

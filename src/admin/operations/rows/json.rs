@@ -66,7 +66,10 @@ fn add_if_present<M: SerializeMap>(
     key: &str,
     value: Option<impl Serialize>,
 ) -> Result<(), M::Error> {
-    value.map_or(Ok(()), |value| map.serialize_entry(key, &value))
+    if let Some(value) = value {
+        map.serialize_entry(key, &value)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

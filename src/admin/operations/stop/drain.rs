@@ -23,7 +23,7 @@ use super::activity::{Activity, GroupActivity, PartitionActivity};
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
 use super::source::{end, ends};
-use crate::admin::MirrorAdmin;
+use crate::admin::{CopyPurpose, MirrorAdmin};
 use crate::note::Note;
 use crate::outcome::{OperationError, TopicsOutcome};
 use crate::request::TopicRequest;
@@ -42,7 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Time limits for a check, and for one that copies the offsets first.
 const CHECK_TIMEOUT_MS: i32 = 10_000;
 const COPY_TIMEOUT_MS: i32 = 30_000;
-/// Intervals between reports of what is active: if that has changed, and if not.
+/// The interval between progress reports: the minimum after a change, otherwise the maximum.
 const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
@@ -111,7 +111,8 @@ async fn poll(
     loop {
         let sent = Instant::now();
         let gap_topics = drain.periods.topics_to_measure();
-        let (status, rows) = match sample(admin, request, gap_topics, copy_offsets).await {
+        let query = if copy_offsets { Query::CopyOffsetsFirst } else { Query::CheckOnly };
+        let (status, rows) = match sample(admin, request, gap_topics, query).await {
             Ok(sample) => sample,
             Err(error) if error.refusal_code().is_some() => return Err(error),
             Err(error) => {
@@ -159,14 +160,16 @@ async fn poll(
         let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
         if reported_at.elapsed() >= period {
             on_progress(DrainProgress::WaitingFor(active.clone()));
-            (reported, reported_at) = (active.clone(), Instant::now());
+            reported.clone_from(active);
+            reported_at = Instant::now();
         }
         let pause = if status.errors.is_empty() { sent.elapsed() } else { RETRY_PAUSE };
         tokio::time::sleep(pause.clamp(PAUSE, RETRY_PAUSE)).await;
     }
 }
 
-/// Waiting would not help: the source stays like this until its operator repairs it.
+/// Fails the drain if source partitions are below their minimum ISR. Waiting would not help: they
+/// stay so until an operator repairs the source.
 fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<OperationError> {
     let stopped = stopped_topics(rows);
     let below = status.partitions.iter().filter(|partition| {
@@ -182,24 +185,33 @@ fn stopped_topics(rows: &[PartitionRow]) -> BTreeSet<&str> {
     stopped.map(|row| row.topic.as_str()).collect()
 }
 
+/// What [`sample`] has the mirror do.
+#[derive(Clone, Copy)]
+enum Query {
+    CheckOnly,
+    CopyOffsetsFirst,
+}
+
 /// The source's status, and the partitions here of the topics to stop.
 async fn sample(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     gap_topics: Vec<String>,
-    copy_offsets: bool,
+    query: Query,
 ) -> Result<(SourceStatus, Vec<PartitionRow>)> {
     let options =
         DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
     let mut rows = admin.describe_with(Some(request.mirror), options).await?.rows;
     let names = select(request.topics, PatternScope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok() && !row.is_deleted_copy());
-    let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
+    let timeout_ms = match query {
+        Query::CheckOnly => CHECK_TIMEOUT_MS,
+        Query::CopyOffsetsFirst => COPY_TIMEOUT_MS,
+    };
     let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
-    let status = if copy_offsets {
-        admin.copy_offsets(request, check, true).await?
-    } else {
-        admin.check_source(request, check).await?
+    let status = match query {
+        Query::CheckOnly => admin.check_source(request, check).await?,
+        Query::CopyOffsetsFirst => admin.copy_offsets(request, check, CopyPurpose::Drain).await?,
     };
     Ok((status, rows))
 }
@@ -210,8 +222,9 @@ struct Drain {
     periods: QuietPeriods,
     /// The last complete response, and when the first one arrived.
     last: Option<(SourceStatus, Instant)>,
-    /// When partitions were last seen to grow, and groups to commit or have members.
+    /// When each partition was last seen to grow.
     written: BTreeMap<(String, i32), Instant>,
+    /// When each group was last seen to commit or have members.
     used: BTreeMap<String, Instant>,
 }
 
@@ -229,19 +242,19 @@ impl Drain {
             let errors = status.errors.iter().map(Problem::decode).map(Activity::SourceError);
             return errors.chain(lagging_followers(status)).collect();
         }
-        let first_at = self.note_changes(status, received);
+        let first_at = self.record_changes(status, received);
         let stopped = stopped_topics(rows);
         let running = || rows.iter().filter(|row| !stopped.contains(row.topic.as_str()));
         self.periods.update(running());
         let periods = &self.periods;
-        let is_recent = |at: Instant, period| at > sent || sent - at < period;
-        self.used.retain(|_, at| is_recent(*at, periods.shortest()));
+        let is_recent = |time: Instant, period| time > sent || sent - time < period;
+        self.used.retain(|_, time| is_recent(*time, periods.shortest()));
         let period = |row: &PartitionRow| periods.of(&row.topic, row.partition);
         let is_written = |row: &PartitionRow| match row.forwarding {
             Some(_) => standby::direct_writers(row, period(row)).next().is_some(),
             None => {
-                let at = self.written.get(&(row.topic.clone(), row.partition));
-                at.is_some_and(|at| is_recent(*at, period(row)))
+                let written_at = self.written.get(&(row.topic.clone(), row.partition));
+                written_at.is_some_and(|time| is_recent(*time, period(row)))
             }
         };
         let mut active = active_partitions(status, rows, |at_source, at_destination| {
@@ -291,8 +304,9 @@ impl Drain {
         notes
     }
 
-    /// Compares a response with the previous one. Returns when the first arrived.
-    fn note_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
+    /// Records the writes and commits since the previous response. Returns the time at which the
+    /// first response arrived.
+    fn record_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
         let (last, first_at) = self.last.take().unwrap_or_else(|| (status.clone(), now));
         let before = ends(&last);
         for (key, end) in ends(status) {
@@ -349,7 +363,8 @@ fn is_within(age_ms: i64, period: Duration) -> bool {
     u128::from(age_ms.unsigned_abs()) < period.as_millis()
 }
 
-/// `judge` says why a partition is active that is MIRRORING, and whose end the source reported.
+/// The active partitions, grouped by reason. `judge` decides for those that are MIRRORING and
+/// whose end offset the source has reported.
 fn active_partitions(
     status: &SourceStatus,
     rows: &[PartitionRow],

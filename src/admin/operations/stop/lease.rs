@@ -26,12 +26,12 @@ pub(super) async fn hold<T>(
 ) -> T {
     let mut lease = Lease::new(admin, request);
     let mut changes = hold_writes.subscribe();
-    lease.renew(LEASE_MS, false).await;
+    lease.renew().await;
     let renewals = async {
         loop {
             let _ = timeout(RENEWAL_PAUSE, changes.changed()).await;
-            let holds_writes = *hold_writes.borrow();
-            lease.renew(LEASE_MS, holds_writes).await;
+            lease.request.hold_writes = *hold_writes.borrow();
+            lease.renew().await;
         }
     };
     let result = tokio::select! {
@@ -39,14 +39,14 @@ pub(super) async fn hold<T>(
         result = work => result,
         never = renewals => never,
     };
-    lease.renew(0, false).await;
+    lease.release().await;
     result
 }
 
 /// The lease of one run of a drain.
 struct Lease {
     admin: MirrorAdmin,
-    /// The last request that was sent.
+    /// Each renewal sends this request with the next sequence number.
     request: LeaseMirrorDrainRequest,
 }
 
@@ -65,11 +65,20 @@ impl Lease {
         Lease { admin: MirrorAdmin::new(admin.client().with_own_connections()), request }
     }
 
+    async fn renew(&mut self) {
+        self.request.lease_ms = LEASE_MS;
+        self.send().await;
+    }
+
+    async fn release(&mut self) {
+        self.request.lease_ms = 0;
+        self.request.hold_writes = false;
+        self.send().await;
+    }
+
     /// Ignores errors. The drain itself reports what is wrong with the request or the cluster, and
     /// it loses no record without a lease, because it sees the clients that reach the source.
-    async fn renew(&mut self, lease_ms: i32, hold_writes: bool) {
-        self.request.lease_ms = lease_ms;
-        self.request.hold_writes = hold_writes;
+    async fn send(&mut self) {
         self.request.sequence = self.request.sequence.saturating_add(1);
         let sending = self.admin.send::<LeaseMirrorDrainResponse>(self.request.clone().into());
         drop(timeout(TIMEOUT, Box::pin(sending)).await);

@@ -1,4 +1,4 @@
-//! How long each partition must not grow before a drain takes its producers for gone. Unless the
+//! How long a partition must not grow before a drain assumes its producers have left. Unless the
 //! operator chose a period, it follows the gaps between the partition's latest batches.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +24,9 @@ pub struct QuietPeriods {
 struct Gap {
     /// `None` until a leader here has reported one.
     length: Option<Duration>,
-    /// The high watermark at which it was measured, and at the last sample.
+    /// The high watermark at which it was measured.
     measured_at: Option<i64>,
+    /// The high watermark at the last sample.
     last_end: Option<i64>,
     /// Whether to measure it. That reads the log, so it waits until the log stops growing.
     is_due: bool,
@@ -45,7 +46,7 @@ impl QuietPeriods {
         QuietPeriods { chosen, partitions: BTreeMap::new() }
     }
 
-    /// Takes note of the partitions that are to be stopped.
+    /// Updates the gaps from a new sample of the partitions that are to be stopped.
     pub fn update<'a>(&mut self, rows: impl Iterator<Item = &'a PartitionRow>) {
         let mut earlier = std::mem::take(&mut self.partitions);
         for row in rows.filter(|_| self.chosen.is_none()) {
@@ -57,7 +58,8 @@ impl QuietPeriods {
             let gap_ms = forwarding
                 .map_or(row.destination.write_gap_ms, |status| Some(status.direct_gap_ms));
             if let Some(Ok(millis)) = gap_ms.map(u64::try_from) {
-                (gap.length, gap.measured_at) = (Some(Duration::from_millis(millis)), end);
+                gap.length = Some(Duration::from_millis(millis));
+                gap.measured_at = end;
             }
             gap.is_due =
                 gap.measured_at != end && gap.last_end.is_none_or(|last| Some(last) == end);

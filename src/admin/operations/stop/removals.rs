@@ -17,7 +17,7 @@ use crate::rows::PartitionRow;
 /// Longer than a broker waits for the leaders, which it queries twice.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// The leaders' figures.
+/// What the leaders have counted.
 #[derive(Default)]
 pub struct Removals {
     partitions: BTreeMap<String, BTreeMap<i32, PartitionRemoval>>,
@@ -54,8 +54,8 @@ impl From<StopRemovals> for Removals {
 }
 
 impl Removals {
-    /// Has the leaders count, before a stop or after it. Only the `running` topics get a figure
-    /// for retention: in those that were stopped earlier, it has been at work since.
+    /// Asks the leaders to count, before a stop or after it. Only the `running` topics get a count
+    /// of expired records: in topics that were stopped earlier, retention has already run.
     pub async fn count(
         admin: &MirrorAdmin,
         mirror: &str,
@@ -65,16 +65,12 @@ impl Removals {
         if topics.is_empty() {
             return Removals::default();
         }
-        let failed = |error: String| StopRemovals {
-            errors: vec![Problem::other(error).encode()],
-            ..StopRemovals::default()
-        };
-        let mut found = match tokio::time::timeout(TIMEOUT, admin.check_stop(mirror, topics)).await
-        {
-            Ok(Ok(found)) => found,
-            Ok(Err(error)) => failed(format!("{error:#}")),
-            Err(_) => failed("the cluster does not answer".to_owned()),
-        };
+        let mut found =
+            match tokio::time::timeout(TIMEOUT, admin.count_stop_removals(mirror, topics)).await {
+                Ok(Ok(found)) => found,
+                Ok(Err(error)) => failed(format!("{error:#}")),
+                Err(_) => failed("the cluster does not answer".to_owned()),
+            };
         for partition in found
             .partitions
             .iter_mut()
@@ -97,23 +93,23 @@ impl Removals {
             .map(|transaction| transaction.producer_id)
     }
 
-    /// The records of those transactions. The stop has stored the producers `recorded`; retention
-    /// may have deleted all of their records since.
+    /// The number of records in those transactions. `recorded` are the producers that the stop has
+    /// stored; retention may have deleted all of their records since.
     pub fn aborted(&self, row: &PartitionRow, recorded: &[i64]) -> Count {
         let Some(found) = self.of(row) else { return Count::AtLeast(0) };
         let transactions = &found.aborted_transactions;
         let counted: BTreeSet<i64> = self.producers(row).collect();
         let is_exact = transactions.iter().all(|transaction| !transaction.is_minimum)
             && recorded.iter().all(|id| counted.contains(id));
-        Count::new(transactions.iter().map(|transaction| transaction.records).sum(), is_exact)
+        let records = transactions.iter().map(|transaction| transaction.records).sum();
+        Count::at_least(records).exact_if(is_exact)
     }
 
     /// The offsets that retention deletes once it applies.
     pub fn expired(&self, row: &PartitionRow) -> Count {
-        let count = |removal: &PartitionRemoval| {
-            Count::new(removal.records_expired, !removal.is_expired_minimum)
-        };
-        self.of(row).map_or(Count::Unknown, count)
+        self.of(row).map_or(Count::Unknown, |removal: &PartitionRemoval| {
+            Count::at_least(removal.records_expired).exact_if(!removal.is_expired_minimum)
+        })
     }
 
     /// The transactions that the stop tears apart, one for each producer.
@@ -129,4 +125,8 @@ impl Removals {
             }
         })
     }
+}
+
+fn failed(error: String) -> StopRemovals {
+    StopRemovals { errors: vec![Problem::other(error).encode()], ..StopRemovals::default() }
 }

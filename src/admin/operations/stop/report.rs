@@ -1,5 +1,6 @@
-//! What a stop leaves behind, or would. A loss is exact only if the source has just reported where
-//! the partition ends, is not being written to, and the partition was MIRRORING until the stop.
+//! The records that a stop loses, or would lose. A loss is exact only if the source has just
+//! reported the partition's end offset, nobody writes to the source, and the partition was
+//! MIRRORING until the stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ pub struct StopSummary {
     pub losses: Vec<Loss>,
 }
 
-/// What one partition lacks.
+/// The records that one partition loses.
 pub struct Loss {
     pub topic: String,
     pub partition: i32,
@@ -32,7 +33,7 @@ pub struct Loss {
     pub source_heard_ms: Option<i64>,
     /// The offsets that were not copied.
     pub uncopied: Count,
-    /// The records that were, but are aborted by the stop.
+    /// The records that were copied, but are aborted by the stop.
     pub aborted: Count,
     /// Whether the source has just reported its end.
     pub is_fresh: bool,
@@ -43,7 +44,7 @@ impl Loss {
         [self.uncopied, self.aborted].into_iter().sum()
     }
 
-    /// The first offset that may stand for one record at the source, and for another one here.
+    /// The first offset at which the source and the destination may hold different records.
     pub fn rewind_offset(&self) -> Option<i64> {
         let end = self.copied_end()?;
         let start = self.row.as_ref().and_then(|row| row.destination.start_offset);
@@ -78,29 +79,12 @@ impl StopSummary {
         let mut losses = Vec::new();
         for row in &description.rows {
             let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
-            let is_growing = source.may_grow(&row.topic);
-            let is_compared = source.compared.contains(&(row.topic.clone(), row.partition));
-            let uncopied = match (copied_end(row), end) {
-                (None, _) => Count::Unknown,
-                (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
-                (Some(copied), Some(end)) => {
-                    Count::new(end - copied, is_compared && row.retries != Retries::Never)
-                }
-                (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
-            };
-            let uncopied = match (copied_end(row), past_copy(row, &source)) {
-                (Some(copied), maybe_there @ 1..) if uncopied != Count::Unknown => {
-                    let source_end = end.or(row.source.end_offset).unwrap_or(0);
-                    Count::AtLeast((source_end - copied - maybe_there).max(0))
-                }
-                (Some(_) | None, _) => uncopied,
-            };
             losses.push(Loss {
                 topic: row.topic.clone(),
                 partition: row.partition,
                 row: Some(row.clone()),
                 source_heard_ms: if end.is_some() { heard_ms } else { row.source.heard_ms },
-                uncopied,
+                uncopied: uncopied_offsets(row, end, &source),
                 aborted: removals.aborted(row, aborted_producers(row)),
                 is_fresh: end.is_some(),
             });
@@ -111,7 +95,7 @@ impl StopSummary {
                 partition,
                 row: None,
                 source_heard_ms: heard_ms,
-                uncopied: Count::new(end, !source.may_grow(topic)),
+                uncopied: Count::at_least(end).exact_if(!source.may_grow(topic)),
                 aborted: Count::Exact(0),
                 is_fresh: true,
             });
@@ -133,47 +117,51 @@ impl StopSummary {
     /// The report for scripts. What is unknown is null, except that the last mirrored offset and
     /// its epoch are -1, as in a description.
     pub fn json(&self) -> Value {
-        let partition = |loss: &Loss| {
-            let row = loss.row.as_ref();
-            let stop = row.filter(|_| loss.is_stopped()).map(|row| &row.stop);
-            let expired = row.map_or(Count::Unknown, |row| self.removals.expired(row));
-            let mut fields = json!({
-                "topic": loss.topic,
-                "partition": loss.partition,
-                "lastMirroredOffset": loss.copied_end().map_or(-1, |end| end - 1),
-                "lastMirrorEpoch": stop.and_then(|stop| stop.last_mirror_epoch).unwrap_or(-1),
-                "abortedProducers": stop.map(|stop| &stop.aborted_producers),
-                "recordsLost": loss.records().json(),
-                "rewindOffset": loss.rewind_offset(),
-                "recordsAborted": loss.aborted.json(),
-                "recordsExpired": expired.json(),
-                "recordsTruncated": row.map_or(0, |row| row.destination.records_truncated),
-                "sourceHeardMs": loss.source_heard_ms,
-                "offsetsCopiedMs": loss.offsets_copy().time_ms(),
-                "noOffsetsToCopy": loss.offsets_copy() == OffsetsCopy::NoGroups,
-            });
-            if let Some(gaps) = row.and_then(|row| row.destination.gaps.as_ref()) {
-                fields["gaps"] = json!(gaps);
-            }
-            fields
-        };
+        let partitions: Vec<_> =
+            self.losses.iter().map(|loss| self.partition_json(loss)).collect();
+        let topics_with_older_records: BTreeSet<_> =
+            self.partitions_missing_older_records().into_iter().map(|row| &row.topic).collect();
         json!({
-            "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
+            "partitions": partitions,
             "tornTransactions": self.removals.torn().collect::<Vec<_>>(),
             "source": {
                 "answered": self.source.status.heard_ms >= 0,
                 "errors":
                     self.source.status.errors.iter().map(Problem::decode).collect::<Vec<_>>(),
                 "growingTopics": self.source.growing,
-                "topicsWithOlderRecords":
-                    self.starting_later().iter().map(|row| &row.topic).collect::<BTreeSet<_>>(),
+                "topicsWithOlderRecords": topics_with_older_records,
                 "unmirroredTopics": self.unmirrored(),
             },
         })
     }
 
+    fn partition_json(&self, loss: &Loss) -> Value {
+        let row = loss.row.as_ref();
+        let stop = row.filter(|_| loss.is_stopped()).map(|row| &row.stop);
+        let expired = row.map_or(Count::Unknown, |row| self.removals.expired(row));
+        let mut fields = json!({
+            "topic": loss.topic,
+            "partition": loss.partition,
+            "lastMirroredOffset": loss.copied_end().map_or(-1, |end| end - 1),
+            "lastMirrorEpoch": stop.and_then(|stop| stop.last_mirror_epoch).unwrap_or(-1),
+            "abortedProducers": stop.map(|stop| &stop.aborted_producers),
+            "recordsLost": loss.records().json(),
+            "rewindOffset": loss.rewind_offset(),
+            "recordsAborted": loss.aborted.json(),
+            "recordsExpired": expired.json(),
+            "recordsTruncated": row.map_or(0, |row| row.destination.records_truncated),
+            "sourceHeardMs": loss.source_heard_ms,
+            "offsetsCopiedMs": loss.offsets_copy().time_ms(),
+            "noOffsetsToCopy": loss.offsets_copy() == OffsetsCopy::NoGroups,
+        });
+        if let Some(gaps) = row.and_then(|row| row.destination.gaps.as_ref()) {
+            fields["gaps"] = json!(gaps);
+        }
+        fields
+    }
+
     /// The partitions whose log starts later here than at the source.
-    pub fn starting_later(&self) -> Vec<&PartitionRow> {
+    pub fn partitions_missing_older_records(&self) -> Vec<&PartitionRow> {
         let partitions = self.source.status.partitions.iter();
         let starts: BTreeMap<(&str, i32), i64> = partitions
             .map(|status| {
@@ -182,9 +170,9 @@ impl StopSummary {
             .collect();
         let rows = self.description.rows.iter().filter(|row| {
             let start = starts.get(&(row.topic.as_str(), row.partition));
-            start
-                .zip(row.destination.start_offset)
-                .is_some_and(|(source, copy)| (0..copy).contains(source))
+            start.zip(row.destination.start_offset).is_some_and(|(&source_start, local_start)| {
+                source_start >= 0 && source_start < local_start
+            })
         });
         rows.collect()
     }
@@ -206,13 +194,42 @@ impl StopSummary {
     }
 }
 
-/// The producers whose transactions the stop has aborted. Before it, a row has an earlier stop's.
+/// How many of the source's offsets were not copied. `fresh_end` is the partition's end offset at
+/// the source, if the source has just reported it.
+fn uncopied_offsets(
+    row: &PartitionRow,
+    fresh_end: Option<i64>,
+    source: &StopObservation,
+) -> Count {
+    let Some(copied) = copied_end(row) else { return Count::Unknown };
+    let uncopied = match fresh_end {
+        // More records may have been written since the source responded.
+        Some(end) if source.may_grow(&row.topic) => Count::AtLeast((end - copied).max(0)),
+        Some(end) => {
+            let is_compared = source.compared.contains(&(row.topic.clone(), row.partition));
+            Count::at_least(end - copied).exact_if(is_compared && row.retries != Retries::Never)
+        }
+        // Only an older end offset is known.
+        None => row.missing().map_or(Count::Unknown, Count::AtLeast),
+    };
+    let uncompared = uncompared_offsets(row, source);
+    if uncopied == Count::Unknown || uncompared == 0 {
+        return uncopied;
+    }
+    // The uncompared records may equal the source's, so they do not count as lost.
+    let source_end = fresh_end.or(row.source.end_offset).unwrap_or(0);
+    Count::AtLeast((source_end - copied - uncompared).max(0))
+}
+
+/// The producers whose transactions the stop has aborted. Until a partition is STOPPED, its row
+/// has those of an earlier stop.
 pub fn aborted_producers(row: &PartitionRow) -> &[i64] {
     if row.is(MirroringState::Stopped) { &row.stop.aborted_producers } else { &[] }
 }
 
-/// How many offsets a log had past its copy when the stop began. The source may have them too.
-pub fn past_copy(row: &PartitionRow, source: &StopObservation) -> i64 {
+/// How many offsets the local log had beyond the last copied one when the stop began. They were
+/// not compared with the source, which may have the same records.
+pub fn uncompared_offsets(row: &PartitionRow, source: &StopObservation) -> i64 {
     let log_end = source.uncompared_ends.get(&(row.topic.clone(), row.partition));
     log_end.zip(copied_end(row)).map_or(0, |(log_end, copied)| (log_end - copied).max(0))
 }
@@ -224,7 +241,11 @@ pub fn copied_end(row: &PartitionRow) -> Option<i64> {
         // Brokers other than Heliograph's report only the epoch.
         let is_unreported =
             row.stop.last_mirrored_offset.is_none() && row.stop.last_mirror_epoch.is_some();
-        return (!was_never_compared && !is_unreported).then_some(row.stop.mirrored_end());
+        if was_never_compared || is_unreported {
+            return None;
+        }
+        return Some(row.stop.mirrored_end());
     }
-    row.source.end_offset.and(row.destination.end_offset)
+    // Until the source's end is known, the local log has not been compared with it.
+    if row.source.end_offset.is_some() { row.destination.end_offset } else { None }
 }

@@ -13,7 +13,7 @@ use crate::admin::MirrorAdmin;
 use crate::request::TopicRequest;
 use crate::rows::PartitionRow;
 
-/// Time limit for everything: in a disaster, the operator is waiting.
+/// Time limit for the whole observation: in a disaster, the operator is waiting.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The broker gives up earlier, so that its reason arrives.
@@ -39,8 +39,9 @@ pub struct StopObservation {
     /// The partitions that were MIRRORING when the stop began. Nothing has compared the others
     /// with the source, which may have lost records and taken new ones at the same offsets.
     pub compared: BTreeSet<(String, i32)>,
-    /// Where the logs of those others ended here. If a start had not truncated one yet, it has
-    /// records past its copy, and a backfill or a failback may have taken them to the source.
+    /// The log ends here of the partitions that were not MIRRORING. A log that a start had not
+    /// truncated yet has records past its copy, which a backfill or failback may have taken to the
+    /// source.
     pub uncompared_ends: BTreeMap<(String, i32), i64>,
 }
 
@@ -75,9 +76,9 @@ impl StopObservation {
         grown.into_iter().map(str::to_owned).collect()
     }
 
-    /// Notes what the partitions of the `running` topics held, from rows `before` and `after`
-    /// the stop. Either log end may be too high: a truncation or a write may lie between them.
-    pub fn note_logs(
+    /// Records the log ends of the `running` topics, as the lower of those `before` and `after`
+    /// the stop. Either may be too high: a truncation or a write may lie between them.
+    pub fn record_log_ends(
         &mut self,
         before: &[PartitionRow],
         after: &[PartitionRow],
@@ -106,8 +107,9 @@ pub fn mirroring(rows: &[PartitionRow]) -> BTreeSet<(String, i32)> {
     rows.map(|row| (row.topic.clone(), row.partition)).collect()
 }
 
-/// The partitions of a mirror. None if the cluster does not say in time: the change matters more.
-pub async fn rows_now(admin: &MirrorAdmin, mirror: &str) -> Vec<PartitionRow> {
+/// The partitions of a mirror, or none if the cluster does not respond in time. They only improve
+/// the report, and must not hold up a start or a stop.
+pub async fn rows_or_empty(admin: &MirrorAdmin, mirror: &str) -> Vec<PartitionRow> {
     let rows = timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await;
     rows.ok().and_then(Result::ok).unwrap_or_default()
 }
@@ -122,15 +124,11 @@ pub async fn observe(
     let began = Instant::now();
     let query = async || {
         let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
-        let failed = |problem: Problem| SourceStatus {
-            errors: vec![problem.encode()],
-            ..SourceStatus::default()
-        };
         let mut status =
             match timeout_at(began + TIMEOUT, admin.check_source(request, check)).await {
                 Ok(Ok(status)) => status,
-                Ok(Err(error)) => failed(Problem::other(error)),
-                Err(_) => failed(Problem::SourceTimedOut),
+                Ok(Err(error)) => failed(&Problem::other(error)),
+                Err(_) => failed(&Problem::SourceTimedOut),
             };
         status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
         status
@@ -165,6 +163,10 @@ pub async fn observe(
     }
 }
 
+fn failed(problem: &Problem) -> SourceStatus {
+    SourceStatus { errors: vec![problem.encode()], ..SourceStatus::default() }
+}
+
 /// Whether an error of a query leaves open that the source works, and is only slow.
 pub fn is_timeout(error: &Problem) -> bool {
     matches!(error, Problem::SourceTimedOut | Problem::NetworkTimedOut { .. })
@@ -180,7 +182,7 @@ pub fn ends(status: &SourceStatus) -> BTreeMap<(&str, i32), i64> {
         .collect()
 }
 
-/// Includes what is not committed yet: with acks=1, that may have been acknowledged.
+/// The end offset, including uncommitted records: with acks=1, they may have been acknowledged.
 pub fn end(partition: &SourcePartitionStatus) -> i64 {
     match partition.high_watermark {
         ..0 => -1,

@@ -33,7 +33,7 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(200);
 pub struct Pair {
     pub source: Topic,
     pub destination: Topic,
-    /// Whether one side removes shadowed records.
+    /// Whether either side is compacted.
     pub compacted: bool,
     pub source_rate: Rate,
     pub destination_rate: Rate,
@@ -41,7 +41,7 @@ pub struct Pair {
     pub limits: BTreeMap<i32, i64>,
 }
 
-/// What was found out about a partition.
+/// The result of comparing a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionFindings {
     /// Offsets that are equal on both sides.
@@ -200,7 +200,7 @@ impl Pair {
         let read_source = |range| {
             ComparedSide::new(&self.source, &self.source_rate, partition, range, isolation, slot)
         };
-        let read_at_destination = |range| {
+        let read_destination = |range| {
             ComparedSide::new(
                 &self.destination,
                 &self.destination_rate,
@@ -211,44 +211,44 @@ impl Pair {
             )
         };
         let source = read_source(range.clone());
-        let destination = read_at_destination(range.clone());
+        let destination = read_destination(range.clone());
         progress.end = range.end;
-        let mut at = range.start;
+        let mut reached = range.start;
         let mut shadowed = Shadowed::new();
         let mut ended = if self.compacted {
-            compare_records(source, destination, &mut at, &mut shadowed, progress).await
+            compare_records(source, destination, &mut reached, &mut shadowed, progress).await
         } else {
-            compare_batches(source, destination, &mut at, progress).await
+            compare_batches(source, destination, &mut reached, progress).await
         };
         if matches!(ended, Ok(None)) {
             let rest = range.end..bounds.source_end.max(bounds.destination_end).max(range.end);
             let rest = if bounds.source_end > bounds.destination_end {
                 read_source(rest)
             } else {
-                read_at_destination(rest)
+                read_destination(rest)
             };
             ended = find_later(rest, &mut shadowed).await.map(|()| None);
         }
-        finish(ended, at, range, &shadowed)
+        finish(ended, reached, range, &shadowed)
     }
 }
 
-/// Searches for later records of the keys that one side lacks where only one log continues: a copy
-/// that is behind does not have them yet, but compaction at the source has read them.
+/// Reads the rest of the longer log for later records of the keys that one side lacks. A copy that
+/// is behind does not have those records yet, but compaction at the source has seen them.
 async fn find_later(mut rest: ComparedSide, shadowed: &mut Shadowed) -> client::Result<()> {
     while shadowed.is_waiting()
         && let Some(record) = rest.record().await?
     {
-        shadowed.on_both(record);
+        shadowed.seen_on_both_sides(record);
         rest.skip_record();
     }
     Ok(())
 }
 
-/// Sums up a pass that came to offset `at`.
+/// Sums up a pass. `reached` is the first offset that it has not compared.
 fn finish(
     ended: client::Result<Option<Difference>>,
-    at: i64,
+    reached: i64,
     range: Range<i64>,
     shadowed: &Shadowed,
 ) -> client::Result<Pass> {
@@ -262,7 +262,7 @@ fn finish(
             (None, None) => (range.end, PassEnd::Complete),
         },
         Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-            (shadowed.unexplained().unwrap_or(at), PassEnd::Deleted)
+            (shadowed.unexplained().unwrap_or(reached), PassEnd::Deleted)
         }
         Err(error) => return Err(error),
     };
@@ -273,11 +273,11 @@ fn finish(
     Ok(Pass { end, compacted: if complete { shadowed.records() } else { 0 }, ended })
 }
 
-/// Compares batch by batch. `at` is the first offset that has not been compared.
+/// Compares batch by batch. `reached` is the first offset that has not been compared.
 async fn compare_batches(
     mut source: ComparedSide,
     mut destination: ComparedSide,
-    at: &mut i64,
+    reached: &mut i64,
     progress: &mut Reporter<'_>,
 ) -> client::Result<Option<Difference>> {
     loop {
@@ -287,8 +287,8 @@ async fn compare_batches(
             return Ok(Some(difference));
         }
         let Some(batch) = theirs else { return Ok(None) };
-        *at = batch.header.next_offset().0;
-        progress.advance_to(*at);
+        *reached = batch.header.next_offset().0;
+        progress.advance_to(*reached);
         source.skip_batch();
         destination.skip_batch();
     }
@@ -298,7 +298,7 @@ async fn compare_batches(
 async fn compare_records(
     mut source: ComparedSide,
     mut destination: ComparedSide,
-    at: &mut i64,
+    reached: &mut i64,
     shadowed: &mut Shadowed,
     progress: &mut Reporter<'_>,
 ) -> client::Result<Option<Difference>> {
@@ -314,21 +314,21 @@ async fn compare_records(
                 if let Some(difference) = Difference::of_records(theirs, ours) {
                     return Ok(Some(difference));
                 }
-                shadowed.on_both(theirs);
+                shadowed.seen_on_both_sides(theirs);
             }
-            (Some(only), None) | (None, Some(only)) => shadowed.on_one(only),
+            (Some(only), None) | (None, Some(only)) => shadowed.seen_on_one_side(only),
             (None, None) => {}
         }
-        let at_source = theirs.is_some();
+        let is_at_source = theirs.is_some();
         let is_at_destination = ours.is_some();
-        if at_source {
+        if is_at_source {
             source.skip_record();
         }
         if is_at_destination {
             destination.skip_record();
         }
-        *at = offset + 1;
-        progress.advance_to(*at);
+        *reached = offset + 1;
+        progress.advance_to(*reached);
     }
 }
 

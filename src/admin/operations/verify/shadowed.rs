@@ -10,7 +10,7 @@ use protocol::record::Record;
 /// Keys remembered at once: about 17 MB. A partition with more of them takes several passes.
 const KEYS_MAX: usize = 900_000;
 
-/// The records that still need a later one.
+/// The records that one side lacks, until a later record with the same key explains that.
 #[derive(Debug)]
 pub struct Shadowed {
     hasher: RandomState,
@@ -34,20 +34,22 @@ impl Shadowed {
         }
     }
 
-    /// Whether a record still needs a later one.
+    /// Whether the absence of a record is still unexplained.
     pub fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// A record that both sides have, or will have once the copy has caught up.
-    pub fn on_both(&mut self, record: &Record) {
-        if let (Some(key), false) = (&record.key, self.waiting.is_empty()) {
+    pub fn seen_on_both_sides(&mut self, record: &Record) {
+        if let Some(key) = &record.key
+            && self.is_waiting()
+        {
             self.waiting.remove(&self.hasher.hash_one(key));
         }
     }
 
     /// A record that only one side has.
-    pub fn on_one(&mut self, record: &Record) {
+    pub fn seen_on_one_side(&mut self, record: &Record) {
         self.records += 1;
         // Compaction drops records without a key.
         let Some(key) = &record.key else { return };
@@ -99,24 +101,24 @@ mod tests {
     #[test]
     fn missing_record_needs_a_later_record_with_the_same_key() {
         let mut shadowed = Shadowed::new();
-        shadowed.on_both(&record(0, "a", Some("0")));
-        shadowed.on_one(&record(1, "a", Some("1")));
-        shadowed.on_one(&record(2, "b", Some("2")));
-        shadowed.on_one(&record(3, "c", None));
+        shadowed.seen_on_both_sides(&record(0, "a", Some("0")));
+        shadowed.seen_on_one_side(&record(1, "a", Some("1")));
+        shadowed.seen_on_one_side(&record(2, "b", Some("2")));
+        shadowed.seen_on_one_side(&record(3, "c", None));
         assert_eq!(shadowed.unexplained(), Some(1));
-        shadowed.on_both(&record(4, "a", Some("4")));
+        shadowed.seen_on_both_sides(&record(4, "a", Some("4")));
         assert_eq!(shadowed.unexplained(), Some(2));
-        shadowed.on_one(&record(5, "b", None));
+        shadowed.seen_on_one_side(&record(5, "b", None));
         assert_eq!((shadowed.unexplained(), shadowed.records()), (None, 4));
     }
 
     #[test]
     fn full_key_table_reports_the_offset_to_resume_from() {
         let mut shadowed = Shadowed { keys_max: 1, ..Shadowed::new() };
-        shadowed.on_one(&record(1, "a", Some("1")));
-        shadowed.on_one(&record(2, "b", Some("2")));
-        shadowed.on_one(&record(3, "c", Some("3")));
-        shadowed.on_both(&record(4, "a", Some("4")));
+        shadowed.seen_on_one_side(&record(1, "a", Some("1")));
+        shadowed.seen_on_one_side(&record(2, "b", Some("2")));
+        shadowed.seen_on_one_side(&record(3, "c", Some("3")));
+        shadowed.seen_on_both_sides(&record(4, "a", Some("4")));
         assert_eq!((shadowed.unexplained(), shadowed.overflow()), (None, Some(2)));
     }
 }

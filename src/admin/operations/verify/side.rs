@@ -11,14 +11,14 @@ use protocol::batch::RecordBatch;
 use protocol::record::{Record, Records};
 use tokio::time::Instant;
 
-/// How much unused time a rate makes up for, such as that spent on the other cluster.
+/// How much idle time, such as that spent on the other cluster, counts towards later reads.
 const CREDIT: Duration = Duration::from_millis(500);
 
 /// The read limit for one cluster. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Rate {
     mb_per_second: u32,
-    /// When the bytes read so far are within the limit.
+    /// The time from which the bytes read so far are within the limit.
     due: Rc<Cell<Instant>>,
 }
 

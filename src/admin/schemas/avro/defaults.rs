@@ -50,7 +50,9 @@ fn fits(
     }
     let mut part_fits = |schema, value| fits(types, schema, value, depth + 1, steps);
     match (types.resolve(schema), value) {
-        (Schema::Union(union), _) => union.variants().iter().any(|one| part_fits(one, value)),
+        (Schema::Union(union), _) => {
+            union.variants().iter().any(|variant| part_fits(variant, value))
+        }
         (Schema::Array(array), Value::Array(items)) => {
             items.iter().all(|item| part_fits(&array.items, item))
         }

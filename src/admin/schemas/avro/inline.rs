@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::rewrite::{MAX_DEPTH, PRIMITIVES, rewrite};
+use super::rewrite::{AliasOrder, MAX_DEPTH, PRIMITIVES, rewrite};
 use super::split_name;
 use crate::document::SchemaDocument;
 use crate::{Dependency, Error};
@@ -19,7 +19,7 @@ pub(super) fn inline(text: &str, dependencies: &[Dependency]) -> Result<String, 
     let mut root = SchemaDocument::parse(text)?;
     extract(&mut root, "", &mut definitions);
     insert(&mut root, &mut definitions, 0)?;
-    Ok(rewrite(&root.to_string(), &[], false)?.document.to_string())
+    Ok(rewrite(&root.to_string(), &[], AliasOrder::Declared)?.document.to_string())
 }
 
 /// Moves every named type into `definitions`, and leaves its key wherever the type is used.
@@ -40,7 +40,9 @@ fn extract(node: &mut SchemaDocument, enclosing: &str, definitions: &mut Definit
             definitions.insert(key, definition);
         }
         (Some("array" | "map") | None, _) => {
-            inner_types(node).into_iter().for_each(|inner| extract(inner, enclosing, definitions));
+            for inner in inner_types(node) {
+                extract(inner, enclosing, definitions);
+            }
         }
         (Some(name), _) => {
             let key = Some(qualify(name, enclosing)).filter(|key| definitions.contains_key(key));

@@ -112,9 +112,13 @@ pub(super) fn remove_unconverted(layout: &mut Value) {
     };
     if let Value::Object(entries) = layout {
         entries.retain(|key, _| is_converted || !ATTRIBUTES.contains(&key.as_str()));
-        entries.values_mut().for_each(remove_unconverted);
+        for value in entries.values_mut() {
+            remove_unconverted(value);
+        }
     } else if let Value::Array(items) = layout {
-        items.iter_mut().for_each(remove_unconverted);
+        for item in items {
+            remove_unconverted(item);
+        }
     }
 }
 

@@ -58,11 +58,19 @@ struct Rewriter {
 #[derive(Default)]
 struct Attributes(Vec<(String, SchemaDocument)>);
 
+/// The order in which aliases are printed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AliasOrder {
+    Declared,
+    Sorted,
+}
+
 pub(super) fn rewrite(
     text: &str,
     dependencies: &[Dependency],
-    sorts_aliases: bool,
+    aliases: AliasOrder,
 ) -> Result<Rewritten, Error> {
+    let sorts_aliases = aliases == AliasOrder::Sorted;
     let mut rewriter = Rewriter { sorts_aliases, ..Rewriter::default() };
     let mut fields = Vec::new();
     for dependency in dependencies {
@@ -203,7 +211,7 @@ impl Rewriter {
         definition: Definition,
         layout: Value,
     ) -> Result<Value, String> {
-        let outline = outline(&layout, true);
+        let outline = outline(&layout);
         let Some(earlier) = self.definitions.get(&generated) else {
             self.outlines.insert(generated.clone(), outline);
             self.definitions.insert(generated, definition);
@@ -406,16 +414,19 @@ fn field_layout(position: usize, layout: Value) -> Value {
 }
 
 /// Copies a layout, but replaces the named types inside it with their names.
-fn outline(layout: &Value, is_outermost: bool) -> Value {
-    let is_named = matches!(layout["type"].as_str(), Some("record" | "enum" | "fixed"));
+fn outline(layout: &Value) -> Value {
     match layout {
-        Value::Object(_) if is_named && !is_outermost => layout["name"].clone(),
         Value::Object(entries) => {
-            entries.iter().map(|(key, value)| (key.clone(), outline(value, false))).collect()
+            entries.iter().map(|(key, value)| (key.clone(), name_or_outline(value))).collect()
         }
-        Value::Array(items) => items.iter().map(|item| outline(item, false)).collect(),
+        Value::Array(items) => items.iter().map(name_or_outline).collect(),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => layout.clone(),
     }
+}
+
+fn name_or_outline(layout: &Value) -> Value {
+    let is_named = matches!(layout["type"].as_str(), Some("record" | "enum" | "fixed"));
+    if is_named { layout["name"].clone() } else { outline(layout) }
 }
 
 fn strings<'a>(source: &'a SchemaDocument, key: &str) -> Result<Vec<&'a str>, String> {

@@ -149,11 +149,12 @@ impl<'a> SchemaComparison<'a> {
                 is_wider
             }
             (Form::Combination(keyword, members), _) => {
-                *keyword != "allOf" && members.iter().any(|one| self.follows(one, written).is_ok())
+                *keyword != "allOf"
+                    && members.iter().any(|member| self.follows(member, written).is_ok())
             }
             (_, Form::Combination(keyword, members)) => {
                 (*keyword == "allOf" || members.len() == 1)
-                    && members.iter().any(|one| self.follows(read, one).is_ok())
+                    && members.iter().any(|member| self.follows(read, member).is_ok())
             }
             _ => false,
         };

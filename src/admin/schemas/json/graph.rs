@@ -114,17 +114,24 @@ struct Builder<'a> {
     has_foreign_keywords: bool,
 }
 
+/// What a graph does with keywords that belong to another draft than the schema's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ForeignKeywords {
+    Keep,
+    Skip,
+}
+
 impl Graph {
     /// The first document is the schema, and the others are its dependencies, with their names.
     pub fn build(
         documents: &[(&str, Value)],
-        skips_foreign_keywords: bool,
+        foreign_keywords: ForeignKeywords,
     ) -> Result<Self, String> {
         let mut builder = Builder {
             references: References::new(documents)?,
             sources: vec![(&Value::Null, String::new()); 2],
             indexes: HashMap::new(),
-            skips_foreign_keywords,
+            skips_foreign_keywords: foreign_keywords == ForeignKeywords::Skip,
             has_foreign_keywords: false,
         };
         let schema = &documents[0].1;

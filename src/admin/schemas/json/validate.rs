@@ -23,6 +23,13 @@ const MAX_PATTERN_BYTES: usize = 1_000;
 const MAX_REGEX_MEMORY: usize = 2 << 20;
 const MAX_TOTAL_REGEX_MEMORY: usize = 32 << 20;
 
+/// Whether values must match the keyword `format`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Formats {
+    Check,
+    Ignore,
+}
+
 pub(super) struct Validator {
     schemas: Schemas,
     root: SchemaIndex,
@@ -45,16 +52,17 @@ impl Validator {
         for index in 0..graph.nodes.len() {
             schema["$defs"][index.to_string()] = generate(graph, index);
         }
-        Self::new(schema, graph.draft <= Draft::V7)
+        let formats = if graph.draft <= Draft::V7 { Formats::Check } else { Formats::Ignore };
+        Self::new(schema, formats)
     }
 
-    fn new(schema: Value, checks_formats: bool) -> Result<Self, String> {
+    fn new(schema: Value, formats: Formats) -> Result<Self, String> {
         const URL: &str = "memory:///schema";
         let mut compiler = Compiler::new();
         // The default loader opens files. This one knows no scheme at all.
         compiler.use_loader(Box::new(SchemeUrlLoader::new()));
         compiler.set_default_draft(Draft::V2020_12);
-        if checks_formats {
+        if formats == Formats::Check {
             compiler.enable_format_assertions();
         }
         let mut schemas = Schemas::new();
@@ -83,7 +91,7 @@ impl Validator {
 pub(super) fn check_keywords(assertions: &Value) -> Result<(), String> {
     static METASCHEMA: LazyLock<Validator> = LazyLock::new(|| {
         let schema = json!({"$ref": "https://json-schema.org/draft/2020-12/meta/validation"});
-        Validator::new(schema, false).expect("the built-in metaschema is valid")
+        Validator::new(schema, Formats::Ignore).expect("the built-in metaschema is valid")
     });
     METASCHEMA.validate(assertions, "keyword")
 }

@@ -132,9 +132,6 @@ impl Check {
 
     /// Extensions may be added and removed. There is no rule for one that changes.
     fn extensions(&mut self, reader: &MessageDescriptor, writer: &MessageDescriptor) {
-        let shape = |extension: &prost_reflect::ExtensionDescriptor| {
-            (format!("{:?}", extension.kind()), extension.cardinality(), extension.is_group())
-        };
         let mut changed: Vec<_> = reader
             .extensions()
             .filter(|extension| writer.get_field(extension.number()).is_some())
@@ -163,6 +160,13 @@ impl Check {
     fn breaking(&mut self, path: &str, problem: &str) {
         self.found.push(Incompatibility::Breaking(format!("{path}: {problem}")));
     }
+}
+
+/// What must be equal in the reader's and the writer's declaration of an extension.
+fn shape(
+    extension: &prost_reflect::ExtensionDescriptor,
+) -> (String, prost_reflect::Cardinality, bool) {
+    (format!("{:?}", extension.kind()), extension.cardinality(), extension.is_group())
 }
 
 /// A message's full name without its package.

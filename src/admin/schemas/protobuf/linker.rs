@@ -235,8 +235,9 @@ const INVALID_IMPORT: &str = "the path of an import must be relative, without ba
 
 fn parse_text(text: &str) -> Result<FileDescriptorProto, Error> {
     let text = text.trim_start_matches('\u{feff}');
-    let non_ascii = |line: &str| line.bytes().filter(|byte| !byte.is_ascii()).count();
-    if let Some(index) = text.lines().position(|line| non_ascii(line) > LINE_NON_ASCII_BYTES_MAX) {
+    if let Some(index) = text.lines().position(|line| {
+        line.bytes().filter(|byte| !byte.is_ascii()).count() > LINE_NON_ASCII_BYTES_MAX
+    }) {
         let message =
             format!("a line has over {LINE_NON_ASCII_BYTES_MAX} non-ASCII bytes: split it");
         return Err(Error::InvalidSchema { message, line: Some(index + 1) });

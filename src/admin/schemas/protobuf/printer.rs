@@ -91,7 +91,9 @@ impl Printer<'_> {
         };
         let mut text = String::new();
         for member in &members {
-            member.implicit_messages.iter().for_each(|_| until_next_implicit(&mut text));
+            for _ in &member.implicit_messages {
+                until_next_implicit(&mut text);
+            }
             text += &member.text;
         }
         until_next_implicit(&mut text);

@@ -195,9 +195,11 @@ impl Inspector {
     /// JSON spells out the symbol of an enum's value, which takes one byte in the record.
     fn value_bytes(&mut self, kind: &Kind) -> usize {
         let Some(symbols) = kind.as_enum() else { return VALUE_BYTES };
-        let longest = || symbols.values().map(|symbol| symbol.name().len()).max().unwrap_or(0);
         let known = self.symbol_bytes.entry(symbols.full_name().to_owned());
-        VALUE_BYTES + *known.or_insert_with(longest)
+        let longest = known.or_insert_with(|| {
+            symbols.values().map(|symbol| symbol.name().len()).max().unwrap_or(0)
+        });
+        VALUE_BYTES + *longest
     }
 
     fn charge(&mut self, bytes: usize) -> Result<(), String> {
@@ -222,8 +224,13 @@ impl Inspector {
                 self.decode(packed, &any.value, depth + 1)?;
             }
         }
-        message.fields().try_for_each(|(_, value)| self.check_value(value, depth))?;
-        message.extensions().try_for_each(|(_, value)| self.check_value(value, depth))
+        for (_, value) in message.fields() {
+            self.check_value(value, depth)?;
+        }
+        for (_, value) in message.extensions() {
+            self.check_value(value, depth)?;
+        }
+        Ok(())
     }
 
     fn check_value(&mut self, value: &Value, depth: usize) -> Result<(), String> {

@@ -64,9 +64,10 @@ pub async fn create(
     });
     let response: CreateAclsResponse =
         call(admin, CreateAclsRequest { creations: creations.collect() }).await?;
-    let mut results = response.results.iter();
-    Ok(results
-        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
+    for result in &response.results {
+        check_code(result.error_code, result.error_message.as_deref())?;
+    }
+    Ok(())
 }
 
 /// Removes these entries, or all if there are none, and returns how many were removed.

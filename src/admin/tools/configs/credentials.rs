@@ -100,7 +100,8 @@ fn request(
 
 async fn send(admin: &Admin, request: AlterUserScramCredentialsRequest) -> Result<()> {
     let response: AlterUserScramCredentialsResponse = call(admin, request).await?;
-    let mut results = response.results.iter();
-    Ok(results
-        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
+    for result in &response.results {
+        check_code(result.error_code, result.error_message.as_deref())?;
+    }
+    Ok(())
 }

@@ -35,8 +35,10 @@ async fn names(admin: &Admin, kind: EntityType) -> Result<Vec<String>> {
         return Ok(admin.brokers().await?.iter().map(i32::to_string).collect());
     }
     let request = ListConfigResourcesRequest { resource_types: vec![kind.code()] };
-    let hint = |error| anyhow!("{error} Name the {} with --entity-name.", kind.singular());
-    let response: ListConfigResourcesResponse = admin.send(request).await.map_err(hint)?;
+    let response: ListConfigResourcesResponse = admin
+        .send(request)
+        .await
+        .map_err(|error| anyhow!("{error} Name the {} with --entity-name.", kind.singular()))?;
     check_code(response.error_code, None)?;
     Ok(response.config_resources.into_iter().map(|resource| resource.resource_name).collect())
 }
@@ -47,8 +49,9 @@ pub async fn describe(
     entity: &Entity,
 ) -> Result<Option<Vec<DescribeConfigsResourceResult>>> {
     // A mirror's secrets and unset keys are listed only when they are requested by name.
-    let mirror_keys = || config::mirror_keys().iter().map(|key| key.name).collect::<Vec<_>>();
-    let keys = is_heliograph_mirror(admin, entity).await?.then(mirror_keys);
+    let keys = is_heliograph_mirror(admin, entity)
+        .await?
+        .then(|| config::mirror_keys().iter().map(|key| key.name).collect::<Vec<_>>());
     let settings = match admin.describe_configs(&resource(entity), keys.as_deref()).await {
         Err(Error::Net(net::Error::UnknownBroker { .. })) => return Ok(None),
         Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => return Ok(None),

@@ -27,7 +27,7 @@ pub enum ConfigsAction {
     DescribeQuotas { parts: Vec<EntityPart> },
 }
 
-/// What has settings.
+/// A resource that has settings, such as a topic or a broker.
 #[derive(Debug, PartialEq)]
 pub struct Entity {
     /// Its type.
@@ -254,8 +254,11 @@ fn parse_settings(text: &str) -> Result<BTreeMap<String, String>> {
 }
 
 fn is_key(text: &str) -> bool {
-    let is_part = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
-    !text.trim().is_empty() && text.trim().chars().all(is_part)
+    !text.trim().is_empty() && text.trim().chars().all(is_name_character)
+}
+
+fn is_name_character(letter: char) -> bool {
+    letter.is_ascii_alphanumeric() || "._-".contains(letter)
 }
 
 /// Splits at the commas outside of brackets and quotes.

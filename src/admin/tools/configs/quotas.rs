@@ -74,9 +74,10 @@ pub async fn alter(
     let entries = vec![EntryData { entity: entity.collect(), ops }];
     let response: AlterClientQuotasResponse =
         call(admin, AlterClientQuotasRequest { entries, validate_only: false }).await?;
-    let mut results = response.entries.iter();
-    Ok(results
-        .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))?)
+    for result in &response.entries {
+        check_code(result.error_code, result.error_message.as_deref())?;
+    }
+    Ok(())
 }
 
 async fn entries(admin: &Admin, parts: &[EntityPart]) -> Result<BTreeMap<Entity, Quotas>> {

@@ -29,12 +29,13 @@ pub fn take(id: String, properties: &mut Properties) -> Result<GroupSettings> {
     Ok(GroupSettings { id, rebalance_timeout, protocol })
 }
 
-/// Those of the listed assignors that exist here.
+/// The listed assignors that this client implements.
 fn assignors(strategy: Option<String>) -> Result<Vec<Assignor>> {
     let Some(strategy) = strategy else { return Ok(Assignor::ALL.to_vec()) };
-    let known =
-        |class: &String| Assignor::ALL.into_iter().find(|assignor| assignor.class() == *class);
-    let assignors: Vec<Assignor> = split_list(&strategy).iter().filter_map(known).collect();
+    let assignors: Vec<Assignor> = split_list(&strategy)
+        .iter()
+        .filter_map(|class| Assignor::ALL.into_iter().find(|assignor| assignor.class() == *class))
+        .collect();
     if assignors.is_empty() {
         let classes = Assignor::ALL.map(Assignor::class).join(" or ");
         bail!("partition.assignment.strategy={strategy} is not supported: use {classes}");

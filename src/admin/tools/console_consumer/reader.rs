@@ -183,7 +183,7 @@ impl ConsoleReader {
         self.cursors.retain(|partition, _| partitions.contains(partition));
         if let Some(group) = self.group.as_ref().filter(|_| partitions.len() > self.cursors.len())
         {
-            self.committed = group.committed(true).await?;
+            self.committed = group.committed_stable().await?;
         }
         let reset =
             if assignment.is_discovery { Some(OffsetSpec::Earliest) } else { self.settings.reset };
@@ -211,7 +211,7 @@ impl ConsoleReader {
         self.metadata = Metadata::Requested;
         self.requests.push(Box::pin(async move {
             sleep(pause).await;
-            Reply::Topics(admin.topics_once(&names, false).await)
+            Reply::Topics(admin.topics_once(&names).await)
         }));
     }
 
@@ -273,7 +273,8 @@ impl ConsoleReader {
     async fn on_reply(&mut self, reply: Reply) -> Result<()> {
         match reply {
             Reply::Topics(Ok(topics)) => {
-                (self.topics, self.metadata) = (topics, Metadata::Current)
+                self.topics = topics;
+                self.metadata = Metadata::Current;
             }
             Reply::Topics(Err(error)) => {
                 self.metadata = Metadata::Current;

@@ -123,8 +123,8 @@ fn unescape(pattern: &str) -> String {
 
 /// Takes what precedes the first separator, and drops the separator.
 fn split_off(rest: &mut Bytes, separator: &str) -> Option<Bytes> {
-    let at = rest.windows(separator.len()).position(|window| window == separator.as_bytes())?;
-    Some(rest.split_to(at + separator.len()).slice(..at))
+    let index = rest.windows(separator.len()).position(|window| window == separator.as_bytes())?;
+    Some(rest.split_to(index + separator.len()).slice(..index))
 }
 
 /// Starts the thread, which ends with the input or when the receiver is closed.
@@ -171,7 +171,7 @@ impl LineReader {
     /// Appends the lines that `piece` completes. An empty piece is the end of the input.
     fn read(&mut self, piece: &[u8], lines: &mut Vec<ProducerRecord>) -> Result<()> {
         let whole = match piece.iter().rposition(|byte| *byte == b'\n') {
-            Some(at) => self.rest.len() + at + 1,
+            Some(index) => self.rest.len() + index + 1,
             None if piece.is_empty() => self.rest.len(),
             None => 0,
         };

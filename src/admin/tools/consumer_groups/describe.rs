@@ -78,14 +78,14 @@ fn offsets(
     rows.sort_by_key(|&(_, _, owner)| {
         Reverse(owner.map(|member| (member.assignment.len(), Reverse(&member.id))))
     });
-    let epoch = |lag: &PartitionLag| {
-        lag.committed.map(|commit| commit.leader_epoch).filter(|epoch| *epoch >= 0)
-    };
     Table::new(&rows)
         .column("GROUP", 15, |_| id)
         .column("TOPIC", 15, |row| &row.0.topic)
         .column("PARTITION", 10, |row| row.0.partition)
-        .column_if(verbose, "LEADER-EPOCH", 15, |row| or_missing(epoch(row.1)))
+        .column_if(verbose, "LEADER-EPOCH", 15, |row| {
+            let epoch = row.1.committed.map(|commit| commit.leader_epoch);
+            or_missing(epoch.filter(|epoch| *epoch >= 0))
+        })
         .column("CURRENT-OFFSET", 15, |row| {
             or_missing(row.1.committed.map(|commit| commit.offset))
         })
@@ -101,9 +101,6 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
     let members = &group.members;
     let has_instances = members.iter().any(|member| member.instance_id.is_some());
     let has = |upgraded| members.iter().any(|member| member.is_upgraded == Some(upgraded));
-    let target = |member: &MemberDescription| {
-        or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
-    };
     Table::new(members)
         .column("GROUP", 15, |_| id)
         .column("CONSUMER-ID", 15, |member| &member.id)
@@ -120,7 +117,9 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
         .column_if(verbose, "TARGET-EPOCH", 15, |_| {
             or_missing(group.epochs.map(|epochs| epochs.1))
         })
-        .column_if(verbose, "TARGET-ASSIGNMENT", 20, target)
+        .column_if(verbose, "TARGET-ASSIGNMENT", 20, |member: &MemberDescription| {
+            or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
+        })
         .column_if(verbose && has(true) && has(false), "UPGRADED", 0, |member| {
             or_missing(member.is_upgraded)
         })

@@ -161,7 +161,7 @@ impl Reset<'_> {
                  state is {state}."
             );
         }
-        let current = group.committed(false).await?;
+        let current = group.committed().await?;
         let partitions = self.partitions(admin, id, &current).await?;
         let starts = admin.offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = admin.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
@@ -191,8 +191,10 @@ impl Reset<'_> {
                 Scenario::Current => committed.unwrap_or(end),
                 Scenario::Offset(offset) => within_log(*offset),
                 Scenario::Shift(count) => {
-                    let problem = || format!("'{id}' has no offset to shift in {partition}.");
-                    within_log(committed.with_context(problem)?.saturating_add(*count))
+                    let committed = committed.with_context(|| {
+                        format!("'{id}' has no offset to shift in {partition}.")
+                    })?;
+                    within_log(committed.saturating_add(*count))
                 }
                 Scenario::Timestamp(_) => {
                     Some(known(&by_time)?).filter(|offset| *offset >= 0).unwrap_or(end)

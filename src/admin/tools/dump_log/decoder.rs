@@ -59,8 +59,7 @@ impl DumpDecoder {
         };
         let decoded = match (self, &record.key) {
             (DumpDecoder::Text, key) => {
-                let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-                return (key.as_ref().map(text), value.map(text));
+                return (key.as_ref().map(lossy_text), value.map(lossy_text));
             }
             (_, None) => return skipped(&"the record has no key"),
             (DumpDecoder::Offsets, Some(key)) => {
@@ -83,6 +82,10 @@ impl DumpDecoder {
         });
         (Some(key.to_string()), Some(value))
     }
+}
+
+fn lossy_text(bytes: &Bytes) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// The version that a value begins with.

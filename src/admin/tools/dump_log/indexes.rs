@@ -17,11 +17,11 @@ use super::segment::{Batches, optional_long};
 /// How far to check an index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum IndexCheck {
-    /// Only whether it is well-formed.
+    /// Checks only that the index is well-formed.
     Form,
-    /// Also whether its entries match the log.
+    /// Checks the form, and that the entries match the log.
     Log,
-    /// The same, and print them.
+    /// Like `Log`, and prints the entries.
     LogAndPrint,
 }
 

@@ -89,7 +89,7 @@ fn json(record_type: i16, field: &dyn Inspect) -> String {
         Value::Float(it) => it.to_string(),
         Value::Id(id) => format!("\"{}\"", TopicId(id)),
         Value::Text(text) => serde_json::Value::from(text).to_string(),
-        Value::List(len, entry) => array((0..len).map(|at| json(record_type, entry(at)))),
+        Value::List(len, entry) => array((0..len).map(|index| json(record_type, entry(index)))),
         Value::Struct(_) => object(record_type, field).to_string(),
     }
 }

@@ -33,6 +33,36 @@ pub(super) struct SegmentOptions {
     pub(super) metadata: bool,
 }
 
+/// Why a batch or its records cannot be read or printed.
+enum Failure {
+    Io(io::Error),
+    Damaged(batch::Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Failure {
+        Failure::Io(error)
+    }
+}
+
+impl From<batch::Error> for Failure {
+    fn from(error: batch::Error) -> Failure {
+        Failure::Damaged(error)
+    }
+}
+
+impl Failure {
+    /// `position` is where the batch starts in its file.
+    fn into_io_error(self, position: u64) -> io::Error {
+        match self {
+            Failure::Io(error) => error,
+            Failure::Damaged(error) => {
+                io::Error::new(io::ErrorKind::InvalidData, damage_message(position, error))
+            }
+        }
+    }
+}
+
 /// Reads the batches of a segment's file one after the other.
 pub(super) struct Batches {
     file: BufReader<File>,
@@ -50,16 +80,17 @@ impl Batches {
     /// read.
     pub(super) fn next(&mut self) -> io::Result<Option<(u64, RecordBatch)>> {
         let position = self.position;
-        let mut read = self.read()?;
+        let mut read = self.read();
         for _ in 0..REREADS_MAX {
-            if !matches!(read, Err(batch::Error::Torn { .. })) {
+            if !matches!(read, Err(Failure::Damaged(batch::Error::Torn { .. }))) {
                 break;
             }
             sleep(REREAD_PAUSE);
             self.seek(position)?;
-            read = self.read()?;
+            read = self.read();
         }
-        Ok(read.map_err(|error| damaged(position, &error))?.map(|batch| (position, batch)))
+        let batch = read.map_err(|failure| failure.into_io_error(position))?;
+        Ok(batch.map(|batch| (position, batch)))
     }
 
     /// Continues at another position, where a batch must start.
@@ -75,7 +106,8 @@ impl Batches {
         if bytes.is_empty() {
             return Ok(None);
         }
-        let header = BatchHeader::parse(&bytes).map_err(|error| damaged(self.position, &error))?;
+        let header = BatchHeader::parse(&bytes)
+            .map_err(|error| Failure::Damaged(error).into_io_error(self.position))?;
         let size = i64::try_from(header.size_in_bytes() - HEADER_BYTES).unwrap_or(i64::MAX);
         self.file.seek_relative(size)?;
         self.position += header.size_in_bytes() as u64;
@@ -83,32 +115,23 @@ impl Batches {
     }
 
     /// Reads a batch, or nothing at the end of the file.
-    fn read(&mut self) -> io::Result<Result<Option<RecordBatch>, batch::Error>> {
+    fn read(&mut self) -> Result<Option<RecordBatch>, Failure> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         (&mut self.file).take(HEADER_BYTES as u64).read_to_end(&mut bytes)?;
         if bytes.is_empty() {
-            return Ok(Ok(None));
+            return Ok(None);
         }
-        let header = match BatchHeader::parse(&bytes) {
-            Ok(header) => header,
-            Err(error) => return Ok(Err(error)),
-        };
+        let header = BatchHeader::parse(&bytes)?;
         // The vector grows with what is there, whatever length a damaged header announces.
         let size = header.size_in_bytes();
         (&mut self.file).take((size - HEADER_BYTES) as u64).read_to_end(&mut bytes)?;
-        let batch = RecordBatch::parse(Bytes::from(bytes));
-        if batch.is_ok() {
-            self.position += size as u64;
-        }
-        Ok(batch.map(Some))
+        let batch = RecordBatch::parse(Bytes::from(bytes))?;
+        self.position += size as u64;
+        Ok(Some(batch))
     }
 }
 
-fn damaged(position: u64, error: &batch::Error) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, damage(position, error))
-}
-
-fn damage(position: u64, error: impl Display) -> String {
+fn damage_message(position: u64, error: impl Display) -> String {
     format!("damaged at position {position}: {error}")
 }
 
@@ -137,7 +160,7 @@ impl Offsets {
         if self.gaps > 1 {
             text.push_str(&format!(", the first of {} gaps", self.gaps));
         }
-        output.note(&text)
+        output.print_remark(&text)
     }
 }
 
@@ -161,12 +184,16 @@ pub(super) fn dump(
                 let crc = batch.verify_crc();
                 batch_line(&mut output.text, position, &batch, crc.is_ok())?;
                 if let Err(error) = crc {
-                    output.fault(path, &damage(position, error))?;
+                    output.fault(path, &damage_message(position, error))?;
                 }
-                if options.records
-                    && let Err(error) = records(options, &batch, &mut offsets, output)?
-                {
-                    output.fault(path, &damage(position, error))?;
+                if options.records {
+                    match records(options, &batch, &mut offsets, output) {
+                        Ok(()) => {}
+                        Err(Failure::Io(error)) => return Err(error),
+                        Err(Failure::Damaged(error)) => {
+                            output.fault(path, &damage_message(position, error))?;
+                        }
+                    }
                 }
             }
             Ok(None) => return offsets.report(path, output),
@@ -229,17 +256,10 @@ fn records(
     batch: &RecordBatch,
     offsets: &mut Offsets,
     output: &mut Output<'_>,
-) -> io::Result<Result<(), batch::Error>> {
+) -> Result<(), Failure> {
     let base_offset = batch.header.base_offset;
-    let records = match batch.records() {
-        Ok(records) => records,
-        Err(error) => return Ok(Err(error)),
-    };
-    for record in records {
-        let record = match record {
-            Ok(record) => record,
-            Err(source) => return Ok(Err(batch::Error::Record { base_offset, source })),
-        };
+    for record in batch.records()? {
+        let record = record.map_err(|source| batch::Error::Record { base_offset, source })?;
         offsets.add(record.offset);
         let mut prefix = "| ";
         if options.metadata {
@@ -257,7 +277,7 @@ fn records(
         }
         writeln!(output.text)?;
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 fn record_metadata(out: &mut impl Write, header: &BatchHeader, record: &Record) -> io::Result<()> {

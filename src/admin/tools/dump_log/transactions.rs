@@ -40,7 +40,7 @@ fn transaction(value: TransactionLogValue) -> Object {
     let next_id = value.next_producer_id;
     let next_epoch = value.next_producer_epoch;
     let version = value.client_transaction_version;
-    let state = usize::try_from(value.transaction_status).ok().and_then(|at| STATES.get(at));
+    let state = usize::try_from(value.transaction_status).ok().and_then(|index| STATES.get(index));
     Object::new()
         .field("producerId", value.producer_id)
         .field_if(previous_id != -1, "previousProducerId", previous_id)

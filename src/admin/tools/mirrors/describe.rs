@@ -53,7 +53,7 @@ fn details(description: &Description) -> Vec<String> {
     .concat()
 }
 
-/// Adds the warnings that only the check has, for the rows of one mirror.
+/// Adds the readiness check's warnings that are not shown yet. The rows are of one mirror.
 async fn add_findings(admin: &MirrorAdmin, rows: &[PartitionRow], notes: &mut Messages) {
     let PartitionRow { mirror, mirror_status, .. } = &rows[0];
     let findings = findings::read(admin, rows, notes).await;

@@ -7,13 +7,13 @@ use indicatif::DecimalBytes;
 use operations::admin::{MirrorAdmin, TopicPreview};
 use operations::bootstrap::start_notes;
 use operations::count::Count;
+use operations::note::Mode;
 use operations::notice::Notice;
 use operations::request::{LocalRecordsPolicy, TopicRequest};
 use operations::rewinds;
-use operations::start::{is_blocked, notes, to_be_stopped};
+use operations::start::{exclusion_note, is_blocked, notes};
 use operations::unmatched;
 use serde_json::{Value, json};
-use wording::notes::Mode;
 use wording::start::losses;
 
 use super::printout::Printout;
@@ -22,50 +22,49 @@ use super::printout::Printout;
 pub(super) async fn start(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
-    discard: bool,
+    policy: LocalRecordsPolicy,
 ) -> Result<Printout> {
     let previews = admin.estimate_start(request).await?;
-    let names: Vec<&str> = previews.iter().map(|one| one.outcome.topic.as_str()).collect();
+    let names: Vec<&str> = previews.iter().map(|preview| preview.outcome.topic.as_str()).collect();
     let existing = admin.existing(&names).await?;
-    let mut outcome = outcome(&previews, |preview| {
+    let mut printout = topic_lines(&previews, |preview| {
         let exists = existing.contains(&preview.outcome.topic);
-        start_line(preview, exists, discard)
+        start_line(preview, exists, policy)
     });
-    add_total(&previews, &mut outcome);
+    add_total(&previews, &mut printout);
     let topics = previews
         .iter()
         .map(|preview| topic_json(preview, existing.contains(&preview.outcome.topic)));
-    outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
+    printout.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
         let mirror = request.mirror.to_owned();
-        outcome.notes.add([if request.topics.patterns.is_empty() {
+        printout.notes.add([if request.topics.patterns.is_empty() {
             Notice::WouldNotChange { mirror }
         } else {
             Notice::WouldSavePatterns { mirror }
         }]);
     }
     let unmatched = Box::pin(unmatched::find(admin, request, &names)).await?;
-    outcome.notes.add(unmatched.iter().map(wording::unmatched::explanation));
+    printout.notes.add(unmatched.iter().map(wording::unmatched::explanation));
     let mut notes = notes(previews.iter().map(|preview| &preview.outcome));
     notes.extend(rewinds::notes(&previews));
-    outcome.notes.add(wording::notes::notices(&notes, Mode::Preview));
+    printout.notes.add(wording::notes::notices(&notes, Mode::Preview));
     if !existing.is_empty() {
-        outcome.notes.add([Notice::WouldFollowDeletions]);
+        printout.notes.add([Notice::WouldFollowDeletions]);
     }
-    let excluded = to_be_stopped(admin, request).await?;
-    outcome.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Preview));
-    let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
+    let excluded = exclusion_note(admin, request).await?;
+    printout.notes.add(wording::notes::notices(excluded.as_slice(), Mode::Preview));
     if is_blocked(&previews, policy) {
-        outcome.output.clear();
-        outcome.failures.add([Notice::StartRefused { preview: true }]);
-    } else if request.redirect_clients && outcome.failures.is_empty() && !previews.is_empty() {
-        let port_notes = start_notes(admin, request, &names, true).await;
-        outcome.notes.add(port_notes);
+        printout.output.clear();
+        printout.failures.add([Notice::StartRefused { preview: true }]);
+    } else if request.redirect_clients && printout.failures.is_empty() && !previews.is_empty() {
+        let port_notes = start_notes(admin, request, &names, Mode::Preview).await;
+        printout.notes.add(port_notes);
     }
-    Ok(outcome)
+    Ok(printout)
 }
 
-/// What there is to copy of new topics, as far as that is known for all of them.
+/// The offsets and bytes to copy for these new topics. Each total needs the figures of all.
 fn size(previews: &[&TopicPreview]) -> Option<String> {
     let offsets: Option<u64> = previews.iter().map(|preview| preview.offsets_to_copy).sum();
     let bytes: Option<u64> = previews.iter().map(|preview| preview.bytes_to_copy).sum();
@@ -73,15 +72,15 @@ fn size(previews: &[&TopicPreview]) -> Option<String> {
     Some(plural(offsets?, "offset") + &bytes.unwrap_or_default())
 }
 
-fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
+fn add_total(previews: &[TopicPreview], printout: &mut Printout) {
     let new: Vec<_> =
         previews.iter().filter(|preview| preview.offsets_to_copy.is_some()).collect();
     if let Some(size) = size(&new).filter(|_| new.len() > 1) {
-        outcome.output +=
+        printout.output +=
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
     if new.iter().any(|preview| preview.bytes_to_copy.is_none()) {
-        outcome.notes.add([Notice::SizesUnknown]);
+        printout.notes.add([Notice::SizesUnknown]);
     }
 }
 
@@ -91,7 +90,7 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
     let rewound = preview.rewinds.as_ref().ok().map(|rewinds| {
         let rewinds = rewinds.iter();
         rewinds
-            .map(|one| json!({"group": one.group_id, "offsets": one.distance}))
+            .map(|rewind| json!({"group": rewind.group_id, "offsets": rewind.distance}))
             .collect::<Vec<_>>()
     });
     json!({
@@ -111,27 +110,33 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
 }
 
 /// Sorts the lines of all topics into output and failures.
-fn outcome(
+fn topic_lines(
     previews: &[TopicPreview],
     line: impl Fn(&TopicPreview) -> Result<String, Box<Notice>>,
 ) -> Printout {
     let mut sorted: Vec<&TopicPreview> = previews.iter().collect();
     sorted.sort_by(|a, b| a.outcome.topic.cmp(&b.outcome.topic));
-    let mut outcome = Printout::default();
+    let mut printout = Printout::default();
     for preview in sorted {
         let line = preview.outcome.refusal().map(Box::new).map_or_else(|| line(preview), Err);
         match line {
-            Ok(line) => outcome.output.push_str(&format!("{line}\n")),
-            Err(failure) => outcome.failures.add([*failure]),
+            Ok(line) => printout.output.push_str(&format!("{line}\n")),
+            Err(failure) => printout.failures.add([*failure]),
         }
     }
-    outcome
+    printout
 }
 
-fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<String, Box<Notice>> {
+fn start_line(
+    preview: &TopicPreview,
+    exists: bool,
+    policy: LocalRecordsPolicy,
+) -> Result<String, Box<Notice>> {
     let topic = &preview.outcome.topic;
     match losses(preview) {
-        Some(losses) if discard => Ok(format!("{losses} They would be discarded.")),
+        Some(losses) if policy == LocalRecordsPolicy::Discard => {
+            Ok(format!("{losses} They would be discarded."))
+        }
         Some(losses) => Err(losses.into()),
         None if !exists => {
             let size = size(&[preview]).map(|size| format!(": {size}")).unwrap_or_default();
@@ -165,7 +170,7 @@ mod tests {
                 failure: failure.map(Problem::other),
                 ..TopicOutcome::default()
             },
-            records_to_truncate: Count::new(records, true),
+            records_to_truncate: if records < 0 { Count::Unknown } else { Count::Exact(records) },
             timestamps: None,
             truncations: [].into(),
             deleted_at_source: Count::Exact(0),
@@ -180,11 +185,15 @@ mod tests {
     #[test]
     fn dry_run_fails_where_the_real_start_would() {
         let previews = [preview("c", 0, Some("no")), preview("b", 2, None), preview("a", 0, None)];
-        let keep = outcome(&previews, |one| start_line(one, one.outcome.topic != "a", false));
+        let keep = topic_lines(&previews, |preview| {
+            start_line(preview, preview.outcome.topic != "a", LocalRecordsPolicy::Keep)
+        });
         assert_eq!(keep.output, "Topic a would be created and mirrored.\n");
         assert_eq!(keep.failures.len(), 2);
         assert!(keep.failures[0].ends_with("that the source does not have."));
-        let discard = outcome(&previews[1..], |one| start_line(one, true, true));
+        let discard = topic_lines(&previews[1..], |preview| {
+            start_line(preview, true, LocalRecordsPolicy::Discard)
+        });
         assert!(discard.failures.is_empty());
         assert!(discard.output.contains("They would be discarded."), "{}", discard.output);
     }

@@ -1,4 +1,4 @@
-//! Reads a mirror's check, which knows of problems that no partition reports.
+//! Reads the findings of a mirror's readiness check: problems that no partition reports.
 
 use std::time::Duration;
 

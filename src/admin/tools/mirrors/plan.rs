@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use config::schema::split_list;
-use operations::request::TopicSelector;
+use operations::request::{LocalRecordsPolicy, TopicSelector};
 use operations::stop::QUIET_PERIOD_MIN;
 
 use super::arguments::Arguments;
@@ -24,7 +24,7 @@ const RATE_MB: u32 = 20;
 pub struct MirrorsPlan {
     /// The destination's servers.
     pub bootstrap: Vec<String>,
-    /// What to do there.
+    /// The action to run on the destination.
     pub action: MirrorsAction,
 }
 
@@ -54,7 +54,7 @@ pub enum StartMode {
     /// Saves them to a new file, then discards them.
     Export(PathBuf),
     /// Starts nothing, and says what would happen with or without `--discard-local-records`.
-    DryRun { discard: bool },
+    DryRun { policy: LocalRecordsPolicy },
 }
 
 /// How long `--stop` waits.
@@ -64,7 +64,7 @@ pub enum StopMode {
     Briefly,
     /// Until every partition is STOPPED.
     UntilStopped,
-    /// The same, after waiting until the source is no longer in use.
+    /// Like `UntilStopped`, after waiting until the source is no longer in use.
     Drain { quiet_period: Option<Duration>, timeout: Option<Duration> },
     /// Stops nothing, and says what would happen.
     DryRun,
@@ -94,7 +94,8 @@ pub fn plan(arguments: &Arguments) -> Result<MirrorsPlan, UsageError> {
     }
     let [name] = chosen[..] else {
         let nothing_given = chosen.is_empty() && arguments.bootstrap_server.is_none();
-        let message = if nothing_given { PURPOSE.to_owned() } else { exactly_one() };
+        let message =
+            if nothing_given { PURPOSE.to_owned() } else { exactly_one_action_message() };
         return Err(UsageError { message, with_help: nothing_given });
     };
     let Some(servers) = &arguments.bootstrap_server else {
@@ -116,7 +117,7 @@ pub fn plan(arguments: &Arguments) -> Result<MirrorsPlan, UsageError> {
     }
 }
 
-/// Options that only some actions use, with these.
+/// The options that only some actions use, each with those actions.
 const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
     use ActionName::{Create, Describe, Pause, Recover, Resume, Start, Stop, Verify};
     [
@@ -181,7 +182,7 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     Ok(())
 }
 
-fn exactly_one() -> String {
+fn exactly_one_action_message() -> String {
     let options: Vec<String> = ACTIONS.iter().map(|(name, _)| name.option()).collect();
     format!("Command must include exactly one action: {} (see --help)", options.join(", "))
 }
@@ -283,20 +284,22 @@ fn optional_topics(arguments: &Arguments) -> Result<Option<TopicSelector>, Usage
 }
 
 fn stop_mode(arguments: &Arguments) -> StopMode {
-    match (arguments.dry_run, arguments.wait) {
-        (true, _) => StopMode::DryRun,
-        (false, _) if arguments.drain => {
-            StopMode::Drain { quiet_period: arguments.quiet_period, timeout: arguments.timeout }
-        }
-        (false, true) => StopMode::UntilStopped,
-        (false, false) => StopMode::Briefly,
+    if arguments.dry_run {
+        StopMode::DryRun
+    } else if arguments.drain {
+        StopMode::Drain { quiet_period: arguments.quiet_period, timeout: arguments.timeout }
+    } else if arguments.wait {
+        StopMode::UntilStopped
+    } else {
+        StopMode::Briefly
     }
 }
 
 fn start_mode(arguments: &Arguments) -> StartMode {
     let discard = arguments.discard_local_records;
+    let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
     match arguments.export.clone() {
-        _ if arguments.dry_run => StartMode::DryRun { discard },
+        _ if arguments.dry_run => StartMode::DryRun { policy },
         Some(file) => StartMode::Export(file),
         None if discard => StartMode::Discard,
         None => StartMode::Keep,
@@ -405,7 +408,7 @@ mod tests {
         assert_eq!(mode(" --discard-local-records"), StartMode::Discard);
         let export = mode(" --discard-local-records --export f");
         assert_eq!(export, StartMode::Export(PathBuf::from("f")));
-        assert_eq!(mode(" --dry-run"), StartMode::DryRun { discard: false });
+        assert_eq!(mode(" --dry-run"), StartMode::DryRun { policy: LocalRecordsPolicy::Keep });
         assert!(refusal(&start(" --export f")).starts_with("--export saves what --discard-local"));
         assert!(refusal(&start(" --dry-run --wait")).contains("nothing to --wait for"));
         let stop = "--bootstrap-server a:1 --stop --mirror m --topics t --dry-run --wait";

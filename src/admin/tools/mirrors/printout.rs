@@ -3,11 +3,12 @@
 use std::ops::Deref;
 
 use mirror::problem::{Clusters, Problem};
+use operations::note::Mode;
 use operations::notice::Notice;
 use operations::outcome::{RecordedChange, TopicsOutcome};
 use serde_json::{Value, json};
 use wording::importance::{Importance, Remark, Verbosity, of_notice};
-use wording::notes::{self, Mode};
+use wording::notes;
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
 #[derive(Default)]
@@ -80,7 +81,7 @@ impl Messages {
         }
     }
 
-    /// Adds the errors of lower layers, or the lines of an action that has no JSON for them.
+    /// Adds lines that have no [`Notice`] code, such as the errors of lower layers.
     pub fn add_uncoded(&mut self, lines: impl IntoIterator<Item = String>) {
         self.add_remarks(lines.into_iter().map(Remark::warning));
     }
@@ -104,7 +105,7 @@ impl Messages {
         self.lines.push(line);
     }
 
-    /// Has the details so far printed without `--verbose` too.
+    /// Makes the lines added so far print even without `--verbose`.
     pub fn show_all(&mut self) {
         self.warnings.clone_from(&self.lines);
     }

@@ -14,16 +14,17 @@ pub fn list(rows: &[ListRow], terminal: Option<usize>) -> String {
     }
     let mut sorted: Vec<&ListRow> = rows.iter().collect();
     sorted.sort_by(|a, b| a.mirror.cmp(&b.mirror));
-    let cells = |row: &&ListRow| {
-        [
-            row.mirror.clone(),
-            row.topics.to_string(),
-            or_dash(&row.source_cluster_id),
-            or_dash(&row.source_bootstrap),
-        ]
-    };
-    let cells: Vec<_> = sorted.iter().map(cells).collect();
+    let cells: Vec<_> = sorted.into_iter().map(list_cells).collect();
     columns(["MIRROR", "TOPICS", "CLUSTER-ID", "BOOTSTRAP-SERVER"], &cells, &[0, 3], terminal)
+}
+
+fn list_cells(row: &ListRow) -> [String; 4] {
+    [
+        row.mirror.clone(),
+        row.topics.to_string(),
+        or_dash(&row.source_cluster_id),
+        or_dash(&row.source_bootstrap),
+    ]
 }
 
 /// The table of `--describe`, sorted by mirror, topic and partition.
@@ -33,18 +34,7 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
     }
     let header =
         ["MIRROR", "TOPIC", "PARTITION", "SOURCE-OFFSET", "DESTINATION-OFFSET", "LAG", "STATE"];
-    let cells = |row: &&PartitionRow| {
-        [
-            row.mirror.clone(),
-            row.topic.clone(),
-            row.partition.to_string(),
-            or_missing(row.source.end_offset),
-            or_missing(row.destination.end_offset),
-            lag(row),
-            row.state.to_string(),
-        ]
-    };
-    let cells: Vec<_> = sorted(rows).iter().map(cells).collect();
+    let cells: Vec<_> = sorted(rows).into_iter().map(partition_cells).collect();
     let whole = columns(header, &cells, &[], None);
     if terminal.is_none_or(|width| whole.lines().all(|line| line.chars().count() <= width)) {
         return whole;
@@ -61,6 +51,18 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
         text.extend(lines.by_ref().take(topic.len()));
     }
     text
+}
+
+fn partition_cells(row: &PartitionRow) -> [String; 7] {
+    [
+        row.mirror.clone(),
+        row.topic.clone(),
+        row.partition.to_string(),
+        or_missing(row.source.end_offset),
+        or_missing(row.destination.end_offset),
+        lag(row),
+        row.state.to_string(),
+    ]
 }
 
 /// The lag as one word, because scripts split the rows at spaces. A warning says why it is
@@ -80,14 +82,16 @@ fn lag(row: &PartitionRow) -> String {
 
 /// A line for each mirror that fetches: the longest round trip to a broker of its source.
 pub fn round_trips(rows: &[PartitionRow]) -> Vec<String> {
-    let line = |rows: &[&PartitionRow]| {
-        let time = match rows.iter().filter_map(|row| row.source.round_trip_ms).max()? {
-            0 => "under 1".to_owned(),
-            longest => longest.to_string(),
-        };
-        Some(format!("Mirror {}, round trip to the source: {time} ms", rows[0].mirror))
-    };
-    sorted(rows).chunk_by(|a, b| a.mirror == b.mirror).filter_map(line).collect()
+    sorted(rows)
+        .chunk_by(|a, b| a.mirror == b.mirror)
+        .filter_map(|rows| {
+            let time = match rows.iter().filter_map(|row| row.source.round_trip_ms).max()? {
+                0 => "under 1".to_owned(),
+                longest => longest.to_string(),
+            };
+            Some(format!("Mirror {}, round trip to the source: {time} ms", rows[0].mirror))
+        })
+        .collect()
 }
 
 /// One line of JSON, an array of the rows in the table's order.
@@ -97,8 +101,7 @@ pub fn json(rows: &[PartitionRow]) -> Result<String> {
 
 fn sorted(rows: &[PartitionRow]) -> Vec<&PartitionRow> {
     let mut sorted: Vec<&PartitionRow> = rows.iter().collect();
-    let key = |row: &PartitionRow| (row.mirror.clone(), row.topic.clone(), row.partition);
-    sorted.sort_by_key(|row| key(row));
+    sorted.sort_by_key(|row| (row.mirror.clone(), row.topic.clone(), row.partition));
     sorted
 }
 

@@ -12,8 +12,8 @@ use crate::properties::read_properties;
 
 /// Builds a client that connects to the source with the same settings as the mirror would.
 pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
-    let context = || config.display().to_string();
-    let settings = MirrorConfig::from_settings(&read_properties(config)?).with_context(context)?;
+    let settings = MirrorConfig::from_settings(&read_properties(config)?)
+        .with_context(|| config.display().to_string())?;
     let servers: Vec<_> = settings.bootstrap_servers.iter().map(ToString::to_string).collect();
     let client_id = format!("kafka-mirrors-{action}");
     Ok(ClientSettings { client_id, security: settings.security }.client(&servers.join(",")))

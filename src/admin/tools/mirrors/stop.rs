@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::Result;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
+use operations::note::Mode;
 use operations::notice::Notice;
 use operations::request::TopicRequest;
 use operations::stop::drain::DrainProgress;
 use operations::stop::{self, Stopped};
 use wording::importance::Verbosity;
-use wording::notes::Mode;
 use wording::standby::check::further_warnings;
 
 use super::findings;
@@ -43,7 +43,7 @@ pub(super) async fn run(
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };
-    // It has an object for each partition, so it is built only if it is printed.
+    // The JSON report has an object for each partition, so it is built only if it is printed.
     let report = stopped.report.as_ref().filter(|_| is_json);
     let mut json = report.map(|report| report.json()).unwrap_or_default();
     if let Some(readiness) = &stopped.readiness {
@@ -87,7 +87,7 @@ async fn add_warnings(
     }
     let rows = &report.description.rows;
     let findings = findings::read(admin, rows, notes).await;
-    // While a mirror runs, this is only a choice. After a stop, those groups have no position.
+    // Leaving groups out is harmless while a mirror runs. After a stop, they have no offsets.
     let left_out = findings.iter().filter(|finding| finding.problem == Problem::GroupsLeftOut);
     notes.add_uncoded(left_out.map(|finding| format!("Warning: {finding}")));
     let further = further_warnings(&findings, rows, &[]).into_iter();

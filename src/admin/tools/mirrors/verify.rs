@@ -61,7 +61,7 @@ fn report(
     failures: Vec<Notice>,
     terminal: Option<usize>,
 ) -> Printout {
-    let mut outcome = Printout { failures: Messages::of(failures), ..Printout::default() };
+    let mut printout = Printout { failures: Messages::of(failures), ..Printout::default() };
     let mut cells = Vec::new();
     let mut partitions = Vec::new();
     let mut differences = String::new();
@@ -71,7 +71,7 @@ fn report(
         let found = findings.as_ref().ok().cloned().unwrap_or_default();
         let total = behind.entry(topic).or_insert(Count::Exact(0));
         *total = [*total, offsets_behind(findings)].into_iter().sum();
-        outcome.failures.add(findings.as_ref().err().map(|error| failure(row, error)));
+        printout.failures.add(findings.as_ref().err().map(|error| failure(row, error)));
         let result = match (&findings, &found.difference) {
             (Err(_), _) => "FAILED",
             (Ok(_), Some(difference)) => {
@@ -86,14 +86,14 @@ fn report(
                 "DIFFERENT"
             }
             (Ok(_), None) if found.starts_later => {
-                outcome.notes.add(found.not_copied.iter().map(|range| late_start(row, range)));
+                printout.notes.add(found.not_copied.iter().map(|range| late_start(row, range)));
                 "PARTIAL"
             }
             (Ok(_), None) if found.equal.is_empty() => "EMPTY",
             (Ok(_), None) => "EQUAL",
         };
         let compacted = match findings {
-            Ok(found) => Count::new(found.compacted, !found.compacted_is_minimum),
+            Ok(found) => Count::at_least(found.compacted).exact_if(!found.compacted_is_minimum),
             Err(_) => Count::Unknown,
         };
         partitions.push(partition_json(row, result, findings, compacted));
@@ -108,7 +108,7 @@ fn report(
     }
     let header = ["TOPIC", "PARTITION", "RESULT", "EQUAL", "EXPIRED", "COMPACTED"];
     if !cells.is_empty() {
-        outcome.output = columns(header, &cells, &[0], terminal) + &differences;
+        printout.output = columns(header, &cells, &[0], terminal) + &differences;
     }
     behind.retain(|_, offsets| offsets.minimum() > 0);
     for (topic, offsets) in behind {
@@ -116,11 +116,11 @@ fn report(
             "Topic {topic} is {} behind the source. Those offsets were not compared.",
             plural(offsets, "offset")
         );
-        outcome.output.push_str(&paragraph(&line, terminal));
+        printout.output.push_str(&paragraph(&line, terminal));
     }
-    outcome.json = json!({ "partitions": partitions });
-    outcome.differs = !differences.is_empty();
-    outcome
+    printout.json = json!({ "partitions": partitions });
+    printout.differs = !differences.is_empty();
+    printout
 }
 
 /// Known only if the comparison reached the end of the copy.
@@ -152,9 +152,6 @@ fn partition_json(
     compacted: Count,
 ) -> Value {
     let found = findings.as_ref().ok().cloned().unwrap_or_default();
-    let ranges = |ranges: &[Range<i64>]| -> Value {
-        ranges.iter().map(|range| json!({ "first": range.start, "last": range.end - 1 })).collect()
-    };
     let difference = found
         .difference
         .map(|first| json!({ "offset": first.offset, "what": difference::describe(&first) }));
@@ -162,12 +159,16 @@ fn partition_json(
         "topic": row.topic,
         "partition": row.partition,
         "result": result,
-        "equal": ranges(&found.equal),
-        "expired": ranges(&found.expired),
+        "equal": ranges_json(&found.equal),
+        "expired": ranges_json(&found.expired),
         "compacted": compacted.json(),
         "behind": offsets_behind(findings).json(),
         "difference": difference,
     })
+}
+
+fn ranges_json(ranges: &[Range<i64>]) -> Value {
+    ranges.iter().map(|range| json!({ "first": range.start, "last": range.end - 1 })).collect()
 }
 
 /// `0-99,120-130`; a dash for none.
@@ -175,8 +176,11 @@ fn ranges(ranges: &[Range<i64>]) -> String {
     if ranges.is_empty() {
         return "-".to_owned();
     }
-    let range = |range: &Range<i64>| format!("{}-{}", range.start, range.end - 1);
-    ranges.iter().map(range).collect::<Vec<_>>().join(",")
+    ranges
+        .iter()
+        .map(|range| format!("{}-{}", range.start, range.end - 1))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 #[cfg(test)]
@@ -192,10 +196,10 @@ mod tests {
         let not_copied = Some(100..140);
         let findings =
             Ok(PartitionFindings { equal, not_copied, starts_later: true, ..Default::default() });
-        let outcome =
+        let printout =
             report(&[PartitionReport { row: row("orders", 0, 0), findings }], Vec::new(), None);
-        assert_eq!(outcome.json["partitions"][0]["result"], "PARTIAL");
-        assert!(outcome.notes[0].contains("lacks offsets 100-139"));
+        assert_eq!(printout.json["partitions"][0]["result"], "PARTIAL");
+        assert!(printout.notes[0].contains("lacks offsets 100-139"));
     }
 
     #[test]
@@ -224,23 +228,23 @@ mod tests {
             .zip(findings)
             .map(|(row, findings)| PartitionReport { row, findings })
             .collect();
-        let outcome = report(&verified, Vec::new(), None);
+        let printout = report(&verified, Vec::new(), None);
         let lines: Vec<Vec<&str>> =
-            outcome.output.lines().map(|line| line.split_whitespace().collect()).collect();
+            printout.output.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(lines[1], ["orders", "0", "EQUAL", "40-99", "0-39", "0"]);
         assert_eq!(lines[2][2..4], ["DIFFERENT", "0-89"]);
         assert_eq!(lines[3][2], "FAILED");
         let difference = "orders-1 differs from offset 90 on: another value (mirroring stopped \
                           after offset 89)";
-        assert_eq!(outcome.output.lines().nth(4), Some(difference));
+        assert_eq!(printout.output.lines().nth(4), Some(difference));
         assert_eq!(
-            outcome.output.lines().nth(5),
+            printout.output.lines().nth(5),
             Some(
                 "Topic orders is at least 7 offsets behind the source. Those offsets were not \
                  compared."
             )
         );
-        assert!(outcome.differs);
-        assert_eq!(*outcome.failures, ["orders-2 was not compared: no leader"]);
+        assert!(printout.differs);
+        assert_eq!(*printout.failures, ["orders-2 was not compared: no leader"]);
     }
 }

@@ -21,16 +21,16 @@ pub(super) async fn report_unmatched(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     waits: bool,
-    outcome: &mut Printout,
+    printout: &mut Printout,
 ) -> Result<()> {
-    let started: Vec<_> = outcome.started.iter().map(String::as_str).collect();
+    let started: Vec<_> = printout.started.iter().map(String::as_str).collect();
     for found in unmatched::find(admin, request, &started).await? {
         let explanation = wording::unmatched::explanation(&found);
         if !waits {
-            outcome.notes.add([explanation]);
+            printout.notes.add([explanation]);
             continue;
         }
-        outcome.failures.add_uncoded([format!(
+        printout.failures.add_uncoded([format!(
             "{} Nothing was copied for this pattern. It is saved for future topics; to remove \
              it, run --stop --topics '{}'.",
             explanation, found.pattern
@@ -39,34 +39,34 @@ pub(super) async fn report_unmatched(
     Ok(())
 }
 
-/// Waits for the topics that `outcome` says were started, and adds the result to it.
+/// Waits for the topics that `printout` says were started, and adds the result to it.
 pub(super) async fn until_caught_up(
     admin: &MirrorAdmin,
     mirror: &str,
-    mut outcome: Printout,
+    mut printout: Printout,
     verbosity: Verbosity,
 ) -> Result<Printout> {
-    let topics = &outcome.started;
+    let topics = &printout.started;
     let options = with_verbosity("caught up", Duration::MAX, verbosity);
     let Some(caught_up) = catch_up::wait(admin, mirror, topics, options).await? else {
         let failure =
             "Interrupted. Mirroring continues by itself; run --describe to see its progress.";
-        outcome.failures.add_uncoded([failure.to_owned()]);
-        return Ok(outcome);
+        printout.failures.add_uncoded([failure.to_owned()]);
+        return Ok(printout);
     };
     tokio::select! {
         // Best effort: the topics have already caught up.
         errors = catch_up::copy_group_offsets(admin, mirror, topics) => {
             let causes = errors.into_iter().map(Box::new);
-            outcome.notes.add(causes.map(|cause| Notice::MirrorProblem { cause }));
+            printout.notes.add(causes.map(|cause| Notice::MirrorProblem { cause }));
         }
         () = interrupted() => {}
     }
-    outcome.output.push_str(&table(
+    printout.output.push_str(&table(
         wording::wait::summary(&caught_up.topics),
         &[0],
         terminal_width(),
     ));
-    outcome.failures.add_uncoded(wording::wait::failures(&caught_up));
-    Ok(outcome)
+    printout.failures.add_uncoded(wording::wait::failures(&caught_up));
+    Ok(printout)
 }

@@ -39,7 +39,7 @@ pub(super) async fn run(
     Ok(success(String::new()))
 }
 
-/// Ends when nobody reads the output any more.
+/// Returns when the output cannot be written, as after a closed pipe.
 async fn watch(
     admin: &MirrorAdmin,
     filter: Filter<'_>,

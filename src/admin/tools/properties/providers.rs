@@ -66,13 +66,12 @@ impl Provider {
     fn take(name: &str, settings: &mut Properties) -> Result<Provider> {
         let prefix = format!("{PROVIDERS}.{name}.");
         let mut take = |key: &str| settings.remove(&format!("{prefix}{key}"));
-        let paths = |list: Option<String>| {
-            list.map(|paths| split_list(&paths)).filter(|paths| !paths.is_empty())
-        };
         let provider = match take("class").unwrap_or_default().trim().strip_prefix(PACKAGE) {
-            Some("FileConfigProvider") => Provider::File(paths(take("param.allowed.paths"))),
+            Some("FileConfigProvider") => {
+                Provider::File(allowed_paths(take("param.allowed.paths")))
+            }
             Some("DirectoryConfigProvider") => {
-                Provider::Directory(paths(take("param.allowed.paths")))
+                Provider::Directory(allowed_paths(take("param.allowed.paths")))
             }
             Some("EnvVarConfigProvider") => {
                 let allowed =
@@ -113,6 +112,11 @@ impl Provider {
             }
         }
     }
+}
+
+/// `None` if the setting is missing or empty, which allows all paths.
+fn allowed_paths(list: Option<String>) -> Option<Vec<String>> {
+    list.map(|paths| split_list(&paths)).filter(|paths| !paths.is_empty())
 }
 
 /// Returns the file's canonical path. Fails if that is outside all of the `allowed` paths.

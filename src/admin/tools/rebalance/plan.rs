@@ -51,19 +51,24 @@ pub fn plan(layout: &Layout, drained: &BTreeSet<i32>) -> Result<Vec<Reassignment
         planner.evacuate(topic, drained);
     }
     if drained.is_empty() {
-        topics.iter_mut().for_each(|topic| planner.add_replicas(topic));
-        topics.iter_mut().for_each(|topic| planner.spread_over_racks(topic));
+        for topic in &mut topics {
+            planner.add_replicas(topic);
+        }
+        for topic in &mut topics {
+            planner.spread_over_racks(topic);
+        }
         // With racks, a move for the sake of the total can make room within a topic.
         while planner.level_topics(&mut topics) | planner.level_total(&mut topics) {}
         level_leaders(&mut targets);
     }
     let changed = layout.replicas.iter().zip(targets).filter(|((_, from), to)| *from != to);
-    let reassignment = |((partition, from), to): ((&TopicPartition, &Vec<i32>), _)| Reassignment {
-        partition: partition.clone(),
-        from: from.clone(),
-        to,
-    };
-    Ok(changed.map(reassignment).collect())
+    Ok(changed
+        .map(|((partition, from), to)| Reassignment {
+            partition: partition.clone(),
+            from: from.clone(),
+            to,
+        })
+        .collect())
 }
 
 /// How many replicas, or leaders, each broker has.
@@ -73,7 +78,9 @@ pub struct Counts(BTreeMap<i32, i64>);
 /// Counts how often each broker occurs.
 pub fn count<'a>(brokers: impl IntoIterator<Item = &'a i32>) -> Counts {
     let mut counts = Counts::default();
-    brokers.into_iter().for_each(|broker| counts.add(*broker));
+    for broker in brokers {
+        counts.add(*broker);
+    }
     counts
 }
 
@@ -151,18 +158,18 @@ impl<'a> Planner<'a> {
         Ok(Planner { racks: &layout.racks, receivers, total })
     }
 
-    /// How many of the other replicas would share a rack with `broker` in place of the one `at`.
-    fn rack_mates(&self, replicas: &[i32], at: usize, broker: i32) -> usize {
+    /// How many of the other replicas would share a rack with `broker` in place of that at `slot`.
+    fn rack_mates(&self, replicas: &[i32], slot: usize, broker: i32) -> usize {
         let rack = |id: &i32| self.racks.get(id).and_then(Option::as_ref);
-        let others = replicas.iter().enumerate().filter(|(index, _)| *index != at);
+        let others = replicas.iter().enumerate().filter(|(index, _)| *index != slot);
         others.filter(|(_, id)| rack(id).is_some() && rack(id) == rack(&broker)).count()
     }
 
-    /// The best broker to take over the replica `at`.
-    fn receiver(&self, replicas: &[i32], at: usize, topic: &Counts) -> Option<i32> {
+    /// The best broker to take over the replica at `slot`.
+    fn receiver(&self, replicas: &[i32], slot: usize, topic: &Counts) -> Option<i32> {
         let free = self.receivers.iter().copied().filter(|id| !replicas.contains(id));
         free.min_by_key(|id| {
-            (self.rack_mates(replicas, at, *id), topic.of(*id), self.total.of(*id))
+            (self.rack_mates(replicas, slot, *id), topic.of(*id), self.total.of(*id))
         })
     }
 
@@ -174,13 +181,13 @@ impl<'a> Planner<'a> {
 
     fn evacuate(&mut self, topic: &mut Topic<'_>, drained: &BTreeSet<i32>) {
         for replicas in topic.partitions.iter_mut() {
-            while let Some(at) = replicas.iter().position(|id| drained.contains(id)) {
+            while let Some(slot) = replicas.iter().position(|id| drained.contains(id)) {
                 // Replicas that leave too must not keep their racks occupied.
                 let mut staying = replicas.clone();
                 staying.retain(|id| !drained.contains(id));
                 let to = self.receiver(&staying, staying.len(), &topic.counts);
                 let to = to.expect("there are at least as many receivers as replicas");
-                self.shift(&mut replicas[at], to, &mut topic.counts);
+                self.shift(&mut replicas[slot], to, &mut topic.counts);
             }
         }
     }
@@ -200,14 +207,14 @@ impl<'a> Planner<'a> {
     fn spread_over_racks(&mut self, topic: &mut Topic<'_>) {
         for replicas in topic.partitions.iter_mut() {
             loop {
-                let moves = (0..replicas.len()).filter_map(|at| {
-                    let to = self.receiver(replicas, at, &topic.counts)?;
-                    let mates = |broker| self.rack_mates(replicas, at, broker);
-                    (mates(to) < mates(replicas[at])).then_some((at, to))
+                let moves = (0..replicas.len()).filter_map(|slot| {
+                    let to = self.receiver(replicas, slot, &topic.counts)?;
+                    let mates = |broker| self.rack_mates(replicas, slot, broker);
+                    (mates(to) < mates(replicas[slot])).then_some((slot, to))
                 });
-                let fullest = moves.max_by_key(|(at, _)| topic.counts.of(replicas[*at]));
-                let Some((at, to)) = fullest else { break };
-                self.shift(&mut replicas[at], to, &mut topic.counts);
+                let fullest = moves.max_by_key(|(slot, _)| topic.counts.of(replicas[*slot]));
+                let Some((slot, to)) = fullest else { break };
+                self.shift(&mut replicas[slot], to, &mut topic.counts);
             }
         }
     }
@@ -252,16 +259,16 @@ impl<'a> Planner<'a> {
         for replicas in topic.partitions.iter_mut() {
             let free = self.receivers.iter().copied().filter(|id| !replicas.contains(id));
             let best = free
-                .flat_map(|to| (0..replicas.len()).map(move |at| (at, to)))
-                .map(|(at, to)| (gaps(self, &topic.counts, replicas[at], to), at, to))
+                .flat_map(|to| (0..replicas.len()).map(move |slot| (slot, to)))
+                .map(|(slot, to)| (gaps(self, &topic.counts, replicas[slot], to), slot, to))
                 .filter(|((in_topic, in_total), _, _)| is_worth(*in_topic, *in_total))
-                .filter(|(_, at, to)| {
-                    self.rack_mates(replicas, *at, *to)
-                        <= self.rack_mates(replicas, *at, replicas[*at])
+                .filter(|(_, slot, to)| {
+                    self.rack_mates(replicas, *slot, *to)
+                        <= self.rack_mates(replicas, *slot, replicas[*slot])
                 })
-                .max_by_key(|(gaps, at, to)| (*gaps, *at, Reverse(*to)));
-            if let Some((_, at, to)) = best {
-                self.shift(&mut replicas[at], to, &mut topic.counts);
+                .max_by_key(|(gaps, slot, to)| (*gaps, *slot, Reverse(*to)));
+            if let Some((_, slot, to)) = best {
+                self.shift(&mut replicas[slot], to, &mut topic.counts);
                 moved = true;
             }
         }
@@ -276,11 +283,11 @@ fn level_leaders(partitions: &mut [Vec<i32>]) {
         let mut moved = true;
         while std::mem::take(&mut moved) {
             for replicas in partitions.iter_mut() {
-                let lightest = (1..replicas.len()).min_by_key(|at| leaders.of(replicas[*at]));
-                let Some(at) = lightest else { continue };
-                if leaders.gap(replicas[0], replicas[at]) >= gap {
-                    leaders.shift(replicas[0], replicas[at]);
-                    replicas.swap(0, at);
+                let lightest = (1..replicas.len()).min_by_key(|slot| leaders.of(replicas[*slot]));
+                let Some(slot) = lightest else { continue };
+                if leaders.gap(replicas[0], replicas[slot]) >= gap {
+                    leaders.shift(replicas[0], replicas[slot]);
+                    replicas.swap(0, slot);
                     moved = true;
                 }
             }

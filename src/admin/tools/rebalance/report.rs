@@ -118,16 +118,15 @@ pub fn conclusion(scan: &ClusterScan, moves: &[Reassignment], drained: &BTreeSet
     if drained.is_empty() {
         return "The cluster is balanced.\n".to_owned();
     }
-    let line = |id| {
-        if scan.layout.racks.contains_key(id) {
-            format!(
-                "Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n"
-            )
-        } else {
-            format!("Broker {id} holds no replicas of the topics that you may describe.\n")
-        }
-    };
-    drained.iter().map(line).collect()
+    drained.iter().map(|id| drained_line(scan, *id)).collect()
+}
+
+fn drained_line(scan: &ClusterScan, id: i32) -> String {
+    if scan.layout.racks.contains_key(&id) {
+        format!("Broker {id} holds no replicas. While it runs, new topics can be placed on it.\n")
+    } else {
+        format!("Broker {id} holds no replicas of the topics that you may describe.\n")
+    }
 }
 
 /// The partition's size, once for each new replica.

@@ -99,7 +99,8 @@ impl<'a> Watch<'a> {
             self.show(done);
             if std::mem::replace(&mut last_done, done) != done {
                 last_change = Some(Instant::now());
-            } else if last_change.take_if(|at| at.elapsed() > STALL_MAX).is_some() {
+            } else if last_change.take_if(|changed_at| changed_at.elapsed() > STALL_MAX).is_some()
+            {
                 warn(
                     "No progress for 30 s. If copying is throttled, run again with a higher \
                      --throttle rate.",
@@ -131,17 +132,20 @@ impl<'a> Watch<'a> {
     /// The bytes that the new replicas hold so far. Reports what keeps them from copying.
     async fn copied(&self, moving: &[&Reassignment], notice: &mut RetryNotice) -> i64 {
         let mut receivers: BTreeMap<i32, Vec<&TopicPartition>> = BTreeMap::new();
-        for it in moving {
-            it.adding()
-                .for_each(|broker| receivers.entry(broker).or_default().push(&it.partition));
+        for reassignment in moving {
+            for broker in reassignment.adding() {
+                receivers.entry(broker).or_default().push(&reassignment.partition);
+            }
         }
         let mut obstacle = self.leaderless(moving).await;
         let mut copied = 0;
         for (broker, partitions) in receivers {
             match self.admin.log_sizes(broker, Some(partitions)).await {
-                Ok(logs) => logs.iter().for_each(|(partition, size)| {
-                    copied += self.sizes.get(partition).map_or(0, |total| *total.min(size));
-                }),
+                Ok(logs) => {
+                    for (partition, size) in &logs {
+                        copied += self.sizes.get(partition).map_or(0, |total| *total.min(size));
+                    }
+                }
                 Err(error) => {
                     obstacle =
                         Some(format!("broker {broker} (start it, or use --cancel): {error}"));
@@ -157,10 +161,10 @@ impl<'a> Watch<'a> {
 
     async fn leaderless(&self, moving: &[&Reassignment]) -> Option<String> {
         let names = topic_names(moving.iter().map(|reassignment| &reassignment.partition));
-        let topics = self.admin.topics_once(&names, false).await.ok()?;
-        let found = moving.iter().map(|reassignment| &reassignment.partition).find(|at| {
-            let topic = topics::find(&topics, at.topic.as_str());
-            topic.is_some_and(|topic| topic.leader(at.partition.0).is_none())
+        let topics = self.admin.topics_once(&names).await.ok()?;
+        let found = moving.iter().map(|reassignment| &reassignment.partition).find(|partition| {
+            let topic = topics::find(&topics, partition.topic.as_str());
+            topic.is_some_and(|topic| topic.leader(partition.partition.0).is_none())
         });
         found.map(|partition| format!("{partition} has no leader"))
     }

@@ -19,7 +19,7 @@ use wording::text::printable;
 /// What `--describe` shows.
 #[derive(clap::Args, Debug, Default)]
 #[group(multiple = true, conflicts_with_all = ["create", "list", "alter", "delete"])]
-pub struct TopicsReport {
+pub struct DescribeOptions {
     /// Describe only partitions with replicas that are not in sync
     #[arg(long)]
     under_replicated_partitions: bool,
@@ -45,7 +45,7 @@ pub struct TopicsReport {
     partition_size_limit_per_response: Option<i32>,
 }
 
-/// What the metadata does not say about a partition.
+/// The facts about a partition that a Metadata response lacks.
 #[derive(Debug, Default)]
 struct Details {
     /// The eligible leader replicas and the last known ones (KIP-966), if the cluster has them.
@@ -60,12 +60,12 @@ type AllDetails = BTreeMap<String, BTreeMap<i32, Details>>;
 pub async fn describe(
     admin: &Admin,
     topics: &[TopicDescription],
-    report: &TopicsReport,
+    options: &DescribeOptions,
 ) -> Result<String> {
     let names = super::names(topics);
     let settings = admin.topic_settings(&names).await?;
     let mut details = AllDetails::new();
-    let limit = report.partition_size_limit_per_response.unwrap_or(2000);
+    let limit = options.partition_size_limit_per_response.unwrap_or(2000);
     unless_unavailable(add_elr(admin, &names, limit, &mut details).await)?;
     unless_unavailable(add_reassignments(admin, &mut details).await)?;
     let mut text = String::new();
@@ -73,7 +73,7 @@ pub async fn describe(
         // A topic without settings has been deleted meanwhile.
         if let Some(settings) = settings.get(&topic.name) {
             let details = details.remove(&topic.name).unwrap_or_default();
-            text += &report.render(topic, settings, &details);
+            text += &options.render(topic, settings, &details);
         }
     }
     Ok(text)
@@ -103,9 +103,9 @@ async fn add_elr(
         let page: DescribeTopicPartitionsResponse = admin.send(request.clone()).await?;
         for topic in page.topics {
             let partitions = details.entry(topic.name.unwrap_or_default()).or_default();
-            for it in topic.partitions {
-                let elr = it.eligible_leader_replicas.zip(it.last_known_elr);
-                partitions.entry(it.partition_index).or_default().elr = elr;
+            for partition in topic.partitions {
+                let elr = partition.eligible_leader_replicas.zip(partition.last_known_elr);
+                partitions.entry(partition.partition_index).or_default().elr = elr;
             }
         }
         let next = page.next_cursor.map(|next| Cursor {
@@ -119,32 +119,31 @@ async fn add_elr(
     }
 }
 
-/// Leaves them out if the controller does not respond promptly: that is when people describe.
+/// Omits the reassignments if the controller does not respond promptly, because `--describe` is
+/// often used to diagnose just such an outage.
 async fn add_reassignments(admin: &Admin, details: &mut AllDetails) -> client::Result<()> {
     let request = ListPartitionReassignmentsRequest { timeout_ms: 2_000, topics: None };
     let call = admin.send::<ListPartitionReassignmentsResponse>(request);
     let response = match tokio::time::timeout(super::PROPAGATION_MAX, call).await {
-        Ok(response) => Some(response?),
-        Err(_) => None,
-    };
-    let Some(response) =
-        response.filter(|response| !ErrorCode::from_code(response.error_code).is_retriable())
-    else {
-        crate::cluster::warn("The controller does not respond: reassignments are not shown.");
-        return Ok(());
+        Ok(Err(error)) => return Err(error),
+        Ok(Ok(response)) if !ErrorCode::from_code(response.error_code).is_retriable() => response,
+        Ok(Ok(_)) | Err(_) => {
+            crate::cluster::warn("The controller does not respond: reassignments are not shown.");
+            return Ok(());
+        }
     };
     check("reassignments", response.error_code, response.error_message.as_deref())?;
     for topic in response.topics {
         let partitions = details.entry(topic.name).or_default();
-        for moving in topic.partitions {
-            let index = moving.partition_index;
-            partitions.entry(index).or_default().reassignment = Some(moving);
+        for reassignment in topic.partitions {
+            let index = reassignment.partition_index;
+            partitions.entry(index).or_default().reassignment = Some(reassignment);
         }
     }
     Ok(())
 }
 
-impl TopicsReport {
+impl DescribeOptions {
     fn render(
         &self,
         topic: &TopicDescription,
@@ -152,7 +151,7 @@ impl TopicsReport {
         details: &BTreeMap<i32, Details>,
     ) -> String {
         let none = Details::default();
-        let details =
+        let details_of =
             |partition: &PartitionDescription| details.get(&partition.index).unwrap_or(&none);
         let overrides = settings.iter().filter(|(_, setting)| !setting.is_default);
         let overrides: Vec<String> = overrides
@@ -170,7 +169,7 @@ impl TopicsReport {
             text += &format!(
                 "Topic: {name}{id}\tPartitionCount: {}\tReplicationFactor: {}\tConfigs: {}\n",
                 topic.partitions.len(),
-                first.map_or(0, |first| replication_factor(first, details(first))),
+                first.map_or(0, |first| replication_factor(first, details_of(first))),
                 printable(&overrides.join(",")),
             );
         }
@@ -178,8 +177,8 @@ impl TopicsReport {
         let min_isr =
             min_isr.and_then(|setting| setting.value.as_ref()?.parse().ok()).unwrap_or(1);
         for partition in &topic.partitions {
-            if self.shows(partition, details(partition), min_isr) {
-                text += &partition_line(&name, partition, details(partition));
+            if self.shows(partition, details_of(partition), min_isr) {
+                text += &partition_line(&name, partition, details_of(partition));
             }
         }
         text
@@ -215,23 +214,28 @@ fn replication_factor(partition: &PartitionDescription, details: &Details) -> us
 }
 
 fn partition_line(topic: &str, partition: &PartitionDescription, details: &Details) -> String {
-    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let mut line = format!(
         "\tTopic: {topic}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}",
         partition.index,
         partition.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-        ids(&partition.replicas),
-        ids(&partition.isr),
+        id_list(&partition.replicas),
+        id_list(&partition.isr),
     );
-    if let Some(moving) = &details.reassignment {
-        let adding = ids(&moving.adding_replicas);
-        let removing = ids(&moving.removing_replicas);
+    if let Some(reassignment) = &details.reassignment {
+        let adding = id_list(&reassignment.adding_replicas);
+        let removing = id_list(&reassignment.removing_replicas);
         line += &format!("\tAdding Replicas: {adding}\tRemoving Replicas: {removing}");
     }
     match &details.elr {
-        Some((elr, last)) => format!("{line}\tElr: {}\tLastKnownElr: {}\n", ids(elr), ids(last)),
+        Some((elr, last)) => {
+            format!("{line}\tElr: {}\tLastKnownElr: {}\n", id_list(elr), id_list(last))
+        }
         None => format!("{line}\tElr: N/A\tLastKnownElr: N/A\n"),
     }
+}
+
+fn id_list(ids: &[i32]) -> String {
+    ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -262,26 +266,26 @@ mod tests {
         };
         let setting = Setting { value: Some("2".into()), is_default: false, is_explicit: true };
         let settings = BTreeMap::from([("min.insync.replicas".to_owned(), setting)]);
-        let render = |set: fn(&mut TopicsReport)| {
-            let mut report = TopicsReport::default();
-            set(&mut report);
-            report.render(&topic, &settings, &BTreeMap::new())
+        let render = |set: fn(&mut DescribeOptions)| {
+            let mut options = DescribeOptions::default();
+            set(&mut options);
+            options.render(&topic, &settings, &BTreeMap::new())
         };
         let shown = |set| {
             let text = render(set);
             text.split("\tPartition: ").skip(1).map(|rest| &rest[..1]).collect::<String>()
         };
         assert_eq!(shown(|_| {}), "0123");
-        assert_eq!(shown(|report| report.under_replicated_partitions = true), "123");
-        assert_eq!(shown(|report| report.under_min_isr_partitions = true), "23");
-        assert_eq!(shown(|report| report.at_min_isr_partitions = true), "1");
+        assert_eq!(shown(|options| options.under_replicated_partitions = true), "123");
+        assert_eq!(shown(|options| options.under_min_isr_partitions = true), "23");
+        assert_eq!(shown(|options| options.at_min_isr_partitions = true), "1");
         assert_eq!(
-            render(|report| report.unavailable_partitions = true),
+            render(|options| options.unavailable_partitions = true),
             "\tTopic: t\tPartition: 3\tLeader: none\tReplicas: 1,2,3\tIsr: 2\tElr: N/A\t\
              LastKnownElr: N/A\n"
         );
         assert_eq!(
-            render(|report| report.topics_with_overrides = true),
+            render(|options| options.topics_with_overrides = true),
             "Topic: t\tPartitionCount: 4\tReplicationFactor: 3\tConfigs: min.insync.replicas=2\n"
         );
     }

@@ -106,7 +106,7 @@ fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
             row.source.end_offset = Some(212);
             row.lag = Some(112);
         });
-        seen.note_logs(&[before], std::slice::from_ref(&after), &["a"].into());
+        seen.record_log_ends(&[before], std::slice::from_ref(&after), &["a"].into());
         report(after, &seen)
     };
     for seen in [source(&[212]), StopObservation::default()] {

@@ -13,24 +13,26 @@ use crate::timestamp::utc;
 
 /// Whether a failover would help while the source is unavailable.
 pub fn prospect(readiness: &Readiness, clusters: Clusters) -> String {
-    let is_of_kafka = |finding: &Finding| {
-        matches!(
-            finding.problem,
-            Problem::SourceDown { .. }
-                | Problem::SourceUnusable { .. }
-                | Problem::PartitionsUnavailable { .. }
-        )
-    };
     let sentence = if readiness.blockers().any(Finding::obstructs_failover) {
         "Before a failover can work, you must fix the problems of {destination} itself."
     } else if readiness.protection.behind_ms.is_none() {
         "A failover would work, but {destination} lacks some of {source}'s records."
-    } else if readiness.blockers().all(is_of_kafka) {
+    } else if readiness.blockers().all(is_source_outage) {
         "A failover would work now."
     } else {
         "A failover would work, but the other problems may affect some applications."
     };
     clusters.fill(sentence)
+}
+
+/// Whether the finding is about the source being down, unusable, or unable to take writes.
+fn is_source_outage(finding: &Finding) -> bool {
+    matches!(
+        finding.problem,
+        Problem::SourceDown { .. }
+            | Problem::SourceUnusable { .. }
+            | Problem::PartitionsUnavailable { .. }
+    )
 }
 
 /// The verdict in the words of KIP-1279, where the source need not be Kafka.

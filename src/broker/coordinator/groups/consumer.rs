@@ -24,7 +24,7 @@ pub struct ConsumerLimits {
     /// `group.consumer.migration.policy`: a classic group with members may become a consumer
     /// group.
     pub allows_upgrade: bool,
-    /// The same, in the other direction.
+    /// A consumer group with members may become a classic group.
     pub allows_downgrade: bool,
     /// `group.consumer.regex.refresh.interval.ms`
     pub regex_refresh_interval_ms: i32,

@@ -83,7 +83,9 @@ fn expire(
         }
         (None, Some(member_id)) => groups.expel(cx, group_id, member_id),
         (None, None) => {
-            groups.modern_mut(group_id).into_iter().for_each(|group| _ = group.expel_all(cx));
+            if let Some(group) = groups.modern_mut(group_id) {
+                _ = group.expel_all(cx);
+            }
             groups.store(cx, group_id, None);
         }
     }
@@ -149,7 +151,9 @@ pub(super) fn withhold_partitions(
     }
     revocation.empty_generations.push(group.generation);
     let nothing = ConsumerProtocolAssignment { assigned_partitions: Vec::new(), user_data: None };
-    assignments.values_mut().for_each(|assignment| *assignment = record_form::value(0, &nothing));
+    for assignment in assignments.values_mut() {
+        *assignment = record_form::value(0, &nothing);
+    }
 }
 
 /// Ends a generation with empty assignments. Members that have revoked partitions do that

@@ -54,7 +54,6 @@ impl Join {
 
     pub(super) fn member(&self, id: String) -> ClassicMember {
         // A member outlives its request: a slice of that would keep the whole frame in memory.
-        let copied = |(name, metadata): (String, Bytes)| (name, Bytes::copy_from_slice(&metadata));
         ClassicMember {
             id,
             instance_id: self.request.group_instance_id.clone(),
@@ -62,7 +61,11 @@ impl Join {
             client_host: self.client.host.clone(),
             rebalance_timeout_ms: self.rebalance_timeout_ms(),
             session_timeout_ms: self.request.session_timeout_ms,
-            protocols: self.protocols().into_iter().map(copied).collect(),
+            protocols: self
+                .protocols()
+                .into_iter()
+                .map(|(name, metadata)| (name, Bytes::copy_from_slice(&metadata)))
+                .collect(),
             assignment: Bytes::new(),
             is_new: true,
             waiting: Waiting::Join { to: self.to, api_version: self.api_version },

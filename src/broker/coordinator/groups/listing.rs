@@ -31,10 +31,9 @@ impl GroupFilter {
     /// The filters of `request`. An empty one accepts every group.
     #[must_use]
     pub fn of(request: &ListGroupsRequest) -> Arc<GroupFilter> {
-        let set = |names: &[String]| names.iter().map(|name| name.to_ascii_lowercase()).collect();
         Arc::new(GroupFilter {
-            states: set(&request.states_filter),
-            types: set(&request.types_filter),
+            states: lowercase(&request.states_filter),
+            types: lowercase(&request.types_filter),
         })
     }
 }
@@ -43,8 +42,8 @@ impl GroupMachine {
     /// A group that has only offsets appears as an empty classic one.
     fn classic_group(&self, group_id: &str) -> Option<Cow<'_, Group>> {
         self.groups.classic.get(group_id).map(Cow::Borrowed).or_else(|| {
-            let empty = || Cow::Owned(Group::new(group_id, TimestampMs::NONE));
-            (self.offsets.has_group(group_id) && !self.groups.contains(group_id)).then(empty)
+            (self.offsets.has_group(group_id) && !self.groups.contains(group_id))
+                .then(|| Cow::Owned(Group::new(group_id, TimestampMs::NONE)))
         })
     }
 
@@ -67,15 +66,12 @@ impl GroupMachine {
     }
 
     pub(super) fn list(&self, filter: &GroupFilter) -> ListGroupsResponse {
-        let matches = |accepted: &BTreeSet<String>, value: &str| {
-            accepted.is_empty() || accepted.contains(&value.to_ascii_lowercase())
-        };
         let ids: BTreeSet<&String> = self.groups.ids().chain(self.offsets.group_ids()).collect();
         let groups = ids
             .into_iter()
             .filter_map(|id| self.listed(id))
-            .filter(|group| matches(&filter.states, &group.group_state))
-            .filter(|group| matches(&filter.types, &group.group_type))
+            .filter(|group| passes_filter(&filter.states, &group.group_state))
+            .filter(|group| passes_filter(&filter.types, &group.group_type))
             .collect();
         ListGroupsResponse { groups, ..ListGroupsResponse::default() }
     }
@@ -83,7 +79,7 @@ impl GroupMachine {
     pub(super) fn describe(&self, group_id: &str, api_version: i16) -> DescribedGroup {
         let fault =
             if self.groups.contains(group_id) { "is not a classic group" } else { "not found" };
-        let dead = || DescribedGroup {
+        let dead = DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: "Dead".to_owned(),
             ..DescribedGroup::default()
@@ -93,9 +89,9 @@ impl GroupMachine {
             None if api_version >= NOT_FOUND_VERSION => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.code(),
                 error_message: Some(format!("Group {group_id} {fault}.")),
-                ..dead()
+                ..dead
             },
-            None => dead(),
+            None => dead,
         }
     }
 }
@@ -131,4 +127,13 @@ impl Group {
             ..DescribedGroup::default()
         }
     }
+}
+
+fn lowercase(names: &[String]) -> BTreeSet<String> {
+    names.iter().map(|name| name.to_ascii_lowercase()).collect()
+}
+
+/// An empty filter accepts every value.
+fn passes_filter(accepted: &BTreeSet<String>, value: &str) -> bool {
+    accepted.is_empty() || accepted.contains(&value.to_ascii_lowercase())
 }

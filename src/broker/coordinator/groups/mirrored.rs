@@ -112,7 +112,7 @@ pub(super) fn partition_id(topic_id: Uuid, partition: i32) -> TopicIdPartition {
 
 impl CommittedOffset {
     /// The commit as the truncations and swaps since then have left it.
-    pub(super) fn current(
+    pub(super) fn after_truncations(
         &self,
         group_id: &str,
         partition: i32,
@@ -139,7 +139,7 @@ impl CommittedOffset {
     }
 
     /// The offset that a transaction has committed since the mirror's last start. `self` must come
-    /// from [`CommittedOffset::current`].
+    /// from [`CommittedOffset::after_truncations`].
     pub(super) fn transaction_offset(
         &self,
         partition: i32,

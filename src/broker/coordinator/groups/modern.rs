@@ -282,9 +282,9 @@ impl<P: Protocol> ModernGroup<P> {
     }
 
     /// Notes that the members' targets are those of the current epoch.
-    pub(super) fn on_assigned(&mut self, at: TimestampMs) {
+    pub(super) fn on_assigned(&mut self, assigned_at: TimestampMs) {
         self.assignment_epoch = self.epoch;
-        self.assigned_at = at;
+        self.assigned_at = assigned_at;
         self.is_revoking_all = false;
         self.changed.extend([GroupRecordKey::Epoch, GroupRecordKey::AssignmentEpoch]);
     }
@@ -318,13 +318,16 @@ impl<P: Protocol> ModernGroup<P> {
         if !cx.is_observed(&self.id) || !(self.is_empty() || self.is_stable()) {
             return;
         }
-        let describe = |member: &MemberOf<P>| {
-            let assigned = member.progress.assigned.keys();
-            let mut items: Vec<_> = assigned.map(|item| P::name_of(cx, item)).collect();
-            items.sort();
-            MemberAssignment { client_id: P::client_id(&member.profile).to_owned(), items }
-        };
-        let members = self.members.values().map(describe).collect();
+        let members = self
+            .members
+            .values()
+            .map(|member| {
+                let assigned = member.progress.assigned.keys();
+                let mut items: Vec<_> = assigned.map(|item| P::name_of(cx, item)).collect();
+                items.sort();
+                MemberAssignment { client_id: P::client_id(&member.profile).to_owned(), items }
+            })
+            .collect();
         cx.report_result(&self.id, self.epoch, members);
     }
 }

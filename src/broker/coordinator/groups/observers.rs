@@ -43,10 +43,10 @@ impl Context<'_> {
     /// general code can give a cause in case its caller has not given a more exact one.
     pub(super) fn report_cause(&mut self, group_id: &str, cause: impl FnOnce() -> String) {
         if !std::mem::replace(&mut self.has_reported_cause, true) {
-            let group_id = || group_id.to_owned();
-            let event =
-                || CoordinatorEvent::RebalanceCause { group_id: group_id(), cause: cause() };
-            self.observers.events.add(event);
+            self.observers.events.add(|| CoordinatorEvent::RebalanceCause {
+                group_id: group_id.to_owned(),
+                cause: cause(),
+            });
         }
     }
 
@@ -75,10 +75,11 @@ impl Context<'_> {
             };
             self.reply(to, response);
         }
-        let group_id = || group_id.to_owned();
-        let event =
-            || CoordinatorEvent::RebalanceResult { group_id: group_id(), generation, members };
-        self.observers.events.add(event);
+        self.observers.events.add(|| CoordinatorEvent::RebalanceResult {
+            group_id: group_id.to_owned(),
+            generation,
+            members,
+        });
     }
 }
 
@@ -87,18 +88,19 @@ pub(super) fn report_generation(cx: &mut Context<'_>, group: &Group) {
     if !cx.is_observed(&group.id) {
         return;
     }
-    let has_consumers = group.protocol_type.as_deref() == Some(PROTOCOL_TYPE);
-    let describe = |member: &ClassicMember| {
-        let assignment = parse::<ConsumerProtocolAssignment>(&member.assignment);
-        let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
-        // The name of an unknown topic can have any length.
-        let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
-        let items =
-            known.flat_map(|owned| owned.partitions.iter().map(|at| (owned.topic.clone(), *at)));
-        let mut items: Vec<_> = items.take(REPORTED_PARTITIONS_MAX).collect();
-        items.sort();
-        MemberAssignment { client_id: member.client_id.clone(), items }
-    };
-    let members = group.members.values().map(describe).collect();
+    let members = group.members.values().map(|member| assignment_of(cx, group, member)).collect();
     cx.report_result(&group.id, group.generation, members);
+}
+
+fn assignment_of(cx: &Context<'_>, group: &Group, member: &ClassicMember) -> MemberAssignment {
+    let has_consumers = group.protocol_type.as_deref() == Some(PROTOCOL_TYPE);
+    let assignment = parse::<ConsumerProtocolAssignment>(&member.assignment);
+    let topics = assignment.filter(|_| has_consumers).unwrap_or_default().assigned_partitions;
+    // The name of an unknown topic can have any length.
+    let known = topics.iter().filter(|topic| cx.metadata.topic(&topic.topic).is_some());
+    let items =
+        known.flat_map(|owned| owned.partitions.iter().map(|index| (owned.topic.clone(), *index)));
+    let mut items: Vec<_> = items.take(REPORTED_PARTITIONS_MAX).collect();
+    items.sort();
+    MemberAssignment { client_id: member.client_id.clone(), items }
 }

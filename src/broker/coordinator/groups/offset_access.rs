@@ -102,10 +102,8 @@ impl Groups {
         if let Some(group) = self.streams.get(&request.group_id) {
             return group.check_fetch(request.member_id.as_deref(), request.member_epoch);
         }
-        let group = self.consumer.get(&request.group_id);
-        group.map_or(Ok(()), |group| {
-            group.check_fetch(request.member_id.as_deref(), request.member_epoch)
-        })
+        let Some(group) = self.consumer.get(&request.group_id) else { return Ok(()) };
+        group.check_fetch(request.member_id.as_deref(), request.member_epoch)
     }
 
     /// The topics whose offsets may not be deleted.

@@ -109,11 +109,14 @@ fn with_offsets(
 ) -> Vec<OffsetFetchResponseTopics> {
     let topics = request.topics.iter().flatten().map(|topic| {
         let mut place = (topic.name.clone(), 0);
-        let response = |index: &i32| {
-            place.1 = *index;
-            partition_response(*index, find(topic.topic_id, &place).as_ref())
-        };
-        let partitions = topic.partition_indexes.iter().map(response).collect();
+        let partitions = topic
+            .partition_indexes
+            .iter()
+            .map(|index| {
+                place.1 = *index;
+                partition_response(*index, find(topic.topic_id, &place).as_ref())
+            })
+            .collect();
         OffsetFetchResponseTopics {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
@@ -216,8 +219,11 @@ impl GroupMachine {
                     });
                 }
                 if let Some(last) = topics.last_mut() {
-                    let committed =
-                        committed.current(&request.group_id, *partition, &*self.mirrored);
+                    let committed = committed.after_truncations(
+                        &request.group_id,
+                        *partition,
+                        &*self.mirrored,
+                    );
                     last.partitions.push(partition_response(*partition, Some(&committed)));
                 }
             }
@@ -230,7 +236,7 @@ impl GroupMachine {
         let find = self.offsets.finder(&request.group_id);
         let topics = with_offsets(request, |topic_id, place| {
             let committed = find(place).filter(|committed| committed.belongs_to(topic_id))?;
-            Some(committed.current(&request.group_id, place.1, &*self.mirrored))
+            Some(committed.after_truncations(&request.group_id, place.1, &*self.mirrored))
         });
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, error_code: 0 }
     }

@@ -97,7 +97,7 @@ impl OffsetStore {
 
     /// Applies a marker.
     pub(super) fn end_transaction(&mut self, producer_id: ProducerId, end: TransactionEnd) {
-        let committed = self.transactional.end(producer_id, end == TransactionEnd::Commit);
+        let committed = self.transactional.end(producer_id, end);
         for ((group_id, topic, partition), offset) in committed {
             self.groups.entry(group_id).or_default().insert((topic, partition), offset);
         }

@@ -244,8 +244,9 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: CommitSender) ->
                     continue;
                 }
                 let as_stored = stored(&place).filter(|stored| stored.belongs_to(topic.topic_id));
-                let previous = as_stored
-                    .map(|stored| stored.current(&request.group_id, place.1, cx.mirrored));
+                let previous = as_stored.map(|stored| {
+                    stored.after_truncations(&request.group_id, place.1, cx.mirrored)
+                });
                 let previous = previous.as_ref();
                 let offset = partition.committed_offset;
                 let origin = next_origin(cx, sender, &request.group_id, id, offset, previous);
@@ -340,8 +341,8 @@ fn with_missing_time(cx: &Context<'_>, request: &OffsetCommitRequest) -> Pending
     for topic in &request.topics {
         for partition in &topic.partitions {
             let place = (topic.name.clone(), partition.partition_index);
-            let current =
-                stored(&place).map(|found| found.current(group_id, place.1, cx.mirrored));
+            let current = stored(&place)
+                .map(|found| found.after_truncations(group_id, place.1, cx.mirrored));
             if let Some(copy) = current
                 && copy.origin.is_copy()
                 && copy.origin.copied_offset == partition.committed_offset

@@ -123,12 +123,12 @@ impl Context<'_> {
     }
 
     /// The partitions of one group among [`Context::pending_offsets`].
-    pub(super) fn pending_places(&self, of: &str) -> BTreeSet<OffsetPlace> {
-        let open = self.offsets.transactional.of(of).filter(|(_, can_commit)| *can_commit);
+    pub(super) fn pending_places(&self, group: &str) -> BTreeSet<OffsetPlace> {
+        let open = self.offsets.transactional.of(group).filter(|(_, can_commit)| *can_commit);
         let mut places: BTreeSet<_> = open.map(|(place, _)| place).collect();
         for pending in self.pending.values() {
             if let Pending::Offsets { group_id, commit, .. } = pending
-                && group_id == of
+                && group_id == group
             {
                 places.extend(commit.places().cloned());
             }
@@ -172,7 +172,7 @@ impl Context<'_> {
             let is_unneeded = if mirrored < self.now {
                 is_old(mirrored.0)
             } else {
-                let origin = committed.current(group_id, place.1, self.mirrored).origin;
+                let origin = committed.after_truncations(group_id, place.1, self.mirrored).origin;
                 origin.missing_ms >= retention_ms.max(1)
             };
             is_old(unused_since)

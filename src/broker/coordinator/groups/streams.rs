@@ -269,7 +269,8 @@ impl StreamsGroup {
             return None;
         }
         let Streams { started_at, topology, layout, task_offsets, .. } = &self.protocol;
-        if started_at.is_some_and(|at| cx.is_within(at, settings.initial_rebalance_delay_ms)) {
+        if started_at.is_some_and(|start| cx.is_within(start, settings.initial_rebalance_delay_ms))
+        {
             return Some("initial rebalance delay");
         }
         if !self.is_assignment_due(cx) {

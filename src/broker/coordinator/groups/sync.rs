@@ -45,11 +45,8 @@ impl Group {
     fn check_sync(&self, request: &SyncGroupRequest) -> Result<(), ErrorCode> {
         let instance_id = request.group_instance_id.as_deref();
         self.check_generation(&request.member_id, instance_id, request.generation_id)?;
-        let differs = |sent: &Option<String>, known: &Option<String>| {
-            sent.is_some() && known.is_some() && sent != known
-        };
-        if differs(&request.protocol_type, &self.protocol_type)
-            || differs(&request.protocol_name, &self.protocol)
+        if differs(request.protocol_type.as_deref(), self.protocol_type.as_deref())
+            || differs(request.protocol_name.as_deref(), self.protocol.as_deref())
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
@@ -151,4 +148,9 @@ impl Group {
             ..SyncGroupResponse::default()
         }
     }
+}
+
+/// Whether both values are given, and are not the same.
+fn differs(sent: Option<&str>, known: Option<&str>) -> bool {
+    sent.is_some() && known.is_some() && sent != known
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::control::TransactionEnd;
 use protocol::ids::ProducerId;
 
 use super::OffsetName;
@@ -81,7 +82,9 @@ impl TransactionalOffsets {
 
     /// Notes a commit outside of a transaction.
     pub(super) fn supersede(&mut self, name: &OffsetName) {
-        self.entries(name).into_iter().flatten().for_each(|entry| entry.offset = None);
+        for entry in self.entries(name).into_iter().flatten() {
+            entry.offset = None;
+        }
     }
 
     /// Applies a tombstone.
@@ -97,18 +100,20 @@ impl TransactionalOffsets {
     pub(super) fn end(
         &mut self,
         producer_id: ProducerId,
-        commits: bool,
+        end: TransactionEnd,
     ) -> Vec<(OffsetName, CommittedOffset)> {
         let mut committed = Vec::new();
         for name in self.by_producer.remove(&producer_id).unwrap_or_default() {
             let Some(entries) = self.entries(&name) else { continue };
-            let Some(at) = entries.iter().position(|entry| entry.producer_id == producer_id)
+            let Some(index) = entries.iter().position(|entry| entry.producer_id == producer_id)
             else {
                 continue;
             };
-            let offset = entries.remove(at).offset.filter(|_| commits);
+            let offset = entries.remove(index).offset.filter(|_| end == TransactionEnd::Commit);
             if offset.is_some() {
-                entries[..at].iter_mut().for_each(|earlier| earlier.offset = None);
+                for earlier in &mut entries[..index] {
+                    earlier.offset = None;
+                }
             }
             if entries.is_empty() {
                 self.remove(&name);

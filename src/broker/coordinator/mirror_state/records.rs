@@ -22,18 +22,18 @@ const EPOCHS: i16 = 1;
 const STATE: i16 = 2;
 
 /// The KIP's keys: only the mirror's name.
-const NAMED_KEY: i16 = 0;
+const KIP_KEY_VERSION: i16 = 0;
 
 /// Our keys: mirror, topic id and partition.
-const KEY: i16 = 1;
+const KEY_VERSION: i16 = 1;
 
 /// Length of the fields that our keys have after the mirror's name: topic id and partition.
 const KEY_TAIL_BYTES: usize = 20;
 
 const VALUE_VERSION: i16 = 0;
 
-/// A record of `__mirror_state`; without a value, it deletes. Keys of version 0 hold only the
-/// mirror's name.
+/// A record of `__mirror_state`; without a value, it is a tombstone. Keys of version 0 hold only
+/// the mirror's name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MirrorStateRecord {
     /// The state of a partition.
@@ -66,7 +66,8 @@ impl MirrorStateRecord {
         if record_type != STATE && record_type != EPOCHS {
             return Err(UnreadableRecord::UnknownType { record_type });
         }
-        let key_version = if is_named(&fields) { NAMED_KEY } else { KEY };
+        let key_version =
+            if has_only_mirror_name(&fields) { KIP_KEY_VERSION } else { KEY_VERSION };
         if record_type == STATE {
             let (key, value) = record_form::read_record(key_version, key, value)?;
             Ok(Self::State { key_version, key, value })
@@ -122,7 +123,7 @@ fn state_key(key: &RowKey) -> Bytes {
         topic_id: key.topic_id,
         partition: key.partition,
     };
-    record_form::key(STATE, KEY, &fields)
+    record_form::key(STATE, KEY_VERSION, &fields)
 }
 
 fn epochs_key(key: &RowKey) -> Bytes {
@@ -131,7 +132,7 @@ fn epochs_key(key: &RowKey) -> Bytes {
         topic_id: key.topic_id,
         partition: key.partition,
     };
-    record_form::key(EPOCHS, KEY, &fields)
+    record_form::key(EPOCHS, KEY_VERSION, &fields)
 }
 
 /// Applies one record to the rows.
@@ -152,7 +153,7 @@ pub(super) fn replay(
 }
 
 /// Whether a key ends after the mirror's name.
-fn is_named(fields: &Bytes) -> bool {
+fn has_only_mirror_name(fields: &Bytes) -> bool {
     let Some(length) = fields.first_chunk::<2>() else {
         return true;
     };
@@ -169,14 +170,14 @@ fn replay_state(
     let row_key =
         RowKey { mirror: key.mirror_name, topic_id: key.topic_id, partition: key.partition };
     let Some(value) = value else {
-        if version == NAMED_KEY {
+        if version == KIP_KEY_VERSION {
             rows.forget_named(&row_key.mirror);
         } else {
             rows.forget_state(&row_key);
         }
         return;
     };
-    let row = if version == NAMED_KEY {
+    let row = if version == KIP_KEY_VERSION {
         rows.named_entry(&row_key.mirror, &value.topic_name, value.partition)
     } else {
         rows.entry(row_key, &value.topic_name)
@@ -198,7 +199,7 @@ fn replay_epochs(
     let row_key =
         RowKey { mirror: key.mirror_name, topic_id: key.topic_id, partition: key.partition };
     let Some(value) = value else {
-        if version == NAMED_KEY {
+        if version == KIP_KEY_VERSION {
             rows.forget_named(&row_key.mirror);
         } else {
             rows.forget_epoch(&row_key);
@@ -207,7 +208,7 @@ fn replay_epochs(
     };
     for topic in value.topics {
         for partition in topic.partitions {
-            let row = if version == NAMED_KEY {
+            let row = if version == KIP_KEY_VERSION {
                 rows.named_entry(&row_key.mirror, &topic.name, partition.partition_index)
             } else {
                 rows.entry(row_key.clone(), &topic.name)

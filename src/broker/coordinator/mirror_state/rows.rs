@@ -92,7 +92,8 @@ impl StateRows {
             let epoch = row.last_mirror_epoch;
             let offset = row.value.last_mirrored_offset;
             *row = StateRow::unknown(&row.value.topic_name, key.partition);
-            (row.last_mirror_epoch, row.value.last_mirrored_offset) = (epoch, offset);
+            row.last_mirror_epoch = epoch;
+            row.value.last_mirrored_offset = offset;
             if epoch == -1 {
                 self.by_id.remove(key);
             }
@@ -134,10 +135,10 @@ pub(super) fn is_outdated(
     key: &RowKey,
     row: &StateRow,
 ) -> bool {
-    topics.get(&key.topic_id).is_some_and(|read| {
-        let moved = read.mirror.as_ref().is_some_and(|mirror| *mirror != key.mirror);
+    topics.get(&key.topic_id).is_some_and(|live| {
+        let moved = live.mirror.as_ref().is_some_and(|mirror| *mirror != key.mirror);
         let incarnation = row.value.incarnation;
-        incarnation <= read.last_ended || (moved && incarnation == read.last_ended + 1)
+        incarnation <= live.last_ended || (moved && incarnation == live.last_ended + 1)
     })
 }
 
@@ -166,7 +167,7 @@ pub(super) fn merge(
         row.value.state = written.state;
         row.value.previous_state = written.previous_state;
         row.value.attempt = written.attempt;
-        // The copy lets go of the buffer of the whole request.
+        // Copy the bytes, so that the row does not keep the whole request's buffer alive.
         row.value.reason = written.reason.as_deref().map(bytes::Bytes::copy_from_slice);
         row.value.records_truncated = written.records_truncated;
         row.value.truncation_offset = written.truncation_offset;

@@ -28,13 +28,14 @@ impl TransactionPhase {
     ];
 
     fn status(self) -> i8 {
-        let stored = if self == TransactionPhase::AwaitingSource {
-            TransactionPhase::Ongoing
-        } else {
-            self
-        };
-        let found = (0..).zip(TransactionPhase::ALL).find(|(_, phase)| *phase == stored);
-        found.expect("every phase is listed").0
+        match self {
+            TransactionPhase::Empty => 0,
+            TransactionPhase::Ongoing | TransactionPhase::AwaitingSource => 1,
+            TransactionPhase::Prepare(Commit) => 2,
+            TransactionPhase::Prepare(Abort) => 3,
+            TransactionPhase::Complete(Commit) => 4,
+            TransactionPhase::Complete(Abort) => 5,
+        }
     }
 
     fn of_status(status: i8) -> Option<TransactionPhase> {
@@ -42,13 +43,17 @@ impl TransactionPhase {
     }
 }
 
-pub(super) fn tombstone(transactional_id: &str) -> CoordinatorRecord {
+fn encode_key(transactional_id: &str) -> Bytes {
     let key = TransactionLogKey { transactional_id: transactional_id.to_owned() };
-    CoordinatorRecord { key: record_form::key(RECORD_TYPE, 0, &key), value: None }
+    record_form::key(RECORD_TYPE, 0, &key)
+}
+
+pub(super) fn tombstone(transactional_id: &str) -> CoordinatorRecord {
+    CoordinatorRecord { key: encode_key(transactional_id), value: None }
 }
 
 /// The record of a state, at this level of `transaction.version`.
-pub(super) fn record(
+pub(super) fn encode(
     transactional_id: &str,
     state: &Transaction,
     level: i16,
@@ -79,11 +84,11 @@ pub(super) fn record(
         || state.mirror_truncations != 0;
     let version = i16::from(level >= 1 || has_tagged_fields);
     let value = Some(record_form::value(version, &value));
-    CoordinatorRecord { value, ..tombstone(transactional_id) }
+    CoordinatorRecord { key: encode_key(transactional_id), value }
 }
 
 /// The transactional id of a record, and its state unless it is a tombstone.
-pub(super) fn read(
+pub(super) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(String, Option<Transaction>), UnreadableRecord> {
@@ -103,8 +108,8 @@ fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRec
             record_type: RECORD_TYPE,
             reason: format!("transaction status {status} is never stored"),
         })?;
-    let partitions = value.transaction_partitions.take().into_iter().flatten().flat_map(|of| {
-        of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
+    let partitions = value.transaction_partitions.take().into_iter().flatten().flat_map(|topic| {
+        topic.partition_ids.into_iter().map(move |index| TopicPartition::new(&topic.topic, index))
     });
     let partitions: Vec<_> = partitions.collect();
     let standby = TransactionStandby::read(&value, &partitions);
@@ -112,13 +117,12 @@ fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRec
         record_type: RECORD_TYPE,
         reason: format!("issuer {} is never stored", value.issuer),
     })?;
-    let known = |id| Some(ProducerId(id)).filter(|id| *id != ProducerId::NONE);
     Ok(Transaction {
         producer: Producer::new(value.producer_id, value.producer_epoch),
         standby,
-        previous: known(value.previous_producer_id)
+        previous: optional_id(value.previous_producer_id)
             .map(|id| Producer::new(id.0, value.previous_producer_epoch)),
-        next_id: known(value.next_producer_id),
+        next_id: optional_id(value.next_producer_id),
         predecessor: None,
         timeout_ms: value.transaction_timeout_ms,
         phase: if value.is_awaiting_source { TransactionPhase::AwaitingSource } else { phase },
@@ -128,4 +132,9 @@ fn state_of(mut value: TransactionLogValue) -> Result<Transaction, UnreadableRec
         started: TimestampMs(value.transaction_start_timestamp_ms),
         updated: TimestampMs(value.transaction_last_update_timestamp_ms),
     })
+}
+
+/// Records store −1 for a producer id that is not set.
+fn optional_id(id: i64) -> Option<ProducerId> {
+    Some(ProducerId(id)).filter(|id| *id != ProducerId::NONE)
 }

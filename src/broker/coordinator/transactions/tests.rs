@@ -113,7 +113,7 @@ impl World {
         let mut world = World::new(protocol);
         let mut state = world.machine.transactions[ID].clone();
         state.producer = at_epoch(LAST_EPOCH);
-        world.log.push(records::record(ID, &state, 2));
+        world.log.push(records::encode(ID, &state, 2));
         world.reload();
         world
     }

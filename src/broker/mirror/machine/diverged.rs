@@ -1,6 +1,6 @@
-//! A source whose log no longer continues the copy, as after a power loss, a restore or an unclean
-//! election. The records above the divergence may exist only here, so they are kept until an
-//! operator decides.
+//! Handles a source whose log has diverged from the copy, as after a power loss, a restore or an
+//! unclean election. The records above the divergence may exist only here, so they are kept until
+//! an operator decides.
 //!
 //! Whatever showed the divergence, the partition returns to PREPARING with
 //! [`StoredState::has_diverged`] set. The logs are then compared and truncated as at a start, with
@@ -21,7 +21,8 @@ pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> TransitionOutcom
         // A source that contradicts itself must not cause a loop without a pause.
         return failed::on_error(context, attempt, Problem::DivergedAgain);
     }
-    (context.may_discard, context.was_compared_again) = (false, true);
+    context.may_discard = false;
+    context.was_compared_again = true;
     let row = context.row.moved_to(MirroringState::Preparing);
     let row = StoredState { attempt, has_diverged: true, ..row };
     let (state, mut effects) = write(context, row, NextStep::Prepare);
@@ -29,7 +30,8 @@ pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> TransitionOutcom
     (state, effects)
 }
 
-/// Takes the consent, if the partition has diverged. It is not kept for later.
+/// Records the operator's consent to discard records, if the partition has diverged. Otherwise the
+/// consent is ignored, so that it cannot cover a later loss.
 pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> TransitionOutcome {
     match &mut state {
         PartitionMirror::Preparing { context, .. } => {
@@ -63,8 +65,8 @@ impl Context {
         self.may_discard || self.lead.record.standby.is_expendable()
     }
 
-    /// Whether PREPARING fails rather than lose records. What a start allowed does not extend to
-    /// a divergence after it.
+    /// Whether PREPARING fails rather than lose records. Consent that was given at the start does
+    /// not cover a later divergence.
     pub(super) fn keeps_records(&self) -> bool {
         if self.row.has_diverged {
             !self.has_consent()

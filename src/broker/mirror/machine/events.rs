@@ -154,7 +154,7 @@ pub struct SourceFacts {
     pub last_stop: Option<Stop>,
     /// Whether the source reports a stop for any partition of the topic.
     pub has_copied_topic: bool,
-    /// Whether the source named the topic's id, and it is ours. Without ids, a topic created again
+    /// Whether the source reported a topic id, and it matches ours. Without ids, a recreated topic
     /// looks like the old one.
     pub is_same_topic: bool,
 }
@@ -170,7 +170,7 @@ pub enum SourceError {
     },
     /// The leader moved, or its epoch is not the one we sent; the fetcher finds the new leader.
     NotLeader,
-    /// An error that will pass, and that says nothing about the source's topics or groups.
+    /// A transient error, which says nothing about the source's topics or groups.
     Temporary {
         /// One line for the operator.
         reason: String,
@@ -279,7 +279,7 @@ pub enum FetchEvent {
     /// The source has replaced records that its compaction had read before they were copied: our
     /// log may lack older ones of the same keys. The fetcher waits for a new `StartFetching`.
     Outdated,
-    /// The same, in a mirror whose `mirror.follow.truncation` allows emptying the log.
+    /// Like `Outdated`, in a mirror whose `mirror.follow.truncation` allows emptying the log.
     OutdatedWithConsent,
     /// Our log end is outside the source's log; the fetcher waits for a new `StartFetching`.
     OutOfRange {

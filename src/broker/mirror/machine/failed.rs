@@ -9,7 +9,7 @@ use super::{
     keep,
 };
 use crate::problem::Problem;
-use crate::retry::{AUTHORIZATION_RETRY_MS, LOCAL_BACKOFF, PROBE_BACKOFF, UNREACHABLE_LIMIT_MS};
+use crate::retry::{AUTHORIZATION_RETRY_MS, PROBE_BACKOFF, UNREACHABLE_LIMIT_MS};
 use crate::states::MirroringState;
 use crate::stored::{NOT_RETRIED, StoredState, TOPIC_MISSING};
 
@@ -39,8 +39,8 @@ pub enum PartitionFailure {
 }
 
 impl PartitionFailure {
-    /// The failure that a stored row describes. All unlimited kinds are stored as attempt 0; a
-    /// probe distinguishes them.
+    /// The failure that a stored row describes. All kinds that are retried without limit are
+    /// stored as attempt 0; a probe distinguishes them.
     pub(super) fn of_row(row: &StoredState) -> PartitionFailure {
         match row.attempt {
             0 => PartitionFailure::Unreachable { probes: 0 },
@@ -51,9 +51,9 @@ impl PartitionFailure {
     }
 }
 
-/// Handles an error of the source after `attempt` consecutive failures. If it is no failure yet,
-/// the outcome is that of `wait`, which gets the time for a retry.
-pub(super) fn judge(
+/// Handles an error of the source after `attempt` consecutive failures. If the error does not make
+/// the partition FAILED yet, this calls `wait` with the time for a retry.
+pub(super) fn on_source_error(
     context: Box<Context>,
     attempt: i16,
     error: &SourceError,
@@ -70,8 +70,8 @@ pub(super) fn judge(
         SourceError::NotLeader
         | SourceError::Temporary { .. }
         | SourceError::LeaderUnreachable { .. } => {
-            let delay = LOCAL_BACKOFF.delay_ms(2, context.lead.jitter_seed);
-            return wait(context, TimestampMs(now.0 + delay));
+            let retry_at = context.lead.local_retry_time(2, now);
+            return wait(context, retry_at);
         }
         SourceError::NotAuthorized { .. } => (PartitionFailure::NotAuthorized, 0),
         SourceError::NotAuthenticated { .. } => (PartitionFailure::NotAuthenticated, 0),
@@ -83,12 +83,12 @@ pub(super) fn judge(
         | SourceError::SettingsNotDescribed => (PartitionFailure::ForGood, NOT_RETRIED),
         SourceError::Other { .. } => return on_error(context, attempt, error.problem()),
     };
-    let row = row(&context, stored_attempt, error.problem());
+    let row = failed_row(&context, stored_attempt, error.problem());
     begin(context, row, failure)
 }
 
 /// The FAILED row; its previous state is the one to return to.
-fn row(context: &Context, attempt: i16, reason: Problem) -> StoredState {
+fn failed_row(context: &Context, attempt: i16, reason: Problem) -> StoredState {
     let was_failed = context.row.state == MirroringState::Failed;
     let previous = if was_failed { context.row.previous } else { context.row.state };
     StoredState {
@@ -105,10 +105,11 @@ fn begin(
     row: StoredState,
     failure: PartitionFailure,
 ) -> TransitionOutcome {
-    (context.may_discard, context.was_compared_again) = (false, false);
-    let fetching = context.row.state == MirroringState::Mirroring;
+    context.may_discard = false;
+    context.was_compared_again = false;
+    let was_fetching = context.row.state == MirroringState::Mirroring;
     let (state, mut effects) = write(context, row, NextStep::Fail(failure));
-    if fetching {
+    if was_fetching {
         effects.insert(0, MirrorEffect::StopFetching);
     }
     (state, effects)
@@ -119,22 +120,22 @@ pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> 
     let attempts_max = context.lead.retries.attempts_max;
     if attempt >= attempts_max {
         let reason = Problem::GaveUp { attempts: attempts_max, cause: reason.into() };
-        return for_good(context, reason);
+        return permanently(context, reason);
     }
-    let row = row(&context, attempt.max(0) + 1, reason);
+    let row = failed_row(&context, attempt.max(0) + 1, reason);
     begin(context, row, PartitionFailure::Retrying)
 }
 
 /// Fails without retries.
-pub(super) fn for_good(context: Box<Context>, reason: Problem) -> TransitionOutcome {
-    let row = row(&context, NOT_RETRIED, reason);
+pub(super) fn permanently(context: Box<Context>, reason: Problem) -> TransitionOutcome {
+    let row = failed_row(&context, NOT_RETRIED, reason);
     begin(context, row, PartitionFailure::ForGood)
 }
 
-/// Fails until the log may be emptied.
+/// Fails because the copy is outdated, until an operator allows the log to be emptied.
 pub(super) fn as_outdated(context: Box<Context>) -> TransitionOutcome {
     let reason = Problem::CopyOutdated;
-    let row = StoredState { has_diverged: true, ..row(&context, NOT_RETRIED, reason) };
+    let row = StoredState { has_diverged: true, ..failed_row(&context, NOT_RETRIED, reason) };
     begin(context, row, PartitionFailure::ForGood)
 }
 
@@ -232,8 +233,9 @@ pub(super) fn on_source(
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
-            let wait = |context, _| keep(PartitionMirror::Failed { context, failure });
-            judge(context, attempt, &error, now, wait)
+            on_source_error(context, attempt, &error, now, |context, _| {
+                keep(PartitionMirror::Failed { context, failure })
+            })
         }
         (
             PartitionFailure::Unreachable { .. }

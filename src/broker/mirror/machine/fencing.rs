@@ -9,7 +9,6 @@ use super::{
 };
 use crate::epochs;
 use crate::problem::Problem;
-use crate::retry::LOCAL_BACKOFF;
 
 /// What EPOCH_FENCING waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +26,7 @@ pub enum FencingStep {
     },
 }
 
-pub(super) fn go(context: Box<Context>, step: FencingStep) -> TransitionOutcome {
+pub(super) fn start_step(context: Box<Context>, step: FencingStep) -> TransitionOutcome {
     let effect = match step {
         FencingStep::QueryingSource => MirrorEffect::QuerySource,
         FencingStep::Bumping { min, .. } => MirrorEffect::BumpLeaderEpoch { min },
@@ -35,14 +34,15 @@ pub(super) fn go(context: Box<Context>, step: FencingStep) -> TransitionOutcome 
     (PartitionMirror::EpochFencing { context, step }, vec![effect])
 }
 
-/// If `source_epoch` is `NONE`, it is fetched from the source.
+/// Enters EPOCH_FENCING. If `source_epoch` is `NONE`, the source is queried for it first.
 pub(super) fn enter(context: Box<Context>, source_epoch: LeaderEpoch) -> TransitionOutcome {
     if source_epoch == LeaderEpoch::NONE {
-        return go(context, FencingStep::QueryingSource);
+        return start_step(context, FencingStep::QueryingSource);
     }
     raise(context, source_epoch)
 }
 
+/// Requests a bump above the source's epoch, or goes on to MIRRORING if none is needed.
 fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> TransitionOutcome {
     if !epochs::needs_bump(context.lead.leader_epoch, source_epoch) {
         return mirror(context);
@@ -56,9 +56,9 @@ fn raise(context: Box<Context>, source_epoch: LeaderEpoch) -> TransitionOutcome 
             step: epochs::JUMP_MAX,
             limit: epochs::BUMP_MAX,
         };
-        return failed::for_good(context, reason);
+        return failed::permanently(context, reason);
     }
-    go(context, FencingStep::Bumping { source_epoch, min, attempt: 0 })
+    start_step(context, FencingStep::Bumping { source_epoch, min, attempt: 0 })
 }
 
 pub(super) fn on_raised(context: Box<Context>, step: FencingStep) -> TransitionOutcome {
@@ -80,10 +80,10 @@ pub(super) fn on_source(
         }
         (step @ FencingStep::QueryingSource, SourceEvent::Failed(error)) => {
             let attempt = context.row.attempt;
-            failed::judge(context, attempt, &error, now, |context, at| {
+            failed::on_source_error(context, attempt, &error, now, |context, retry_at| {
                 (
                     PartitionMirror::EpochFencing { context, step },
-                    vec![MirrorEffect::SetTimer { at }],
+                    vec![MirrorEffect::SetTimer { at: retry_at }],
                 )
             })
         }
@@ -105,15 +105,20 @@ pub(super) fn on_step_failed(
 ) -> TransitionOutcome {
     match step {
         FencingStep::QueryingSource => {
-            let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(1, context.lead.jitter_seed));
-            (PartitionMirror::EpochFencing { context, step }, vec![MirrorEffect::SetTimer { at }])
+            let retry_at = context.lead.local_retry_time(1, now);
+            (
+                PartitionMirror::EpochFencing { context, step },
+                vec![MirrorEffect::SetTimer { at: retry_at }],
+            )
         }
         FencingStep::Bumping { source_epoch, min, attempt } => {
             let attempt = attempt + 1;
-            let delay = LOCAL_BACKOFF.delay_ms(attempt, context.lead.jitter_seed);
             let step = FencingStep::Bumping { source_epoch, min, attempt };
-            let at = TimestampMs(now.0 + delay);
-            (PartitionMirror::EpochFencing { context, step }, vec![MirrorEffect::SetTimer { at }])
+            let retry_at = context.lead.local_retry_time(attempt, now);
+            (
+                PartitionMirror::EpochFencing { context, step },
+                vec![MirrorEffect::SetTimer { at: retry_at }],
+            )
         }
     }
 }

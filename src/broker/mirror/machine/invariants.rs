@@ -15,7 +15,9 @@ impl PartitionMirror {
             assert!(is_recorded, "clients write only while the controller's log has the stop");
         }
         self.check_consent(before);
-        effects.iter().for_each(|effect| self.check_effect(effect));
+        for effect in effects {
+            self.check_effect(effect);
+        }
     }
 
     fn check_consent(&self, before: &PartitionMirror) {

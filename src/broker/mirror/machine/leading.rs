@@ -10,7 +10,6 @@ use super::{
     PartitionMirror, StoppingStep, StoreEvent, TransitionOutcome, Writing, diverged, failed,
     fencing, keep, mirroring, pausing, preparing, stopping,
 };
-use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 
@@ -76,7 +75,7 @@ fn on_raised(
         PartitionMirror::Mirroring { context, step, attempt } => {
             mirroring::on_raised(context, step, attempt)
         }
-        PartitionMirror::Preparing { context, step } => preparing::go(context, step),
+        PartitionMirror::Preparing { context, step } => preparing::start_step(context, step),
         PartitionMirror::Stopping { context, step, .. } => {
             stopping::run(context, step.after_raise(), 0, now)
         }
@@ -199,8 +198,8 @@ fn if_loading(
 }
 
 fn reload(lead: Lead, attempt: u32, now: TimestampMs) -> TransitionOutcome {
-    let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, lead.jitter_seed));
-    (PartitionMirror::Loading { lead, attempt }, vec![MirrorEffect::SetTimer { at }])
+    let retry_at = lead.local_retry_time(attempt, now);
+    (PartitionMirror::Loading { lead, attempt }, vec![MirrorEffect::SetTimer { at: retry_at }])
 }
 
 /// Resumes in the stored state. The row is first rewritten under our leader epoch, so that the
@@ -316,9 +315,8 @@ fn on_written(writing: Writing, now: TimestampMs) -> TransitionOutcome {
 
 fn on_write_failed(mut writing: Box<Writing>, now: TimestampMs) -> TransitionOutcome {
     writing.attempt += 1;
-    let seed = writing.context.lead.jitter_seed;
-    let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(writing.attempt, seed));
-    (PartitionMirror::Writing(writing), vec![MirrorEffect::SetTimer { at }])
+    let retry_at = writing.context.lead.local_retry_time(writing.attempt, now);
+    (PartitionMirror::Writing(writing), vec![MirrorEffect::SetTimer { at: retry_at }])
 }
 
 /// Handles the result of the write with this number. A late result for an older one is ignored.
@@ -354,7 +352,9 @@ fn enter(context: Box<Context>, then: NextStep, now: TimestampMs) -> TransitionO
         NextStep::StayPaused => while_paused(context),
         NextStep::Stop(step) => stopping::run(context, step, 0, now),
         NextStep::RetryStop { step, attempt } => stopping::wait(context, step, attempt, now),
-        NextStep::FinishStop if desired == DesiredState::Stopped => stopping::end(*context, now),
+        NextStep::FinishStop if desired == DesiredState::Stopped => {
+            stopping::enter_stopped(*context, now)
+        }
         NextStep::FinishStop => prepare(context),
         NextStep::Fail(_) if desired == DesiredState::Stopped => stop(context),
         // The consent arrived while the failure was being stored.

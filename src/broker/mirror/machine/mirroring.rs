@@ -33,8 +33,8 @@ pub enum MirroringStep {
     },
     /// The log is being emptied, to copy it again from the start.
     CopyingAgain,
-    /// Followers that still hold the truncated records. Once the log has grown past their end
-    /// again, they might no longer notice.
+    /// Waiting for followers that still hold the truncated records. If the log grew past their end
+    /// first, they might not notice the truncation.
     AwaitingFollowers {
         /// Our log end.
         end: Offset,
@@ -42,7 +42,7 @@ pub enum MirroringStep {
 }
 
 impl MirroringStep {
-    const FRESH: MirroringStep =
+    const INITIAL: MirroringStep =
         MirroringStep::Fetching { unreachable_since: None, requested_bump: None };
 
     fn effects(&self, leader_epoch: LeaderEpoch) -> Vec<MirrorEffect> {
@@ -61,10 +61,10 @@ pub(super) fn enter(mut context: Box<Context>) -> TransitionOutcome {
     // The consent that ended a failure holds until the fetcher has checked the source again.
     context.may_discard &= context.row.previous == MirroringState::Failed;
     let attempt = context.row.attempt;
-    go(context, MirroringStep::FRESH, attempt)
+    start_step(context, MirroringStep::INITIAL, attempt)
 }
 
-fn go(context: Box<Context>, step: MirroringStep, attempt: i16) -> TransitionOutcome {
+fn start_step(context: Box<Context>, step: MirroringStep, attempt: i16) -> TransitionOutcome {
     let effects = step.effects(context.lead.leader_epoch);
     (PartitionMirror::Mirroring { context, step, attempt }, effects)
 }
@@ -81,11 +81,11 @@ pub(super) fn on_raised(
     match step {
         MirroringStep::Fetching { unreachable_since, .. } => {
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };
-            go(context, step, attempt)
+            start_step(context, step, attempt)
         }
         MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
-        | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
+        | MirroringStep::AwaitingFollowers { .. } => start_step(context, step, attempt),
     }
 }
 
@@ -101,7 +101,8 @@ pub(super) fn on_fetch(
     };
     match event {
         FetchEvent::Succeeded => {
-            (context.may_discard, context.was_compared_again) = (false, false);
+            context.may_discard = false;
+            context.was_compared_again = false;
             let step = MirroringStep::Fetching { unreachable_since: None, requested_bump };
             (
                 PartitionMirror::Mirroring { context, step, attempt: 0 },
@@ -109,8 +110,8 @@ pub(super) fn on_fetch(
             )
         }
         FetchEvent::EpochSeen { epoch } => {
-            let near = epochs::needs_bump(context.lead.leader_epoch, epoch);
-            if !near || requested_bump.is_some() {
+            let needs_bump = epochs::needs_bump(context.lead.leader_epoch, epoch);
+            if !needs_bump || requested_bump.is_some() {
                 return stay(context, step, attempt);
             }
             let min = epochs::bump_target(epoch);
@@ -123,7 +124,7 @@ pub(super) fn on_fetch(
         FetchEvent::EpochTooHigh { epoch } => {
             if epochs::may_append(context.lead.leader_epoch, epoch) {
                 // The leader epoch rose while that batch was in flight.
-                return go(context, step, attempt);
+                return start_step(context, step, attempt);
             }
             let row =
                 StoredState { attempt, ..context.row.moved_to(MirroringState::EpochFencing) };
@@ -135,11 +136,13 @@ pub(super) fn on_fetch(
         FetchEvent::Outdated if !context.has_consent() => failed::as_outdated(context),
         FetchEvent::Outdated | FetchEvent::OutdatedWithConsent => {
             context.may_discard = false;
-            go(context, MirroringStep::CopyingAgain, attempt)
+            start_step(context, MirroringStep::CopyingAgain, attempt)
         }
-        FetchEvent::OutOfRange { source_start, log_end } if source_start > log_end => {
-            go(context, MirroringStep::Resetting { from: log_end, to: source_start }, attempt)
-        }
+        FetchEvent::OutOfRange { source_start, log_end } if source_start > log_end => start_step(
+            context,
+            MirroringStep::Resetting { from: log_end, to: source_start },
+            attempt,
+        ),
         // The source ends below our log end, or does not know the epoch of our last record.
         FetchEvent::Diverged | FetchEvent::OutOfRange { .. } => diverged::begin(context, attempt),
     }
@@ -160,20 +163,20 @@ pub(super) fn on_log(
             // The next row describes the truncation. It is written once no follower holds more.
             context.row.reason = Some(Problem::CopiedAgain);
             context.row.note_truncation(log_end, records_truncated);
-            go(context, MirroringStep::AwaitingFollowers { end: log_end }, attempt)
+            start_step(context, MirroringStep::AwaitingFollowers { end: log_end }, attempt)
         }
         (MirroringStep::AwaitingFollowers { .. }, LogEvent::FollowersAligned) => {
             let row = context.row.clone();
-            rewrite(context, attempt, row)
+            store_repair(context, attempt, row)
         }
         (MirroringStep::Resetting { from, to }, LogEvent::Truncated { .. }) => {
             if from == Offset::ZERO {
                 // Records that the source deleted before the first copy are not a gap.
-                return go(context, MirroringStep::FRESH, attempt);
+                return start_step(context, MirroringStep::INITIAL, attempt);
             }
             let reason = Problem::Gap { first: from.0, last: to.0 - 1 };
             let row = StoredState { reason: Some(reason), ..context.row.clone() };
-            let (state, mut effects) = rewrite(context, attempt, row);
+            let (state, mut effects) = store_repair(context, attempt, row);
             effects.insert(0, MirrorEffect::ReportGap { from, to });
             (state, effects)
         }
@@ -188,7 +191,7 @@ pub(super) fn on_log(
 }
 
 /// Records a repair in the row, then continues fetching.
-fn rewrite(context: Box<Context>, attempt: i16, row: StoredState) -> TransitionOutcome {
+fn store_repair(context: Box<Context>, attempt: i16, row: StoredState) -> TransitionOutcome {
     write(context, StoredState { attempt, ..row }, NextStep::Mirror)
 }
 
@@ -209,14 +212,16 @@ pub(super) fn on_source(
             if now.0 - since.0 < UNREACHABLE_LIMIT_MS =>
         {
             let step = MirroringStep::Fetching { unreachable_since: Some(since), requested_bump };
-            let at = TimestampMs(since.0 + UNREACHABLE_LIMIT_MS);
+            let deadline = TimestampMs(since.0 + UNREACHABLE_LIMIT_MS);
             (
                 PartitionMirror::Mirroring { context, step, attempt },
-                vec![MirrorEffect::SetTimer { at }],
+                vec![MirrorEffect::SetTimer { at: deadline }],
             )
         }
         SourceEvent::Failed(error) => {
-            failed::judge(context, attempt, &error, now, |context, _| stay(context, step, attempt))
+            failed::on_source_error(context, attempt, &error, now, |context, _| {
+                stay(context, step, attempt)
+            })
         }
         SourceEvent::Reached => {
             let step = MirroringStep::Fetching { unreachable_since: None, requested_bump };
@@ -243,7 +248,7 @@ pub(super) fn on_timer_fired(
         MirroringStep::Fetching { unreachable_since: None, .. } => stay(context, step, attempt),
         MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
-        | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
+        | MirroringStep::AwaitingFollowers { .. } => start_step(context, step, attempt),
     }
 }
 

@@ -6,7 +6,6 @@ use super::leading::write;
 use super::{
     Context, MirrorEffect, NextStep, PartitionMirror, StopEvent, TransitionOutcome, keep,
 };
-use crate::retry::LOCAL_BACKOFF;
 use crate::states::MirroringState;
 
 pub(super) fn enter(context: Box<Context>) -> TransitionOutcome {
@@ -27,6 +26,6 @@ pub(super) fn on_stop(context: Box<Context>, event: &StopEvent) -> TransitionOut
 }
 
 pub(super) fn on_step_failed(context: Box<Context>, now: TimestampMs) -> TransitionOutcome {
-    let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(1, context.lead.jitter_seed));
-    (PartitionMirror::Pausing { context }, vec![MirrorEffect::SetTimer { at }])
+    let retry_at = context.lead.local_retry_time(1, now);
+    (PartitionMirror::Pausing { context }, vec![MirrorEffect::SetTimer { at: retry_at }])
 }

@@ -31,7 +31,7 @@ pub enum PreparingStep {
         log: LogFacts,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
-        /// What the most recent stop says.
+        /// The limit that the most recent stop puts on the common prefix.
         limit: CommonPrefix,
         /// The newest epoch to compare.
         epoch: LeaderEpoch,
@@ -89,10 +89,10 @@ impl PreparingStep {
 }
 
 pub(super) fn enter(context: Box<Context>) -> TransitionOutcome {
-    go(context, PreparingStep::ReadingLog)
+    start_step(context, PreparingStep::ReadingLog)
 }
 
-pub(super) fn go(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
+pub(super) fn start_step(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     let effects = step.effects();
     (PartitionMirror::Preparing { context, step }, effects)
 }
@@ -131,7 +131,7 @@ pub(super) fn on_log(
 ) -> TransitionOutcome {
     match (step, event) {
         (PreparingStep::ReadingLog, LogEvent::Facts(log)) => {
-            go(context, PreparingStep::QueryingSource { log })
+            start_step(context, PreparingStep::QueryingSource { log })
         }
         (
             PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction },
@@ -140,7 +140,7 @@ pub(super) fn on_log(
             let removals = removal.items();
             // The operator may have accepted the loss meanwhile.
             if removals.count == 0 || !context.keeps_records() {
-                return go(context, truncation_step(plan, log_end, source_epoch));
+                return start_step(context, truncation_step(plan, log_end, source_epoch));
             }
             let reason = if context.row.has_diverged && removal.local.count > 0 {
                 Problem::Diverged {
@@ -151,7 +151,7 @@ pub(super) fn on_log(
             } else {
                 Problem::StartWouldRemoveRecords { removals, aborts: has_open_transaction }
             };
-            failed::for_good(context, reason)
+            failed::permanently(context, reason)
         }
         (
             PreparingStep::Truncating { records_max, source_epoch, .. },
@@ -162,7 +162,7 @@ pub(super) fn on_log(
             if context.lead.desired == DesiredState::Stopped {
                 return stop_after_truncation(context, end, records);
             }
-            go(
+            start_step(
                 context,
                 PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
             )
@@ -170,7 +170,7 @@ pub(super) fn on_log(
         (
             PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
             LogEvent::FollowersAligned,
-        ) => finish(context, end, (records, starts_over), source_epoch),
+        ) => finish(context, end, records, starts_over, source_epoch),
         (
             step,
             LogEvent::Facts(_)
@@ -194,14 +194,17 @@ pub(super) fn on_source(
         (
             PreparingStep::Comparing { log, source_epoch, limit, .. },
             SourceEvent::Compared(found),
-        ) => truncate_to(context, &log, source_epoch, (limit, found)),
+        ) => truncate_to(context, &log, source_epoch, limit, found),
         (
             step @ (PreparingStep::QueryingSource { .. } | PreparingStep::Comparing { .. }),
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
-            failed::judge(context, attempt, &error, now, |context, at| {
-                (PartitionMirror::Preparing { context, step }, vec![MirrorEffect::SetTimer { at }])
+            failed::on_source_error(context, attempt, &error, now, |context, retry_at| {
+                (
+                    PartitionMirror::Preparing { context, step },
+                    vec![MirrorEffect::SetTimer { at: retry_at }],
+                )
             })
         }
         (
@@ -226,18 +229,18 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Transit
         truncation::limit(&log, &context.lead.record, &facts)
     };
     match limit {
-        // Records that stay need the source's log start, even without an epoch to compare, and
-        // those that were backfilled need its end.
+        // Without an epoch to compare, the comparison is skipped only if no record stays and none
+        // was backfilled. Otherwise it is still needed, to learn the source's log start and end.
         Some((limit, LeaderEpoch::NONE))
             if context.lead.record.standby.backfilled.is_none()
                 && truncation::point(limit, limit) <= log.start =>
         {
-            truncate_to(context, &log, source_epoch, (limit, limit))
+            truncate_to(context, &log, source_epoch, limit, limit)
         }
         Some((limit, epoch)) => {
-            go(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
+            start_step(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
         }
-        None => failed::for_good(context, Problem::NeverMirrored { records: log.span() }),
+        None => failed::permanently(context, Problem::NeverMirrored { records: log.span() }),
     }
 }
 
@@ -245,12 +248,14 @@ fn truncate_to(
     context: Box<Context>,
     log: &LogFacts,
     source_epoch: LeaderEpoch,
-    (limit, compared): (CommonPrefix, CommonPrefix),
+    limit: CommonPrefix,
+    compared: CommonPrefix,
 ) -> TransitionOutcome {
     let to = truncation::point(limit, compared);
     let source_start = compared.source_start;
     let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;
-    // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
+    // An open transaction counts as a loss: its commit may have been acknowledged, but no marker
+    // will arrive here any more, and the source has aborted it.
     let has_open_transaction = was_writable && !log.open_transactions.is_empty();
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
@@ -265,7 +270,7 @@ fn truncate_to(
     } else {
         truncation_step(plan, log_end, source_epoch)
     };
-    go(context, step)
+    start_step(context, step)
 }
 
 fn truncation_step(plan: StartPlan, end: Offset, source_epoch: LeaderEpoch) -> PreparingStep {
@@ -280,11 +285,12 @@ fn truncation_step(plan: StartPlan, end: Offset, source_epoch: LeaderEpoch) -> P
 fn finish(
     context: Box<Context>,
     end: Offset,
-    (records, starts_over): (i64, bool),
+    records: i64,
+    starts_over: bool,
     source_epoch: LeaderEpoch,
 ) -> TransitionOutcome {
-    let fence = epochs::needs_bump(context.lead.leader_epoch, source_epoch);
-    let (state, then) = if fence {
+    let needs_bump = epochs::needs_bump(context.lead.leader_epoch, source_epoch);
+    let (state, then) = if needs_bump {
         (MirroringState::EpochFencing, NextStep::Fence { source_epoch })
     } else {
         (MirroringState::Mirroring, NextStep::Mirror)

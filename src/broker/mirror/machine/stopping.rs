@@ -8,7 +8,6 @@ use super::{
     Context, Lead, MirrorEffect, NextStep, PartitionMirror, StopEvent, TransitionOutcome, keep,
 };
 use crate::problem::Problem;
-use crate::retry::LOCAL_BACKOFF;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::{NEVER_COMPARED, StoredState};
 use crate::truncation::LogFacts;
@@ -17,7 +16,7 @@ use crate::truncation::LogFacts;
 const SHRINK_INTERVAL_MS: i64 = 500;
 
 /// The reason is stored for describe after this many failures of one step.
-const REASON_AFTER: u32 = 3;
+const FAILURES_BEFORE_REASON: u32 = 3;
 
 /// A recorded stop that is not in the image after this time is sent again.
 const RECORD_INTERVAL_MS: i64 = 2_000;
@@ -195,7 +194,7 @@ pub(super) fn on_step_failed(
     now: TimestampMs,
 ) -> TransitionOutcome {
     let attempt = attempt.saturating_add(1);
-    if attempt == REASON_AFTER && context.row.reason.as_ref() != Some(&reason) {
+    if attempt == FAILURES_BEFORE_REASON && context.row.reason.as_ref() != Some(&reason) {
         let row = StoredState { reason: Some(reason), ..context.row.clone() };
         return write(context, row, NextStep::RetryStop { step, attempt });
     }
@@ -209,8 +208,11 @@ pub(super) fn wait(
     attempt: u32,
     now: TimestampMs,
 ) -> TransitionOutcome {
-    let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, context.lead.jitter_seed));
-    (PartitionMirror::Stopping { context, step, attempt }, vec![MirrorEffect::SetTimer { at }])
+    let retry_at = context.lead.local_retry_time(attempt, now);
+    (
+        PartitionMirror::Stopping { context, step, attempt },
+        vec![MirrorEffect::SetTimer { at: retry_at }],
+    )
 }
 
 /// Retries the step. A high watermark that stays behind is reported like a failure.
@@ -223,7 +225,7 @@ pub(super) fn on_timer_fired(
     match step {
         StoppingStep::AwaitingHighWatermark => {
             let attempt = attempt.saturating_add(1);
-            if attempt == REASON_AFTER {
+            if attempt == FAILURES_BEFORE_REASON {
                 let reason = Problem::FollowersBehind;
                 let row = StoredState { reason: Some(reason), ..context.row.clone() };
                 return write(context, row, NextStep::RetryStop { step, attempt });
@@ -239,7 +241,7 @@ pub(super) fn on_timer_fired(
 }
 
 /// STOPPED is durable at the coordinator. The controller's log comes next, then client writes.
-pub(super) fn end(context: Context, now: TimestampMs) -> TransitionOutcome {
+pub(super) fn enter_stopped(context: Context, now: TimestampMs) -> TransitionOutcome {
     let Context { lead, row, .. } = context;
     if lead.record.stopped {
         return writable(lead);
@@ -259,7 +261,7 @@ pub(super) fn writable(lead: Lead) -> TransitionOutcome {
     )
 }
 
-/// Has the controller record the stop, and repeats that until the record arrives.
+/// Requests that the controller record the stop, and repeats that until the record arrives.
 pub(super) fn send_record(lead: Lead, step: StoppedStep, now: TimestampMs) -> TransitionOutcome {
     match step {
         StoppedStep::Recording { last_mirror_epoch, last_mirrored_offset, .. } => {
@@ -282,9 +284,12 @@ pub(super) fn on_record_failed(
     match step {
         StoppedStep::Recording { last_mirror_epoch, last_mirrored_offset, attempt } => {
             let attempt = attempt.saturating_add(1);
-            let at = TimestampMs(now.0 + LOCAL_BACKOFF.delay_ms(attempt, lead.jitter_seed));
+            let retry_at = lead.local_retry_time(attempt, now);
             let step = StoppedStep::Recording { last_mirror_epoch, last_mirrored_offset, attempt };
-            (PartitionMirror::Stopped { lead, step }, vec![MirrorEffect::SetTimer { at }])
+            (
+                PartitionMirror::Stopped { lead, step },
+                vec![MirrorEffect::SetTimer { at: retry_at }],
+            )
         }
         StoppedStep::Writable => keep(PartitionMirror::Stopped { lead, step }),
     }
@@ -293,10 +298,6 @@ pub(super) fn on_record_failed(
 /// Handles the stop once the controller has recorded it, or a new start, which reads the stored
 /// row again.
 pub(super) fn on_controller_changed(lead: Lead, step: StoppedStep) -> TransitionOutcome {
-    let read_again = |lead| {
-        let effects = vec![MirrorEffect::CancelTimer, MirrorEffect::ReadState];
-        (PartitionMirror::Loading { lead, attempt: 0 }, effects)
-    };
     match lead.desired {
         DesiredState::Active | DesiredState::Paused => read_again(lead),
         DesiredState::Stopped => match step {
@@ -309,4 +310,10 @@ pub(super) fn on_controller_changed(lead: Lead, step: StoppedStep) -> Transition
             }
         },
     }
+}
+
+/// Returns to loading the stored row.
+fn read_again(lead: Lead) -> TransitionOutcome {
+    let effects = vec![MirrorEffect::CancelTimer, MirrorEffect::ReadState];
+    (PartitionMirror::Loading { lead, attempt: 0 }, effects)
 }

@@ -7,8 +7,9 @@ use protocol::ids::Offset;
 
 use super::Overlap;
 
-/// How much further back each probe goes, if compaction has removed the last records.
-const STEP: i64 = 16;
+/// The factor by which each probe's distance from the end grows, if compaction has removed the
+/// last records.
+const DISTANCE_FACTOR: i64 = 16;
 
 /// A search among the offsets that two logs have in a leader epoch of the same number. It compares
 /// the last records first, and bisects the offsets only if those differ or have been removed.
@@ -44,13 +45,14 @@ pub struct ProbeSample {
 /// What a search has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// The last record that both logs have is the same, or compaction has left them none.
+    /// The last record that both logs have is the same, or compaction has left no offset with a
+    /// record in both.
     Same,
     /// The other log has deleted the records that would decide.
     Deleted,
     /// The last record that both logs have differs.
     Different {
-        /// The end of the common records; `None` if the logs do not begin the epoch alike.
+        /// The end of the common records; `None` if the logs differ from the start of the epoch.
         common_end: Option<Offset>,
     },
 }
@@ -86,11 +88,12 @@ impl OverlapSearch {
         match sample.as_ref().map(|sample| sample.overlap) {
             // After a step back, later records have yet to be compared.
             None | Some(Overlap::Same) => {
-                (self.conclusion, self.is_bisecting) = (Conclusion::Deleted, true);
+                self.conclusion = Conclusion::Deleted;
+                self.is_bisecting = true;
                 self.bisect(sample);
             }
             Some(Overlap::Nothing) if self.next_probe > start => {
-                let distance = end.since(self.next_probe).saturating_mul(STEP);
+                let distance = end.since(self.next_probe).saturating_mul(DISTANCE_FACTOR);
                 self.next_probe = start.max(Offset(end.0.saturating_sub(distance)));
             }
             Some(Overlap::Nothing) => self.offsets = end..end,

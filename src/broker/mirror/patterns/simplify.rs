@@ -7,7 +7,7 @@
 
 use regex_syntax::ast::{
     Ast, ClassAsciiKind, ClassBracketed, ClassSet, ClassSetItem, ClassSetRange, ClassSetUnion,
-    Flag, Flags, FlagsItemKind, GroupKind, Literal, LiteralKind,
+    Flag, Flags, FlagsItemKind, GroupKind, Literal, LiteralKind, Span,
 };
 
 /// The cost of a Unicode class, where a literal or a range costs 1. A class like `\pL` has
@@ -39,7 +39,7 @@ pub(super) fn simplify(ast: &mut Ast, ignores_case: &mut bool) -> usize {
         Ast::Literal(letter) if *ignores_case && letter.c.is_ascii_alphabetic() => {
             let span = letter.span;
             let mut item = ClassSetItem::Literal((**letter).clone());
-            simplify_item(&mut item, true);
+            simplify_item(&mut item, *ignores_case);
             let kind = ClassSet::Item(item);
             *ast = Ast::class_bracketed(ClassBracketed { span, negated: false, kind });
             0
@@ -93,23 +93,26 @@ fn simplify_item(item: &mut ClassSetItem, ignores_case: bool) -> usize {
 /// Extends an item that covers `first..=last` with the other case of its ASCII letters.
 fn add_other_case(item: &mut ClassSetItem, first: char, last: char) {
     let span = *item.span();
-    let other_case = |letter: char| {
-        let swapped = if letter.is_ascii_lowercase() {
-            letter.to_ascii_uppercase()
-        } else {
-            letter.to_ascii_lowercase()
-        };
-        Literal { span, kind: LiteralKind::Verbatim, c: swapped }
-    };
     let mut items = Vec::new();
     for alphabet in ['a'..='z', 'A'..='Z'] {
         let start = first.max(*alphabet.start());
         let end = last.min(*alphabet.end());
         if start <= end {
-            let range = ClassSetRange { span, start: other_case(start), end: other_case(end) };
+            let range =
+                ClassSetRange { span, start: other_case(span, start), end: other_case(span, end) };
             items.push(ClassSetItem::Range(range));
         }
     }
     items.push(item.clone());
     *item = ClassSetItem::Union(ClassSetUnion { span, items });
+}
+
+/// The literal for an ASCII letter in its other case.
+fn other_case(span: Span, letter: char) -> Literal {
+    let swapped = if letter.is_ascii_lowercase() {
+        letter.to_ascii_uppercase()
+    } else {
+        letter.to_ascii_lowercase()
+    };
+    Literal { span, kind: LiteralKind::Verbatim, c: swapped }
 }

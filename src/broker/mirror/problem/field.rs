@@ -16,10 +16,10 @@ pub const ITEMS_SHOWN_MAX: usize = 5;
 /// What an item of a list counts against a size limit, in addition to its strings.
 const ITEM_BYTES: usize = 20;
 
-/// What stands for a name that the reader may not see.
+/// The replacement for a name that the reader may not see.
 const HIDDEN: &str = "<hidden>";
 
-/// Where a value stands: a code, and the name of one of its fields.
+/// Identifies a field: the problem's code, and the field's name.
 pub type Place = (&'static str, &'static str);
 
 /// Says whether the reader may see a string.
@@ -44,7 +44,7 @@ pub trait ProblemField: Sized {
     }
 }
 
-/// The first few of some items.
+/// A list that may be abbreviated: its first items, and the total count.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct List<T> {
     pub items: Vec<T>,
@@ -339,7 +339,8 @@ impl UnknownCode {
         serde_json::from_str(&self.json).unwrap_or_default()
     }
 
-    /// Its writer's `text` or `advice`, which is not trusted to be escaped.
+    /// The `text` or `advice` that the newer version wrote. It is untrusted, and so is escaped
+    /// again.
     pub fn sentence(&self, column: &str) -> Option<String> {
         self.json()[column].as_str().map(|sentence| escape(sentence).into_owned())
     }

@@ -155,7 +155,9 @@ impl Evidence {
                 return self.revoke(Problem::MembersAtSource { groups });
             }
             // No client can begin to use a dead broker, so what was known of it still holds.
-            Members::AbsentFromLiveBrokers if is_armed && observation.doubt(true).is_none() => {
+            Members::AbsentFromLiveBrokers
+                if is_armed && observation.doubt(is_armed).is_none() =>
+            {
                 self.age_ms = Some(0);
                 return;
             }
@@ -311,7 +313,7 @@ impl Monitor {
     }
 
     fn is_ticking(&self, now: TimestampMs) -> bool {
-        self.ticked_at.is_some_and(|at| now.0 - at.0 <= STALL_MS)
+        self.ticked_at.is_some_and(|time| now.0 - time.0 <= STALL_MS)
     }
 
     /// For how long the source has been silent, as far as that counts towards a failover.

@@ -22,12 +22,12 @@ impl DelayedStarts {
     /// Records the source's log start. Records below `applied` are already due here. A start that
     /// has moved back, as after a restore, cancels the deletions above it.
     pub fn observe(&mut self, start: Offset, applied: Offset, now: TimestampMs, delay_ms: i64) {
-        if let Some(at) = self.moves.iter().position(|(offset, _)| *offset >= start) {
-            self.moves.truncate(at + 1);
-            self.moves[at].0 = start;
+        if let Some(index) = self.moves.iter().position(|(offset, _)| *offset >= start) {
+            self.moves.truncate(index + 1);
+            self.moves[index].0 = start;
         } else {
             let before_last = self.moves.iter().rev().nth(1);
-            if before_last.is_some_and(|(_, at)| now.0 - at.0 < delay_ms / STEPS_PER_DELAY) {
+            if before_last.is_some_and(|(_, time)| now.0 - time.0 < delay_ms / STEPS_PER_DELAY) {
                 self.moves.pop_back();
             }
             self.moves.push_back((start, now));
@@ -61,11 +61,9 @@ impl DelayedStarts {
 /// source's value to know whether it may have missed any.
 #[must_use]
 pub fn keeps_less(key: &str, old: &str, new: &str) -> bool {
-    // A negative retention is unlimited.
-    let limit = |value: &str| value.trim().parse::<u64>().unwrap_or(u64::MAX);
     match key {
         "retention.ms" | "retention.bytes" | "min.compaction.lag.ms" | "max.compaction.lag.ms" => {
-            limit(new) < limit(old)
+            parse_limit(new) < parse_limit(old)
         }
         "cleanup.policy" => !policies(new).is_subset(&policies(old)),
         _ => false,
@@ -74,6 +72,11 @@ pub fn keeps_less(key: &str, old: &str, new: &str) -> bool {
 
 fn policies(list: &str) -> BTreeSet<&str> {
     list.split(',').map(str::trim).filter(|policy| !policy.is_empty()).collect()
+}
+
+/// Parses a retention limit. A negative value means that there is none.
+fn parse_limit(value: &str) -> u64 {
+    value.trim().parse().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

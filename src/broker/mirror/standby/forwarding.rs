@@ -263,7 +263,7 @@ impl<R: ClientRequest> WriteForwarding<R> {
         self.is_active.then(|| ForwardingStatus {
             is_enabled: true,
             has_failed_write: self.interruption.is_some(),
-            last_write_age_ms: self.last_write_at.map_or(-1, |at| now.0 - at.0),
+            last_write_age_ms: self.last_write_at.map_or(-1, |time| now.0 - time.0),
             pending_writes: i32::try_from(sent).unwrap_or(i32::MAX),
             problem: recent
                 .map(|last| Problem::WriteFailed { cause: last.reason.clone().into() }.encode()),
@@ -321,7 +321,7 @@ impl<R: ClientRequest> WriteForwarding<R> {
 
     fn on_write(&mut self, write: ClientWrite<R>, context: &mut ForwardingContext<'_>) {
         let previous = self.last_write_at.replace(context.now);
-        if previous.is_some_and(|at| context.now.0 - at.0 >= PROBLEM_SHOWN_FOR_MS)
+        if previous.is_some_and(|time| context.now.0 - time.0 >= PROBLEM_SHOWN_FOR_MS)
             && let Some(interruption) = &mut self.interruption
         {
             // It may have ended long ago, with no write to show that.

@@ -122,14 +122,15 @@ impl Translation {
     /// Its form in a request.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let length = |length| u16::try_from(length).expect("the size of a translation is bounded");
         let mut bytes = BytesMut::with_capacity(self.encoded_len());
         bytes.put_i64(self.equal_end);
-        bytes.put_u16(length(self.points.len()));
-        self.points.iter().for_each(|point| point.encode(&mut bytes));
+        bytes.put_u16(encoded_length(self.points.len()));
+        for point in &self.points {
+            point.encode(&mut bytes);
+        }
         for (group, point) in &self.exceptions {
             point.encode(&mut bytes);
-            bytes.put_u16(length(group.len()));
+            bytes.put_u16(encoded_length(group.len()));
             bytes.put_slice(group.as_bytes());
         }
         debug_assert_eq!(bytes.len(), self.encoded_len());
@@ -187,6 +188,10 @@ impl Point {
 
 fn exception_bytes(group: &str) -> usize {
     POINT_BYTES + size_of::<u16>() + group.len()
+}
+
+fn encoded_length(length: usize) -> u16 {
+    u16::try_from(length).expect("the size of a translation is bounded")
 }
 
 #[cfg(test)]

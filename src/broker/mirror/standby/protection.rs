@@ -139,9 +139,6 @@ impl Timeline {
     /// The timeline after an observation. It changes rarely, because each change is a record.
     #[must_use]
     pub fn after(self, seen: &Protection, has_source_grown: bool, now_ms: i64) -> Timeline {
-        let renewed = |stored_ms: Option<i64>, new_ms: i64| {
-            stored_ms.filter(|stored_ms| new_ms - stored_ms < RENEWAL_MS).or(Some(new_ms))
-        };
         if seen.state.is_stopped() {
             let before = self.source_written_ms;
             let source_written_ms =
@@ -157,4 +154,9 @@ impl Timeline {
             Timeline { lapsed_ms: seen.since_ms, ..self }
         }
     }
+}
+
+/// The new time, unless the stored one is so recent that it need not be renewed.
+fn renewed(stored_ms: Option<i64>, new_ms: i64) -> Option<i64> {
+    stored_ms.filter(|stored_ms| new_ms - stored_ms < RENEWAL_MS).or(Some(new_ms))
 }

@@ -78,7 +78,7 @@ pub struct RecordDigest {
 }
 
 impl RecordDigest {
-    /// That of the batch's last readable record below `end`. A marker counts as a record.
+    /// The digest of the batch's last readable record below `end`. A marker counts as a record.
     #[must_use]
     pub fn last_below(batch: &RecordBatch, end: Offset) -> Option<RecordDigest> {
         let records = batch.records().ok()?.map_while(Result::ok);

@@ -162,15 +162,10 @@ impl Evidence {
 
 impl Forwarding {
     fn into_wire(self) -> RecoveryPoint {
-        let convert = |DirectWriter { producer_id, records, age_ms }| DirectProducer {
-            producer_id,
-            records,
-            age_ms,
-        };
         RecoveryPoint {
             is_zero: self.zero_recovery_point,
             observed_ms: self.observed_ms,
-            direct_writers: self.direct_writers.into_iter().map(convert).collect(),
+            direct_writers: self.direct_writers.into_iter().map(producer_from_writer).collect(),
             direct_writer_count: self.direct_writer_count.try_into().unwrap_or(i32::MAX),
             direct_records: self.direct_records,
             direct_topics: self.direct_topics,
@@ -178,15 +173,10 @@ impl Forwarding {
     }
 
     fn from_wire(wire: RecoveryPoint) -> Forwarding {
-        let convert = |DirectProducer { producer_id, records, age_ms }| DirectWriter {
-            producer_id,
-            records,
-            age_ms,
-        };
         Forwarding {
             zero_recovery_point: wire.is_zero,
             observed_ms: wire.observed_ms,
-            direct_writers: wire.direct_writers.into_iter().map(convert).collect(),
+            direct_writers: wire.direct_writers.into_iter().map(writer_from_producer).collect(),
             direct_writer_count: wire.direct_writer_count.try_into().unwrap_or(0),
             direct_records: wire.direct_records,
             direct_topics: wire.direct_topics,
@@ -237,6 +227,16 @@ impl Readiness {
 
 fn if_known(value: i64) -> Option<i64> {
     (value != -1).then_some(value)
+}
+
+fn producer_from_writer(writer: DirectWriter) -> DirectProducer {
+    let DirectWriter { producer_id, records, age_ms } = writer;
+    DirectProducer { producer_id, records, age_ms }
+}
+
+fn writer_from_producer(producer: DirectProducer) -> DirectWriter {
+    let DirectProducer { producer_id, records, age_ms } = producer;
+    DirectWriter { producer_id, records, age_ms }
 }
 
 #[cfg(test)]

@@ -61,9 +61,9 @@ impl Client {
         let request = request.into();
         let outcome = match Query::of(&request) {
             Some(query) => {
-                let send = |queries| self.send_merged(leader, queries, timeout);
                 let batcher = self.batcher_of(leader, query.kind);
-                Box::pin(batcher.call(query, send)).await?
+                Box::pin(batcher.call(query, |queries| self.send_merged(leader, queries, timeout)))
+                    .await?
             }
             None => None,
         };
@@ -79,8 +79,10 @@ impl Client {
     fn batcher_of(&self, leader: i32, kind: QueryKind) -> Arc<Batcher<Query, MergedOutcome>> {
         let mut batchers = self.inner.merged_calls.lock();
         batchers.retain(|_, batcher| Arc::strong_count(batcher) > 1);
-        let new_batcher = || Arc::new(Batcher::new(PARTITIONS_MAX));
-        Arc::clone(batchers.entry((leader, kind)).or_insert_with(new_batcher))
+        let batcher = batchers
+            .entry((leader, kind))
+            .or_insert_with(|| Arc::new(Batcher::new(PARTITIONS_MAX)));
+        Arc::clone(batcher)
     }
 
     /// A request can name a partition only once, so only its first query gets an outcome.
@@ -185,8 +187,8 @@ fn split(response: Response) -> BTreeMap<(String, i32), Response> {
                     let topic = topic.clone();
                     let partitions = vec![result];
                     let topics = vec![OffsetForLeaderTopicResult { topic, partitions }];
-                    let one = OffsetForLeaderEpochResponse { throttle_time_ms, topics };
-                    responses.insert(key, one.into());
+                    let response = OffsetForLeaderEpochResponse { throttle_time_ms, topics };
+                    responses.insert(key, response.into());
                 }
             }
         }

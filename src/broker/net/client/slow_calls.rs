@@ -96,7 +96,8 @@ impl Connection {
             while since.elapsed() < timeout {
                 sleep(CHECK_PAUSE.min(timeout / 4)).await;
                 if self.received_bytes() != received {
-                    (received, since) = (self.received_bytes(), Instant::now());
+                    received = self.received_bytes();
+                    since = Instant::now();
                 }
             }
         };

@@ -76,7 +76,7 @@ impl RoutedStream {
         (RoutedStream { inner, slot: Arc::clone(&slot), relay: None }, slot)
     }
 
-    fn current(&mut self) -> Pin<&mut BoxedStream> {
+    fn relay_if_needed(&mut self) -> Pin<&mut BoxedStream> {
         if self.relay.is_none()
             && self.slot.had_fault.load(Ordering::Acquire)
             && let Some(route) = self.slot.route.get()
@@ -91,9 +91,9 @@ impl RoutedStream {
         Pin::new(&mut self.inner)
     }
 
-    fn writing(&mut self, context: &Context<'_>) -> Pin<&mut BoxedStream> {
+    fn prepare_write(&mut self, context: &Context<'_>) -> Pin<&mut BoxedStream> {
         self.slot.writer.register(context.waker());
-        self.current()
+        self.relay_if_needed()
     }
 }
 
@@ -171,7 +171,7 @@ impl AsyncRead for RoutedStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.slot.reader.register(context.waker());
-        self.current().poll_read(context, buffer)
+        self.relay_if_needed().poll_read(context, buffer)
     }
 }
 
@@ -181,7 +181,7 @@ impl AsyncWrite for RoutedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.writing(context).poll_write(context, bytes)
+        self.prepare_write(context).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -189,7 +189,7 @@ impl AsyncWrite for RoutedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.writing(context).poll_write_vectored(context, slices)
+        self.prepare_write(context).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -197,10 +197,10 @@ impl AsyncWrite for RoutedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.writing(context).poll_flush(context)
+        self.prepare_write(context).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.writing(context).poll_shutdown(context)
+        self.prepare_write(context).poll_shutdown(context)
     }
 }

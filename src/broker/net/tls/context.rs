@@ -77,7 +77,7 @@ impl TlsContext {
     /// accept each other.
     ///
     /// # Errors
-    /// What is wrong with the stores.
+    /// If a store is unusable.
     pub async fn check(&self, trusts_itself: bool) -> io::Result<()> {
         let loaded = self.load().await?;
         if !trusts_itself {
@@ -89,7 +89,8 @@ impl TlsContext {
     /// Checks settings that are to replace the current ones, as [`TlsContext::check`] does.
     ///
     /// # Errors
-    /// Also a certificate with another subject or fewer host names, unless that is allowed.
+    /// If a store is unusable, or the certificate has another subject or fewer host names and
+    /// that is not allowed.
     pub async fn check_change(&self, config: ListenerTls, trusts_itself: bool) -> io::Result<()> {
         let next = TlsContext::new(&self.shared.listener, config);
         next.check(trusts_itself).await?;
@@ -121,13 +122,13 @@ impl TlsContext {
     /// No stores have ever been usable.
     pub async fn validities(&self) -> io::Result<Vec<Validity>> {
         let loaded = self.load().await?;
-        let read = move || {
+        let validity = spawn_blocking(move || {
             let config = &loaded.config;
             let verifies_peers = config.is_client || config.client_auth != ClientAuth::None;
             let truststore = config.tls.truststore.as_ref().filter(|_| verifies_peers);
             Validity::of_stores(&loaded.chain, truststore)
-        };
-        Ok(spawn_blocking(read).await?)
+        });
+        Ok(validity.await?)
     }
 
     /// Performs the server's handshake. Also returns the user, if a certificate identifies one.
@@ -167,11 +168,11 @@ impl TlsContext {
     async fn load(&self) -> io::Result<Arc<Loaded>> {
         let shared = Arc::clone(&self.shared);
         let permit = Arc::clone(&shared.loads).acquire_owned().await;
-        let load = move || {
+        let loading = spawn_blocking(move || {
             let _permit = permit;
             shared.load()
-        };
-        spawn_blocking(load).await?.map_err(io::Error::other)
+        });
+        loading.await?.map_err(io::Error::other)
     }
 }
 

@@ -23,17 +23,19 @@ pub(super) fn is_pem(bytes: &[u8]) -> bool {
 pub(super) fn sections(text: &str) -> Vec<Section> {
     // Base64 has no dashes, so the markers alternate with the bodies.
     let parts: Vec<&str> = text.split("-----").map(str::trim).collect();
-    let section = |window: &[&str]| {
-        let [begin, body, end] = window else { return None };
-        let label = begin.strip_prefix("BEGIN ")?;
-        if end.strip_prefix("END ") != Some(label) {
-            return None;
-        }
-        let body: String = body.split_whitespace().collect();
-        let der = BASE64_STANDARD.decode(body).ok();
-        Some(Section { label: label.to_owned(), der })
-    };
-    parts.windows(3).filter_map(section).collect()
+    parts.windows(3).filter_map(parse_section).collect()
+}
+
+/// The section that a begin marker, a body and a matching end marker make up.
+fn parse_section(parts: &[&str]) -> Option<Section> {
+    let [begin, body, end] = parts else { return None };
+    let label = begin.strip_prefix("BEGIN ")?;
+    if end.strip_prefix("END ") != Some(label) {
+        return None;
+    }
+    let body: String = body.split_whitespace().collect();
+    let der = BASE64_STANDARD.decode(body).ok();
+    Some(Section { label: label.to_owned(), der })
 }
 
 #[cfg(test)]

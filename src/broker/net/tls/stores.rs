@@ -269,12 +269,13 @@ fn read(store: &TlsStore) -> Result<Content<'_>, StoreError> {
 
 fn certificates(store: &str, text: &str) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let sections = pem::sections(text).into_iter().filter(|s| s.label == "CERTIFICATE");
-    let certificate = |section: pem::Section| {
-        let der =
-            section.der.ok_or(StoreError::Format { store: store.to_owned(), expected: "PEM" });
-        der.map(CertificateDer::from)
-    };
-    sections.map(certificate).collect()
+    sections
+        .map(|section| {
+            let der =
+                section.der.ok_or(StoreError::Format { store: store.to_owned(), expected: "PEM" });
+            der.map(CertificateDer::from)
+        })
+        .collect()
 }
 
 fn decrypt(store: String, der: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {

@@ -74,9 +74,9 @@ fn escape(text: &str) -> String {
     let blanks = [' ', '\r'];
     let inner =
         text.len() - text.trim_start_matches(blanks).len()..text.trim_end_matches(blanks).len();
-    let escaped = text.char_indices().map(|(at, c)| match c {
+    let escaped = text.char_indices().map(|(index, c)| match c {
         '\0' => "\\00".to_owned(),
-        _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) => format!("\\{c}"),
+        _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&index) => format!("\\{c}"),
         _ => c.to_string(),
     });
     escaped.collect()

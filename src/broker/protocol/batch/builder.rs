@@ -90,7 +90,9 @@ impl BatchBuilder {
         epoch: ProducerEpoch,
         base_sequence: Sequence,
     ) -> BatchBuilder {
-        (self.producer_id, self.producer_epoch, self.base_sequence) = (id, epoch, base_sequence);
+        self.producer_id = id;
+        self.producer_epoch = epoch;
+        self.base_sequence = base_sequence;
         self
     }
 

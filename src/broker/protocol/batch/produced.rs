@@ -426,7 +426,8 @@ fn scan_records<R: std::io::BufRead>(
             refused.push(RefusedRecord { index, fault });
         }
         if timestamp > scanned.max_timestamp {
-            (scanned.max_timestamp, scanned.max_timestamp_delta) = (timestamp, index);
+            scanned.max_timestamp = timestamp;
+            scanned.max_timestamp_delta = index;
         }
         index += 1;
     }

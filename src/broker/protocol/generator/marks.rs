@@ -88,7 +88,7 @@ pub fn values(fields: &[Field]) -> Vec<&Field> {
 ///
 /// # Errors
 ///
-/// What to add to its table.
+/// A message that says what to add to the API's table.
 pub fn check(api: &Api<'_>) -> Result<(), String> {
     check_api(api).map_err(|problem| format!("{}: {problem} (see items.rs)", api.name))
 }

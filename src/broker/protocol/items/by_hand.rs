@@ -29,7 +29,8 @@ pub(super) fn refuse_metadata(
     each(request.topics.iter().flatten(), &mut response.topics, |topic, result| {
         // Requests may omit the name two versions earlier than responses.
         result.name = Some(topic.name.clone().unwrap_or_default());
-        (result.topic_id, result.error_code) = (topic.topic_id, refusal.code);
+        result.topic_id = topic.topic_id;
+        result.error_code = refusal.code;
     });
     response
 }
@@ -73,7 +74,8 @@ pub(super) fn refuse_add_partitions_to_txn(
     each(topics, &mut response.results_by_topic_v3_and_below, |(name, indexes), topic| {
         topic.name.clone_from(name);
         each(indexes, &mut topic.results_by_partition, |index, result| {
-            (result.partition_index, result.partition_error_code) = (index, code);
+            result.partition_index = index;
+            result.partition_error_code = code;
         });
     });
     response
@@ -89,7 +91,8 @@ pub(super) fn refuse_alter_user_scram_credentials(
     let mut response = AlterUserScramCredentialsResponse::default();
     each(users, &mut response.results, |user, result| {
         result.user.clone_from(user);
-        (result.error_code, result.error_message) = (refusal.code, Some(refusal.message.into()));
+        result.error_code = refusal.code;
+        result.error_message = Some(refusal.message.into());
     });
     response
 }

@@ -61,15 +61,15 @@ impl LatestOffsets {
     /// Records a key's offset. Offsets must rise.
     pub(super) fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let hash = self.hash(key);
-        let mut at = find(&self.slots, hash);
-        if self.slots[at].hash == [0, 0] {
+        let mut index = find(&self.slots, hash);
+        if self.slots[index].hash == [0, 0] {
             if !self.has_room() {
                 self.grow()?;
-                at = find(&self.slots, hash);
+                index = find(&self.slots, hash);
             }
             self.used += 1;
         }
-        self.slots[at] = Slot { hash, offset: offset.0 };
+        self.slots[index] = Slot { hash, offset: offset.0 };
         Ok(())
     }
 
@@ -106,8 +106,8 @@ impl LatestOffsets {
         }
         let mut larger = vec![Slot::default(); slots];
         for slot in self.slots.iter().filter(|slot| slot.hash != [0, 0]) {
-            let at = find(&larger, slot.hash);
-            larger[at] = *slot;
+            let index = find(&larger, slot.hash);
+            larger[index] = *slot;
         }
         self.slots = larger;
         Ok(())
@@ -117,11 +117,11 @@ impl LatestOffsets {
 /// The slot of a hash, or the empty one where it belongs.
 fn find(slots: &[Slot], hash: [u64; 2]) -> usize {
     let scaled = (u128::from(hash[0]) * slots.len() as u128) >> u64::BITS;
-    let mut at = usize::try_from(scaled).expect("below the number of slots");
-    while slots[at].hash != hash && slots[at].hash != [0, 0] {
-        at = (at + 1) % slots.len();
+    let mut index = usize::try_from(scaled).expect("below the number of slots");
+    while slots[index].hash != hash && slots[index].hash != [0, 0] {
+        index = (index + 1) % slots.len();
     }
-    at
+    index
 }
 
 #[cfg(test)]

@@ -31,6 +31,20 @@ impl CompactionReach {
         CompactionReach { end, epoch, at_source }
     }
 
+    /// The reach of a compaction in this cluster.
+    #[must_use]
+    pub fn in_this_cluster(end: Offset, epoch: LeaderEpoch) -> CompactionReach {
+        let at_source = false;
+        CompactionReach::new(end, epoch, at_source)
+    }
+
+    /// The reach of a compaction at the source of a mirror.
+    #[must_use]
+    pub fn at_source(end: Offset, epoch: LeaderEpoch) -> CompactionReach {
+        let at_source = true;
+        CompactionReach::new(end, epoch, at_source)
+    }
+
     /// Whether the epoch is known, so that newer ones can be distinguished from it.
     #[must_use]
     pub fn is_comparable(&self) -> bool {

@@ -48,9 +48,9 @@ pub(super) struct AbortedRecords {
 impl AbortedRecords {
     pub(super) fn new(aborted: &[AbortedTransaction]) -> AbortedRecords {
         let mut transactions: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for one in aborted {
-            let range = (one.first_offset, one.last_offset);
-            transactions.entry(one.producer_id).or_default().push(range);
+        for transaction in aborted {
+            let range = (transaction.first_offset, transaction.last_offset);
+            transactions.entry(transaction.producer_id).or_default().push(range);
         }
         AbortedRecords { transactions }
     }

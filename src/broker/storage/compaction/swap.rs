@@ -89,7 +89,9 @@ impl<'a> Swap<'a> {
         let begun = sync_dir(files, self.dir);
         begun.map_err(Interruption::Incomplete)?;
         view.exchange_segments(old, &new.segment);
-        old.iter().for_each(|segment| segment.set_replaced());
+        for segment in old {
+            segment.set_replaced();
+        }
         let mut finish = || {
             let old: Vec<_> = old.iter().map(|segment| segment.base).collect();
             self.finish(files, &old, removed)?;

@@ -139,7 +139,7 @@ impl MemoryDisk {
         self.crash_leaving(|inode, added| {
             let random = [seed, inode].map(u64::to_le_bytes).concat();
             let [kind, written, blank, _] = crc32c(&random).to_le_bytes();
-            let part = |of: u8| added.saturating_mul(u64::from(of)) / u64::from(u8::MAX);
+            let part = |share: u8| added.saturating_mul(u64::from(share)) / u64::from(u8::MAX);
             match kind % 4 {
                 0 => Remains::Synced,
                 _ => Remains::Tail { written: part(written), blank: part(blank) },
@@ -160,9 +160,12 @@ impl MemoryDisk {
         state.forget_unreachable();
         state.crashes += 1;
         state.locked.clear();
-        (state.fail_write_at, state.fail_sync_at, state.halt_at_sync) = (None, None, None);
+        state.fail_write_at = None;
+        state.fail_sync_at = None;
+        state.halt_at_sync = None;
         state.panic_write_at = None;
-        (state.halt_at_change, state.on_rename) = (None, None);
+        state.halt_at_change = None;
+        state.on_rename = None;
         state.halted = false;
     }
 
@@ -207,7 +210,8 @@ impl MemoryDisk {
     /// Cancels pending write and sync faults.
     pub fn mend(&self) {
         let mut state = self.state.lock();
-        (state.fail_write_at, state.fail_sync_at) = (None, None);
+        state.fail_write_at = None;
+        state.fail_sync_at = None;
     }
 
     /// Blocks all changes from the `nth` sync from now on, including that sync, until the next
@@ -244,7 +248,8 @@ impl MemoryDisk {
     /// Allows changes again. Returns whether they were blocked.
     pub fn resume(&self) -> bool {
         let mut state = self.state.lock();
-        (state.halt_at_change, state.on_rename) = (None, None);
+        state.halt_at_change = None;
+        state.on_rename = None;
         std::mem::take(&mut state.halted)
     }
 

@@ -197,10 +197,10 @@ pub(super) struct OsLock {
 impl OsLock {
     /// Other file systems, such as those of FUSE, may report success without syncing anything.
     pub(super) fn can_sync_file_system(&self) -> bool {
-        let release = || fs::read_to_string("/proc/sys/kernel/osrelease");
         self.file.syncs
             && self.file.is_on(&[EXT4, XFS])
-            && release().is_ok_and(|release| reports_syncfs_errors(&release))
+            && fs::read_to_string("/proc/sys/kernel/osrelease")
+                .is_ok_and(|release| reports_syncfs_errors(&release))
     }
 
     pub(super) fn shares_file_system(&self, path: &Path) -> bool {

@@ -43,8 +43,9 @@ impl RecentWrites {
     pub(super) fn bytes_from(&self, position: u64, now: Instant) -> u64 {
         let runs = [&self.previous, &self.current].into_iter().flatten();
         let recent = runs.filter(|run| now.duration_since(run.began) < RUN_TIME * 2);
-        let extend = |end, run: &Run| if run.bytes.contains(&end) { run.bytes.end } else { end };
-        recent.fold(position, extend) - position
+        let end = recent
+            .fold(position, |end, run| if run.bytes.contains(&end) { run.bytes.end } else { end });
+        end - position
     }
 }
 

@@ -20,7 +20,7 @@ use crate::checkpoints::Checkpoints;
 use crate::command::CommandQueue;
 use crate::disk::{DirectoryEntry, Disk};
 use crate::error::Error;
-use crate::last_use::{self, LastUse};
+use crate::last_use::{self, LastUse, Registration};
 use crate::log_id::LogId;
 use crate::log_names;
 use crate::open_files::Files;
@@ -81,13 +81,16 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         timers: Arc::clone(&timers),
         lock,
     });
-    let was_registered = previous_broker_epoch.is_some_and(|epoch| epoch != BrokerEpoch::NONE);
+    let previous = match previous_broker_epoch {
+        None | Some(BrokerEpoch::NONE) => Registration::Unregistered,
+        Some(_) => Registration::Registered,
+    };
     match last_use {
         // What could not be synced has been written again.
-        LastUse::SameBoot if sync_failed => record_boot(&mut writers, true),
+        LastUse::SameBoot if sync_failed => record_boot(&mut writers, Registration::Registered),
         LastUse::SameBoot => {}
-        LastUse::OtherBoot if is_intact => record_boot(&mut writers, true),
-        LastUse::OtherBoot | LastUse::Unregistered => record_boot(&mut writers, was_registered),
+        LastUse::OtherBoot if is_intact => record_boot(&mut writers, Registration::Registered),
+        LastUse::OtherBoot | LastUse::Unregistered => record_boot(&mut writers, previous),
     }
     let writers = Writers::start(writers, queues, &disk, path, &options)?;
     Ok(Shared {
@@ -126,7 +129,7 @@ fn find_incomplete(path: &Path, logs: &[PartitionLog], mark: Option<CleanShutdow
             "the file has changed since the node stopped, so other replicas lead where possible"
         );
     }
-    (0..logs.len()).filter(|at| are_starts_suspect || logs[*at].may_lack_records()).collect()
+    (0..logs.len()).filter(|index| are_starts_suspect || logs[*index].may_lack_records()).collect()
 }
 
 fn subdirectories(disk: &Disk, path: &Path) -> Result<Vec<DirectoryEntry>, Error> {
@@ -144,8 +147,10 @@ fn make_directory(disk: &Disk, path: &Path) -> Result<(), Error> {
         parents.extend(dir.parent().filter(|parent| !parent.as_os_str().is_empty()));
     }
     disk.create_dir(path).map_err(|error| Error::io("create", path, &error))?;
-    let sync = |dir: &&Path| disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error));
-    parents.iter().rev().try_for_each(sync)
+    for dir in parents.iter().rev() {
+        disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
+    }
+    Ok(())
 }
 
 /// The remaining directories of deleted logs.

@@ -81,20 +81,20 @@ impl Bench {
     }
 
     pub(crate) fn stop_and_start(&mut self) {
-        call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
+        call(&self.dir, |reply| self.dir.close(crate::CloseMode::Clean, reply)).unwrap();
         self.reopen();
     }
 
     /// Stops cleanly, and lets somebody else change the files before the next start.
     pub(crate) fn stop_and_change(&mut self, change: impl FnOnce(&Disk)) {
-        call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
+        call(&self.dir, |reply| self.dir.close(crate::CloseMode::Clean, reply)).unwrap();
         change(&Disk::Memory(self.disk.clone()));
         self.reopen();
     }
 
     /// Stops cleanly, and cuts the power before the system has written anything by itself.
     pub(crate) fn stop_and_cut_power(&mut self) {
-        call(&self.dir, |reply| self.dir.close(true, reply)).unwrap();
+        call(&self.dir, |reply| self.dir.close(crate::CloseMode::Clean, reply)).unwrap();
         self.disk.crash();
         self.reopen();
     }
@@ -894,7 +894,7 @@ fn a_clean_stop_is_remembered_with_its_broker_epoch_and_a_kill_is_not() {
 fn closed_directory_refuses_appends() {
     let bench = Bench::new();
     let lease = bench.lease();
-    call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
+    call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap();
     let refused = bench.produce(&lease, produced(1)).unwrap_err();
     assert_eq!(refused, Error::DirectoryClosed { path: DIR.into() });
 }

@@ -171,12 +171,16 @@ impl Runner {
         for command in self.queues.iter().flat_map(|queue| queue.close()) {
             command.refuse(Error::DirectoryClosed { path: self.path.clone() });
         }
-        closes.into_iter().for_each(|close| (close.reply)(outcome.clone()));
+        for close in closes {
+            (close.reply)(outcome.clone());
+        }
     }
 
     /// Closes the queues. Their commands get no reply: callers see their reply port close.
     fn drop_commands(&self) {
-        self.queues.iter().for_each(|queue| drop(queue.close()));
+        for queue in &self.queues {
+            drop(queue.close());
+        }
     }
 
     /// Returns `None` after a panic, which is a bug. What the logs have in memory is then unknown,

@@ -19,7 +19,6 @@ use crate::lease::{Appended, LogAppend, LogReply};
 use crate::origin::Origin;
 use crate::pending_write::Chunk;
 use crate::producers::SequencedBatch;
-use crate::read_view::ReadUpTo;
 
 /// A batch and its place in the log.
 pub(super) struct PlacedBatch {
@@ -131,7 +130,7 @@ impl PartitionLog {
         let view = &self.view;
         let offset = copied.last_offset;
         let is_same = self.comparisons.is_retry(view.truncations(), offset, sent, || {
-            let read = view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+            let read = view.read_batch(offset, ReadMode::MayBlock)?;
             let Some(Ok(stored)) = batch::split(read.bytes).next() else { return Ok(false) };
             Ok(stored.header.base_offset == copied.first_offset()
                 && (stored.header.crc == sent.header.crc || has_records_of(&stored, sent)))
@@ -336,7 +335,7 @@ impl PartitionLog {
             self.roll(header.base_offset)?;
         }
         self.changed = true;
-        self.active.note(header, &self.config);
+        self.active.note_batch(header, &self.config);
         self.next_offset = header.next_offset();
         let committed = self.commit_producers(placed);
         let aborted = self.or_close(committed)?;

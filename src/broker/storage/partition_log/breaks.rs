@@ -43,7 +43,9 @@ pub(super) fn end_at_first(
          '.damaged' files"
     );
     let kept = bases.partition_point(|base| *base <= broken);
-    bases.drain(kept..).rev().try_for_each(|base| set_segment_aside(files, dir, base))?;
+    for base in bases.drain(kept..).rev() {
+        set_segment_aside(files, dir, base)?;
+    }
     Ok(true)
 }
 
@@ -55,7 +57,9 @@ pub(super) fn end_before(files: &Files, dir: &Path, damaged: Offset) -> Result<b
     let later = parts.filter(|(base, file)| *file == SegmentFile::Log && *base >= damaged);
     let mut bases: Vec<Offset> = later.map(|(base, _)| base).collect();
     bases.sort_unstable();
-    bases.iter().rev().try_for_each(|base| set_segment_aside(files, dir, *base))?;
+    for base in bases.iter().rev() {
+        set_segment_aside(files, dir, *base)?;
+    }
     // Last: without it, the gap that an interrupted compaction has left would go unnoticed.
     let swap = entries.iter().find(|entry| entry.name.ends_with(SWAP));
     if let Some(swap) = swap {
@@ -67,7 +71,10 @@ pub(super) fn end_before(files: &Files, dir: &Path, damaged: Offset) -> Result<b
 fn set_segment_aside(files: &Files, dir: &Path, base: Offset) -> Result<(), Error> {
     set_aside::rename(files, &SegmentFile::Log.path(dir, base))?;
     // Otherwise the next start would report a missing segment here.
-    SegmentFile::ALL.into_iter().try_for_each(|file| remove(files, &file.path(dir, base)))
+    for file in SegmentFile::ALL {
+        remove(files, &file.path(dir, base))?;
+    }
+    Ok(())
 }
 
 /// Whether a sealed segment lost records at its end, below `next`, where the next one begins.

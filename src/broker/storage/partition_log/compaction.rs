@@ -36,7 +36,7 @@ const COMPACTED: &str = "compacted";
 /// Compaction here, or at the leader that the log was copied from, may have
 /// read the records below the offset, up to that leader epoch.
 const READ: &str = "read";
-/// The same for compaction at the source of a mirror.
+/// Like [`READ`], for compaction at the source of a mirror.
 const MIRRORED: &str = "mirrored";
 /// The log is being emptied, and begins again at the offset. A start completes that.
 const EMPTIED: &str = "emptied";
@@ -100,7 +100,7 @@ impl CompactionState {
     /// The state after a damaged checkpoint: compaction may have read the whole log.
     fn unknown(log_end: Offset) -> Self {
         let mut state = Self::default();
-        let reach = CompactionReach::new(log_end, LeaderEpoch::NONE, false);
+        let reach = CompactionReach::in_this_cluster(log_end, LeaderEpoch::NONE);
         reach.add_to(&mut state.reaches, Offset::ZERO, &[]);
         state
     }
@@ -155,13 +155,14 @@ impl PartitionLog {
         }
         let segments = self.view.segments();
         let count = self.compactable(&segments, now);
-        let is_clean =
-            |at: usize| segments.get(at + 1).is_some_and(|next| next.base <= state.compacted_to);
+        let is_clean = |index: usize| {
+            segments.get(index + 1).is_some_and(|next| next.base <= state.compacted_to)
+        };
         let mut clean = 0;
         let mut dirty = 0;
         let mut first_dirty = None;
-        for (at, segment) in segments[..count].iter().enumerate() {
-            if is_clean(at) {
+        for (index, segment) in segments[..count].iter().enumerate() {
+            if is_clean(index) {
                 clean += segment.bytes();
             } else {
                 first_dirty.get_or_insert(segment);
@@ -169,7 +170,8 @@ impl PartitionLog {
             }
         }
         let is_overdue = config.lag_max_ms < i64::MAX
-            && first_dirty.is_some_and(|one| self.waits_longer(one, config.lag_max_ms, now));
+            && first_dirty
+                .is_some_and(|segment| self.waits_longer(segment, config.lag_max_ms, now));
         #[expect(clippy::cast_precision_loss, reason = "a share need not be exact")]
         let dirty_ratio = dirty as f64 / (clean + dirty).max(1) as f64;
         (dirty > 0 && (is_overdue || dirty_ratio > config.dirty_ratio_min))
@@ -209,13 +211,13 @@ impl PartitionLog {
     fn compactable(&self, segments: &[Arc<Segment>], now: TimestampMs) -> usize {
         let lag_min_ms = self.config.compaction.map_or(0, |config| config.lag_min_ms);
         let end = self.view.last_stable_offset().min(self.recovery_point);
-        let may_be = |pair: &&[Arc<Segment>]| {
+        let may_compact = |pair: &&[Arc<Segment>]| {
             let is_young = lag_min_ms > 0
                 && pair[0].max_timestamp().0 > now.0.saturating_sub(lag_min_ms)
                 && pair[1].base > self.compaction.compacted_to;
             pair[1].base <= end && !is_young
         };
-        segments.windows(2).take_while(may_be).count()
+        segments.windows(2).take_while(may_compact).count()
     }
 
     /// Whether a segment's first record is older than `lag_ms`.
@@ -244,7 +246,7 @@ impl PartitionLog {
         );
         // Where an earlier epoch begins is not certain if its first records were compacted away.
         let epoch = self.view.with_epochs(Epochs::latest);
-        self.add_reach(CompactionReach::new(end, epoch, false));
+        self.add_reach(CompactionReach::in_this_cluster(end, epoch));
         self.write_compaction_state()?;
         self.compaction.is_running = true;
         Ok(CompactionJob {

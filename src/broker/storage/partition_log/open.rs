@@ -66,9 +66,11 @@ impl LogCheckpoint {
 
     /// The checkpoint of a log that is about to be truncated, perhaps at `end`.
     pub(crate) fn lowered_to(self, end: Offset) -> LogCheckpoint {
-        let lower = |known: Option<Offset>| known.map(|known| known.min(end));
-        let recovery_point = lower(self.recovery_point);
-        LogCheckpoint { recovery_point, high_watermark: lower(self.high_watermark), ..self }
+        LogCheckpoint {
+            recovery_point: self.recovery_point.map(|offset| offset.min(end)),
+            high_watermark: self.high_watermark.map(|offset| offset.min(end)),
+            ..self
+        }
     }
 }
 
@@ -119,9 +121,8 @@ impl Opening {
         if swap::end_all(&files, &dir, &names)? {
             names = list(&files, &dir)?;
         }
-        let is_listed = |name: &str| names.iter().any(|entry| entry.name == name);
-        let has_compaction = is_listed(COMPACTION_FILE);
-        let has_epochs = is_listed(LEADER_EPOCH_FILE);
+        let has_compaction = names.iter().any(|entry| entry.name == COMPACTION_FILE);
+        let has_epochs = names.iter().any(|entry| entry.name == LEADER_EPOCH_FILE);
         if has_compaction && let Some(start) = CompactionState::emptied_to(&files, &dir)? {
             remove_all_segments(&files, &dir)?;
             checkpoint.log_start = Some(start);
@@ -487,7 +488,9 @@ fn tidy_directory(
             }
         }
     }
-    leftovers.iter().try_for_each(|name| remove(files, &dir.join(name)))?;
+    for name in &leftovers {
+        remove(files, &dir.join(name))?;
+    }
     Ok((SegmentListing { bases, others: Some(others), saved: None }, orphan))
 }
 
@@ -495,7 +498,10 @@ fn tidy_directory(
 pub(super) fn remove_all_segments(files: &Files, dir: &Path) -> Result<(), Error> {
     let names = list(files, dir)?;
     let parts = names.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
-    parts.map(|(base, file)| file.path(dir, base)).try_for_each(|path| remove(files, &path))
+    for (base, file) in parts {
+        remove(files, &file.path(dir, base))?;
+    }
+    Ok(())
 }
 
 fn list(files: &Files, dir: &Path) -> Result<Vec<DirectoryEntry>, Error> {

@@ -43,8 +43,8 @@ impl PartitionLog {
         }
         self.view.with_producers(|states| {
             let mut update = states.begin(append.origin).guarded(append.guard);
-            for one in placed {
-                update.add(&one.batch, one.header.base_offset)?;
+            for placed_batch in placed {
+                update.add(&placed_batch.batch, placed_batch.header.base_offset)?;
             }
             Ok(())
         })

@@ -95,7 +95,11 @@ impl RecoveredLog {
             was_torn: false,
         };
         let Some(last) = bases.last().copied() else {
-            return walk.finish(None, checkpoint.stop == Stop::Clean);
+            let durability = match checkpoint.stop {
+                Stop::Clean => Durability::Synced,
+                Stop::Killed | Stop::Unclean => Durability::Unknown,
+            };
+            return walk.finish(None, durability);
         };
         // A leader that lacks the epochs of its records has its followers truncate them.
         let lacks_epochs = walk.epochs_changed
@@ -119,7 +123,7 @@ impl RecoveredLog {
                     let listing = SegmentListing { others: None, ..walk.listing };
                     return Self::of(files, dir, config, &checkpoint, listing, epochs, rewrite);
                 }
-                Ok(active) => return walk.finish(Some(active), true),
+                Ok(active) => return walk.finish(Some(active), Durability::Synced),
                 // The last segment is not as the clean stop left it.
                 Err(error @ Error::CorruptBatch { .. }) => walk.start_over(first, &error),
                 Err(error) => return Err(error),
@@ -135,7 +139,7 @@ impl RecoveredLog {
             tracing::warn!(%dir, %from, "reading the log to rebuild its indexes and epochs");
         }
         let active = walk.check(bases, aborted, from)?;
-        walk.finish(Some(active), false)
+        walk.finish(Some(active), Durability::Unknown)
     }
 }
 
@@ -290,7 +294,7 @@ impl Walk<'_> {
     fn finish(
         mut self,
         active: Option<ActiveSegment>,
-        trusted: bool,
+        durability: Durability,
     ) -> Result<RecoveredLog, Error> {
         let active = match active {
             Some(active) if self.next_offset >= self.log_start => active,
@@ -300,7 +304,10 @@ impl Walk<'_> {
             }
         };
         self.producers.advance_log_start(self.log_start);
-        let unsynced = if trusted { Vec::new() } else { self.segments.clone() };
+        let unsynced = match durability {
+            Durability::Synced => Vec::new(),
+            Durability::Unknown => self.segments.clone(),
+        };
         self.segments.push(Arc::clone(&active.segment));
         self.epochs_changed |= self.rewrite_from.is_some();
         let is_emptied = self.next_offset == self.log_start && self.log_start > Offset::ZERO;
@@ -321,7 +328,7 @@ impl Walk<'_> {
             epochs_changed: self.epochs_changed,
             producers: self.producers,
             unsynced,
-            trusted,
+            trusted: matches!(durability, Durability::Synced),
             damage: self.damage,
             epoch_of_damage,
             was_torn: self.was_torn,
@@ -353,10 +360,10 @@ impl Walk<'_> {
                 Ok(None) => break self.missing_end(&active, end)?,
                 Ok(Some((found, bytes))) => {
                     self.accept(&segment, &found, &bytes)?;
-                    active.note(&found.header, self.config);
+                    active.note_batch(&found.header, self.config);
                     self.next_offset = found.header.next_offset();
-                    for one in replay_batch(&mut self.producers, &found.header, bytes) {
-                        aborted.append(one);
+                    for transaction in replay_batch(&mut self.producers, &found.header, bytes) {
+                        aborted.append(transaction);
                     }
                 }
                 Err(error @ Error::CorruptBatch { .. }) => break Some(error),
@@ -468,9 +475,12 @@ impl Walk<'_> {
                 Ok(Some(found))
                     if bytes <= UNINDEXED_BYTES_MAX && scan.checked(&found).is_err() =>
                 {
-                    active.note(&self.with_safe_timestamp(&segment, found.header), self.config);
+                    active.note_batch(
+                        &self.with_safe_timestamp(&segment, found.header),
+                        self.config,
+                    );
                 }
-                Ok(Some(found)) => active.note(&found.header, self.config),
+                Ok(Some(found)) => active.note_batch(&found.header, self.config),
                 Ok(None) => return Ok(active),
                 // Readers report the damage when they reach it; the log continues in later
                 // segments.
@@ -600,4 +610,13 @@ impl Walk<'_> {
 
 fn set_aborted(segment: &Segment, aborted: Option<AbortedTransactions>) {
     segment.change_aborted(|now| *now = aborted.unwrap_or_default());
+}
+
+/// Whether the segments that recovery found are known to be on the disk.
+#[derive(Clone, Copy)]
+enum Durability {
+    /// They are as a clean stop left them.
+    Synced,
+    /// They have to be synced again.
+    Unknown,
 }

@@ -459,13 +459,13 @@ pub(super) fn find_truncation_point(
     let gap = view.next_gap(to);
     let to = gap.map_or(to, |gap| to.min(gap.start).max(start));
     let after = segments.partition_point(|segment| segment.base <= to);
-    let at = after.checked_sub(1).expect("the log start is in a segment");
-    let segment = &segments[at];
+    let index = after.checked_sub(1).expect("the log start is in a segment");
+    let segment = &segments[index];
     let search = view.search(segments, segment, to, ReadMode::MayBlock)?;
     let (position, kept_end) =
         search.before.map_or((0, segment.base), |kept| (kept.end(), kept.header.next_offset()));
     let removed_from =
         search.found.map_or(to, |(removed, _)| to.min(removed.header.base_offset).max(start));
     let log_end = kept_end.max(segment.base).max(start);
-    Ok(TruncationPoint { segment: at, position, log_end, removed_from })
+    Ok(TruncationPoint { segment: index, position, log_end, removed_from })
 }

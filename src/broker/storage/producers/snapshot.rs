@@ -41,7 +41,7 @@ use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use smallvec::SmallVec;
 
 use super::{
-    OpenTransaction, ProducerEntry, ProducerStates, REMEMBERED_BATCHES, SequencedBatch, expired,
+    OpenTransaction, ProducerEntry, ProducerStates, REMEMBERED_BATCHES, SequencedBatch, is_expired,
 };
 use crate::disk::Disk;
 use crate::error::Error;
@@ -122,19 +122,19 @@ impl ProducerStates {
     /// # Errors
     /// Why the snapshot cannot be used.
     pub fn from_snapshot(bytes: &[u8], end: Offset) -> Result<ProducerStates, SnapshotError> {
-        let length = || SnapshotError::Length { bytes: bytes.len() };
+        let length_error = || SnapshotError::Length { bytes: bytes.len() };
         let mut rest = bytes;
-        let version = take(&mut rest).map(i16::from_be_bytes).ok_or_else(length)?;
+        let version = take(&mut rest).map(i16::from_be_bytes).ok_or_else(length_error)?;
         if version != VERSION {
             return Err(SnapshotError::Version { version });
         }
-        let stored = take(&mut rest).map(u32::from_be_bytes).ok_or_else(length)?;
+        let stored = take(&mut rest).map(u32::from_be_bytes).ok_or_else(length_error)?;
         let computed = crc32c(rest);
         if stored != computed {
             return Err(SnapshotError::Checksum { stored, computed });
         }
         let mut states = ProducerStates::new(end);
-        states.entries = read_entries(&mut rest).ok_or_else(length)?;
+        states.entries = read_entries(&mut rest).ok_or_else(length_error)?;
         for (&producer_id, entry) in &states.entries {
             if let Some(first_offset) = entry.transaction_start {
                 let producer_epoch = entry.epoch;
@@ -143,11 +143,11 @@ impl ProducerStates {
             }
         }
         if !rest.is_empty() {
-            states.retired = read_entries(&mut rest).ok_or_else(length)?;
-            states.gaps = read_gaps(&mut rest).ok_or_else(length)?;
+            states.retired = read_entries(&mut rest).ok_or_else(length_error)?;
+            states.gaps = read_gaps(&mut rest).ok_or_else(length_error)?;
         }
         while !rest.is_empty() {
-            let id = take(&mut rest).map(i64::from_be_bytes).ok_or_else(length)?;
+            let id = take(&mut rest).map(i64::from_be_bytes).ok_or_else(length_error)?;
             states.aborted_last.insert(ProducerId(id));
         }
         Ok(states)
@@ -319,7 +319,9 @@ impl ProducerSnapshots {
     ) -> Result<Vec<Offset>, Error> {
         let (usable, outside): (Vec<_>, Vec<_>) =
             offsets.into_iter().partition(|offset| (first..=end).contains(offset));
-        outside.into_iter().try_for_each(|offset| self.remove(offset))?;
+        for offset in outside {
+            self.remove(offset)?;
+        }
         Ok(usable)
     }
 
@@ -351,7 +353,7 @@ impl ProducerSnapshots {
             let bytes = self.disk.read(&path).map_err(|error| Error::io("read", &path, &error))?;
             match ProducerStates::from_snapshot(&bytes, offset) {
                 Ok(mut states) => {
-                    states.entries.retain(|_, entry| !expired(entry, now, expiration_ms));
+                    states.entries.retain(|_, entry| !is_expired(entry, now, expiration_ms));
                     return Ok(states);
                 }
                 Err(error) => {
@@ -371,10 +373,12 @@ impl ProducerSnapshots {
     pub fn remove_below(&self, offset: Offset, segment_bases: &[Offset]) -> Result<(), Error> {
         let offsets = self.offsets()?;
         let older = offsets.split_last().map_or(&[][..], |(_, older)| older);
-        older
-            .iter()
-            .filter(|older| **older < offset && segment_bases.binary_search(older).is_err())
-            .try_for_each(|older| self.remove(*older))
+        for snapshot in older {
+            if *snapshot < offset && segment_bases.binary_search(snapshot).is_err() {
+                self.remove(*snapshot)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes every snapshot.
@@ -382,7 +386,10 @@ impl ProducerSnapshots {
     /// # Errors
     /// [`Error::Io`] if the disk fails.
     pub fn remove_all(&self) -> Result<(), Error> {
-        self.offsets()?.into_iter().try_for_each(|offset| self.remove(offset))
+        for offset in self.offsets()? {
+            self.remove(offset)?;
+        }
+        Ok(())
     }
 
     fn remove(&self, offset: Offset) -> Result<(), Error> {

@@ -59,7 +59,7 @@ impl<'a> ProducerUpdate<'a> {
         ProducerUpdate { states, checks, guard, changes: Changes::default() }
     }
 
-    /// Also checks what the guard demands.
+    /// Makes this update also check the conditions of `guard`.
     #[must_use]
     pub fn guarded(self, guard: TransactionGuard) -> ProducerUpdate<'a> {
         ProducerUpdate { guard, ..self }
@@ -246,14 +246,14 @@ impl<'a> ProducerUpdate<'a> {
 
     /// Where the producer's open transaction begins, if a reset removed the producer's entry.
     fn orphaned_transaction(&self, producer_id: ProducerId) -> Option<Offset> {
-        let completed = |first_offset: Offset| {
+        let is_completed = |first_offset: Offset| {
             self.changes.completed.iter().any(|completed| completed.first_offset == first_offset)
         };
         self.states
             .open
             .values()
             .chain(&self.changes.started)
-            .find(|open| open.producer_id == producer_id && !completed(open.first_offset))
+            .find(|open| open.producer_id == producer_id && !is_completed(open.first_offset))
             .map(|open| open.first_offset)
     }
 }

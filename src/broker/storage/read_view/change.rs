@@ -135,11 +135,12 @@ impl ReadView {
                 && segments[first..][..old.len()]
                     .iter()
                     .zip(old)
-                    .all(|(one, old)| Arc::ptr_eq(one, old)),
+                    .all(|(segment, old)| Arc::ptr_eq(segment, old)),
             "{}: compaction replaces only consecutive sealed segments",
             self.id
         );
-        let mut kept: Vec<_> = segments.iter().filter(|one| !is_old(one)).cloned().collect();
+        let mut kept: Vec<_> =
+            segments.iter().filter(|segment| !is_old(segment)).cloned().collect();
         kept.insert(first, Arc::clone(new));
         *segments = Arc::new(kept);
     }
@@ -192,7 +193,9 @@ impl ReadView {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         drop(guard);
         // A successor's files will have the same names.
-        self.segments().iter().for_each(|segment| segment.set_replaced());
+        for segment in self.segments().iter() {
+            segment.set_replaced();
+        }
         self.notify();
     }
 

@@ -170,8 +170,11 @@ impl ReadView {
         mode: ReadMode,
     ) -> Result<(), Error> {
         let first = segments.partition_point(|segment| segment.base <= offset).saturating_sub(1);
-        let mut between = segments[first..].iter().take_while(|one| one.base <= found_in.base);
-        between.try_for_each(|segment| self.check_order(segments, segment, mode))
+        let between = segments[first..].iter().take_while(|segment| segment.base <= found_in.base);
+        for segment in between {
+            self.check_order(segments, segment, mode)?;
+        }
+        Ok(())
     }
 
     /// Where the batches end that readers can find. The log's end follows a moment later.

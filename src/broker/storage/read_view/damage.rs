@@ -18,7 +18,7 @@ impl ReadView {
     /// read.
     pub(crate) fn note_damage(&self, error: &Error) {
         if let Error::CorruptBatch { segment: Some(base), .. } = error {
-            self.mark(*base, error);
+            self.mark_damaged(*base, error);
         } else if let Error::Io { operation, path, kind, reason } = error
             && is_file_to_blame(operation, *kind, reason)
             && path.extension().is_some_and(|extension| extension == "log")
@@ -32,12 +32,12 @@ impl ReadView {
         if let Some((base, _)) =
             path.file_name().and_then(|name| SegmentFile::parse(name.to_str()?))
         {
-            self.mark(base, error);
+            self.mark_damaged(base, error);
         }
     }
 
     /// Logs and notifies only the first time, since readers keep retrying.
-    fn mark(&self, base: Offset, error: &Error) {
+    fn mark_damaged(&self, base: Offset, error: &Error) {
         let segments = self.segments();
         let Some(segment) = segments.iter().find(|segment| segment.base == base) else { return };
         if segment.is_damaged.swap(true, Ordering::AcqRel) {

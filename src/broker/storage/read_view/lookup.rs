@@ -97,7 +97,9 @@ impl ReadView {
             let bound = self.bound(up_to);
             let segments = self.segments();
             let mut largest = TimestampMs::NONE;
-            for (at, segment) in segments.iter().enumerate().filter(|(_, one)| one.base < bound) {
+            for (at, segment) in
+                segments.iter().enumerate().filter(|(_, segment)| segment.base < bound)
+            {
                 let is_whole = segments.get(at + 1).is_some_and(|next| next.base <= bound);
                 largest = largest.max(if is_whole {
                     segment.max_timestamp()

@@ -69,11 +69,12 @@ impl Hints {
     }
 
     /// Stores a hint in place of the one at `from`, where its reader was before, or of the oldest.
-    fn note(&self, from: Offset, hint: Hint) {
+    fn insert(&self, from: Offset, hint: Hint) {
         let Some(mut ring) = self.ring.try_lock() else { return };
         let ring = ring.get_or_insert_default();
-        let at = ring.hints.iter().position(|known| known.offset == from).unwrap_or(ring.oldest);
-        ring.hints[at] = hint;
+        let index =
+            ring.hints.iter().position(|known| known.offset == from).unwrap_or(ring.oldest);
+        ring.hints[index] = hint;
         ring.oldest = (ring.oldest + 1) % HINTS;
     }
 }
@@ -97,6 +98,29 @@ pub(super) struct Located {
 }
 
 impl ReadView {
+    /// Reads the batch that contains `offset`, whether or not it is committed.
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn read_batch(&self, offset: Offset, mode: ReadMode) -> Result<ReadBatches, Error> {
+        self.read_chunk(offset, 1, mode)
+    }
+
+    /// Reads up to `bytes_max` bytes of batches, whether or not they are committed. The first
+    /// batch is returned even if it is larger.
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn read_chunk(
+        &self,
+        offset: Offset,
+        bytes_max: usize,
+        mode: ReadMode,
+    ) -> Result<ReadBatches, Error> {
+        let at_least_one = true;
+        self.read(offset, bytes_max, ReadUpTo::LogEnd, at_least_one, mode)
+    }
+
     /// Reads at most `bytes_max` bytes of whole batches from one segment, starting with the batch
     /// that contains `offset`. With `at_least_one`, the first batch is returned even if it is
     /// larger. Batches that reach above the bound of `up_to` are left out.
@@ -241,7 +265,7 @@ impl ReadView {
             self.check_old(&segments, segment, positions, next_offset, request.mode)?;
             let hint =
                 Hint { offset: next_offset, segment: segment.serial, position, truncations };
-            self.hints.note(request.offset, hint);
+            self.hints.insert(request.offset, hint);
             if request.up_to == ReadUpTo::LastStable {
                 // In the same segments: compaction removes aborted records and forgets them.
                 batches.aborted = aborted_in(&segments, request.offset, next_offset);
@@ -373,14 +397,14 @@ fn whole_batches(
 /// above `bound`.
 fn undamaged(
     buffer: &Bytes,
-    at: usize,
+    position: usize,
     bound: Offset,
 ) -> Result<Option<BatchHeader>, protocol::batch::Error> {
-    let header = BatchHeader::parse(&buffer[at..])?;
+    let header = BatchHeader::parse(&buffer[position..])?;
     let size = header.size_in_bytes();
-    if size > buffer.len() - at || header.next_offset() > bound {
+    if size > buffer.len() - position || header.next_offset() > bound {
         return Ok(None);
     }
-    RecordBatch { header, bytes: buffer.slice(at..at + size) }.verify_crc()?;
+    RecordBatch { header, bytes: buffer.slice(position..position + size) }.verify_crc()?;
     Ok(Some(header))
 }

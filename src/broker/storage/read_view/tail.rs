@@ -40,8 +40,9 @@ impl TailBudget {
     }
 
     fn try_take(&self, bytes: usize) -> bool {
-        let take = |left: usize| left.checked_sub(bytes);
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.left
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
+            .is_ok()
     }
 }
 
@@ -124,7 +125,9 @@ impl TailSlot {
             return;
         }
         let mut batches = Vec::with_capacity(bytes);
-        chunks.iter().for_each(|chunk| batches.extend_from_slice(chunk.as_slice()));
+        for chunk in chunks {
+            batches.extend_from_slice(chunk.as_slice());
+        }
         let write = TailWrite {
             offsets: view.log_end()..next_offset,
             truncations: view.truncations(),

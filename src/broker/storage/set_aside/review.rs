@@ -20,7 +20,7 @@ use crate::disk::{Disk, ReadMode};
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
-use crate::read_view::{ReadUpTo, ReadView};
+use crate::read_view::ReadView;
 use crate::segment::SegmentFile;
 
 /// How long a file that is no longer needed is kept for an operator who wants to examine it.
@@ -122,7 +122,7 @@ impl Review {
 
     fn log_has(&self, header: &BatchHeader) -> Result<bool, Error> {
         let offset = header.last_offset();
-        let read = match self.view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock) {
+        let read = match self.view.read_batch(offset, ReadMode::MayBlock) {
             Err(Error::OffsetOutOfRange { .. }) => return Ok(false),
             read => read?,
         };

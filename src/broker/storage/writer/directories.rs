@@ -66,9 +66,8 @@ impl LogWriter {
             log.adopt(id)?;
         }
         if !log.id.is_same_log(id) {
-            let of = |id: &LogId| (id.topic_id, id.incarnation.unwrap_or(MirrorIncarnation::NONE));
-            let found = of(&log.id);
-            let requested = of(id);
+            let found = (log.id.topic_id, log.id.incarnation.unwrap_or(MirrorIncarnation::NONE));
+            let requested = (id.topic_id, id.incarnation.unwrap_or(MirrorIncarnation::NONE));
             return Err(Error::OtherTopic { log: id.to_string(), found, requested });
         }
         Ok(slot)
@@ -135,9 +134,9 @@ impl LogWriter {
     /// recreated without a command to delete the log.
     pub(super) fn finish_deletion(&mut self, id: &LogId) -> Result<(), Error> {
         let log = self.log_named(id);
-        let is_over =
+        let is_obsolete =
             |log: &&PartitionLog| log.view.is_deleted() || log.id.is_earlier_incarnation(id);
-        match log.filter(is_over).map(|log| log.id.clone()) {
+        match log.filter(is_obsolete).map(|log| log.id.clone()) {
             Some(deleted) => self.delete(&deleted),
             None => Ok(()),
         }

@@ -16,7 +16,7 @@ use crate::checkpoint::mark_clean_shutdown;
 use crate::checkpoints::{Checkpoints, SharedCheckpoints};
 use crate::disk::DiskLock;
 use crate::error::Error;
-use crate::last_use;
+use crate::last_use::{self, Registration};
 use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
 use crate::saved_states::SavedStates;
@@ -49,9 +49,12 @@ pub(crate) struct WriterParts {
 pub(crate) fn create_writers(parts: WriterParts) -> Vec<LogWriter> {
     let count = parts.backgrounds.len();
     let found: BTreeSet<_> = parts.logs.iter().map(|log| log.id.key()).collect();
-    let is_gone = |log: &&TopicPartition| !parts.missing.contains_key(*log);
-    let removed: Vec<_> =
-        parts.checkpoints.others(found.iter()).filter(is_gone).cloned().collect();
+    let removed: Vec<_> = parts
+        .checkpoints
+        .others(found.iter())
+        .filter(|log| !parts.missing.contains_key(*log))
+        .cloned()
+        .collect();
     // Write losses to their file now: an operator accepts a loss by removing that file.
     let checkpoints_due = !removed.is_empty()
         || !parts.deleted.is_empty()
@@ -89,7 +92,9 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<LogWriter> {
     }
     writers[0].deleted = parts.deleted.into_iter().map(|directory| (directory, 0)).collect();
     // All writers must publish first, or the checkpoint files would omit some logs.
-    writers.iter().for_each(LogWriter::publish_checkpoints);
+    for writer in &writers {
+        writer.publish_checkpoints();
+    }
     for writer in &mut writers {
         writer.checkpoints_due = checkpoints_due;
         writer.flush();
@@ -100,15 +105,15 @@ pub(crate) fn create_writers(parts: WriterParts) -> Vec<LogWriter> {
 /// Records the machine's boot id in the lock file. After a kill within the same boot, a log that
 /// ends below its checkpoints has lost records, so the checkpoints are first updated to what
 /// recovery found.
-pub(crate) fn record_boot(writers: &mut [LogWriter], is_registered: bool) {
+pub(crate) fn record_boot(writers: &mut [LogWriter], registration: Registration) {
     let is_unknown = writers.iter().any(has_unopened_log);
     for writer in writers.iter_mut() {
-        writer.must_record_registration = !is_registered || is_unknown;
+        writer.must_record_registration = registration == Registration::Unregistered || is_unknown;
     }
     if !is_unknown {
         let first = &writers[0];
         let written = first.shared.checkpoints.write(&first.files.disk);
-        warn_if_unrecorded(written.and_then(|()| write_lock_file(first, is_registered)));
+        warn_if_unrecorded(written.and_then(|()| write_lock_file(first, registration)));
     }
 }
 
@@ -122,7 +127,7 @@ pub(super) fn record_registration(writer: &mut LogWriter) {
     writer.must_record_registration = false;
     let mut recorded = writer.write_checkpoints();
     if recorded.is_ok() && writer.shared.unregistered_writers.fetch_sub(1, Ordering::AcqRel) == 1 {
-        recorded = write_lock_file(writer, true);
+        recorded = write_lock_file(writer, Registration::Registered);
     }
     warn_if_unrecorded(recorded);
 }
@@ -132,9 +137,9 @@ fn has_unopened_log(writer: &LogWriter) -> bool {
     writer.logs.iter().flatten().any(PartitionLog::is_unopened)
 }
 
-fn write_lock_file(writer: &LogWriter, is_registered: bool) -> Result<(), Error> {
+fn write_lock_file(writer: &LogWriter, registration: Registration) -> Result<(), Error> {
     let sync_failed = writer.files.sync_failed.lock();
-    last_use::record(&writer.files.disk, &writer.path, is_registered, *sync_failed)
+    last_use::record(&writer.files.disk, &writer.path, registration, *sync_failed)
 }
 
 fn warn_if_unrecorded(recorded: Result<(), Error>) {
@@ -148,7 +153,9 @@ fn warn_if_unrecorded(recorded: Result<(), Error>) {
 pub(crate) fn stop_cleanly(writers: &mut [LogWriter]) -> Result<(), Error> {
     // A closed log prevents the clean-shutdown file, but the others are still synced.
     let stopped = stop_logs(writers);
-    writers[1..].iter().for_each(LogWriter::publish_checkpoints);
+    for writer in &writers[1..] {
+        writer.publish_checkpoints();
+    }
     writers[0].write_checkpoints()?;
     stopped?;
     let disk = &writers[0].files.disk;
@@ -161,7 +168,8 @@ pub(crate) fn stop_cleanly(writers: &mut [LogWriter]) -> Result<(), Error> {
         return Ok(());
     }
     // If the file is removed, the next start must not take this stop for a kill.
-    last_use::record(disk, path, false, false)
+    let sync_failed = false;
+    last_use::record(disk, path, Registration::Unregistered, sync_failed)
 }
 
 /// Completes and syncs the logs that have changed; returns one of the errors.

@@ -46,7 +46,9 @@ impl WriterStandby {
     pub(super) fn refuse_leases(&mut self, error: &Error) {
         let seeds = take(&mut self.seeds).into_values().flat_map(|seed| seed.leases);
         let takeovers = take(&mut self.takeovers).into_values().map(|takeover| takeover.lease);
-        seeds.chain(takeovers).for_each(|lease| (lease.reply)(Err(error.clone())));
+        for lease in seeds.chain(takeovers) {
+            (lease.reply)(Err(error.clone()));
+        }
     }
 }
 

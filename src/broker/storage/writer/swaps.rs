@@ -45,6 +45,8 @@ impl LogWriter {
     /// Runs the commands that have waited for a log.
     pub(super) fn on_swapped(&mut self, slot: usize) {
         let waiting = self.swapping.remove(&slot).unwrap_or_default();
-        waiting.into_iter().for_each(|command| self.run_one(command));
+        for command in waiting {
+            self.run_one(command);
+        }
     }
 }

@@ -47,38 +47,48 @@ impl LogWriter {
         now: TimestampMs,
         cleanup: CleanupConfig,
     ) -> Result<(), Error> {
-        (self.upkeep.now, self.upkeep.cleanup) = (now, cleanup);
+        self.upkeep.now = now;
+        self.upkeep.cleanup = cleanup;
         self.finish_deletions();
-        if is_due(&mut self.upkeep.retention_checked_at, now, cleanup.retention_check_ms, false)
+        let interval = cleanup.retention_check_ms;
+        if is_due(&mut self.upkeep.retention_checked_at, now, interval, FirstRun::AfterInterval)
             || self.files.space.is_full()
         {
             self.delete_expired(now);
         }
-        if is_due(&mut self.upkeep.compaction_checked_at, now, cleanup.compaction_check_ms, true) {
+        let interval = cleanup.compaction_check_ms;
+        if is_due(&mut self.upkeep.compaction_checked_at, now, interval, FirstRun::Now) {
             self.seal_to_free_space();
             self.compact();
         }
         self.remove_files(now);
         standby::on_tick(self);
         self.files.open.close_idle(now);
-        if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
-            self.logs.iter().flatten().for_each(PartitionLog::forget_idle_indexes);
+        if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, FirstRun::Now) {
+            for log in self.logs.iter().flatten() {
+                log.forget_idle_indexes();
+            }
         }
-        if is_due(&mut self.upkeep.producers_checked_at, now, cleanup.producer_check_ms, true) {
-            self.logs.iter().flatten().for_each(|log| log.expire_producers(now));
+        let interval = cleanup.producer_check_ms;
+        if is_due(&mut self.upkeep.producers_checked_at, now, interval, FirstRun::Now) {
+            for log in self.logs.iter().flatten() {
+                log.expire_producers(now);
+            }
         }
         let interval = strays::REMOVAL_INTERVAL_MS;
-        if is_due(&mut self.upkeep.strays_removed_at, now, interval, true) {
+        if is_due(&mut self.upkeep.strays_removed_at, now, interval, FirstRun::Now) {
             if self.index == 0 {
                 let old = strays::find_old(&self.files.disk, &self.path, now)?;
-                old.into_iter().for_each(|directory| self.start(Job::RemoveDirectory(directory)));
+                for directory in old {
+                    self.start(Job::RemoveDirectory(directory));
+                }
             }
             for review in review::due(&self.files, self.logs.iter().flatten(), now) {
                 self.start(Job::ReviewSetAside(review));
             }
         }
         let interval = self.shared.checkpoint_interval_ms;
-        if is_due(&mut self.upkeep.checkpointed_at, now, interval, true) {
+        if is_due(&mut self.upkeep.checkpointed_at, now, interval, FirstRun::Now) {
             if self.removed.is_empty() && self.deleted.is_empty() {
                 self.refresh_checkpoints();
             } else {
@@ -100,7 +110,8 @@ impl LogWriter {
 
     pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: LogReply<bool>) {
         let &Cleaning { kind, end, now, cleanup, .. } = cleaning;
-        (self.upkeep.now, self.upkeep.cleanup) = (now, cleanup);
+        self.upkeep.now = now;
+        self.upkeep.cleanup = cleanup;
         let Some(&slot) = self.slots.get(&cleaning.id.key()) else { return reply(Ok(false)) };
         let ready = self.logs[slot].as_mut().filter(|log| {
             log.id.is_same_log(&cleaning.id)
@@ -180,7 +191,9 @@ impl LogWriter {
             self.upkeep.removals.split_off(&TimestampMs(now.0.saturating_add(1)))
         };
         let due = std::mem::replace(&mut self.upkeep.removals, later);
-        due.into_values().flatten().for_each(|job| self.start(job));
+        for job in due.into_values().flatten() {
+            self.start(job);
+        }
     }
 
     /// Removes a file or directory after a pause. If the process ends first, the next start does
@@ -189,8 +202,8 @@ impl LogWriter {
         if delay_ms <= 0 {
             return self.start(job);
         }
-        let at = TimestampMs(self.upkeep.now.0.saturating_add(delay_ms));
-        self.upkeep.removals.entry(at).or_default().push(job);
+        let due_at = TimestampMs(self.upkeep.now.0.saturating_add(delay_ms));
+        self.upkeep.removals.entry(due_at).or_default().push(job);
     }
 
     /// Compacts the logs that need it most, as many at a time as there are threads.
@@ -275,18 +288,24 @@ impl LogWriter {
     }
 }
 
-/// Whether work that was last done at `last` is due again; if so, it counts as done now. `at_once`
-/// says whether work that was never done is due now or after one interval.
+/// When periodic work is due if it has never run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FirstRun {
+    Now,
+    AfterInterval,
+}
+
+/// Whether work that was last done at `last` is due again; if so, it counts as done now.
 fn is_due(
     last: &mut Option<TimestampMs>,
     now: TimestampMs,
     interval_ms: i64,
-    at_once: bool,
+    first_run: FirstRun,
 ) -> bool {
     let is_due = match *last {
         // The wall clock may have been set back.
         Some(last) => now.0.saturating_sub(last.0).saturating_abs() >= interval_ms,
-        None => at_once,
+        None => first_run == FirstRun::Now,
     };
     if is_due || last.is_none() {
         *last = Some(now);

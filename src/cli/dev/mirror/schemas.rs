@@ -48,9 +48,7 @@ pub async fn copy(cluster: &Cluster, admin: &MirrorAdmin, source: &str) -> Resul
             tracing::warn!("--mirror-from {source}: {TOPIC} has not caught up{reason}");
             return Ok("The schema registry is read-only, and may lack the newest schemas.");
         }
-        let has_failed =
-            |row: PartitionRow| row.is(MirroringState::Failed) && row.retries == Retries::Never;
-        if earlier.is_none() && row.is_some_and(has_failed) {
+        if earlier.is_none() && row.as_ref().is_some_and(has_failed_permanently) {
             bail!("--mirror-from {source}: cannot copy {TOPIC}{reason}");
         }
         if is_late && !std::mem::replace(&mut is_reported, true) {
@@ -58,6 +56,10 @@ pub async fn copy(cluster: &Cluster, admin: &MirrorAdmin, source: &str) -> Resul
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn has_failed_permanently(row: &PartitionRow) -> bool {
+    row.is(MirroringState::Failed) && row.retries == Retries::Never
 }
 
 /// Returns false if the source does not have the topic.

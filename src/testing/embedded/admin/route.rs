@@ -51,10 +51,14 @@ async fn administer(
     client: State<Arc<OnceLock<AdminClient>>>,
     command: Result<Json<AdminCommand>, JsonRejection>,
 ) -> Result<Json<AdminReport>, AdminError> {
-    let invalid = |message| AdminError { kind: ErrorKind::Invalid, message, code: None };
-    let Json(command) = command.map_err(|rejection| invalid(rejection.body_text()))?;
-    let starting = || Error::Unavailable("the cluster is still starting: try again".to_owned());
-    let client = client.get().ok_or_else(starting)?;
+    let Json(command) = command.map_err(|rejection| AdminError {
+        kind: ErrorKind::Invalid,
+        message: rejection.body_text(),
+        code: None,
+    })?;
+    let client = client.get().ok_or_else(|| {
+        Error::Unavailable("the cluster is still starting: try again".to_owned())
+    })?;
     Ok(Json(Box::pin(client.execute(command)).await?))
 }
 

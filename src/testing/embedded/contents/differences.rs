@@ -39,13 +39,17 @@ pub async fn apply(
     if let Some(wanted) = topic.replicas.filter(|wanted| *wanted != replicas) {
         kept.push(format!("{} instead of {wanted}", plural(replicas, "replica")));
     }
-    let sentence = |what| format!("topic {name} already exists, and keeps {what}");
-    Ok(kept.into_iter().map(sentence).collect())
+    Ok(kept
+        .into_iter()
+        .map(|what| format!("topic {name} already exists, and keeps {what}"))
+        .collect())
 }
 
 async fn grow(client: &TestClient, name: &str, count: i32) -> Result<()> {
     let topic = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
-    client.admin.grow_topics(vec![topic]).await?.into_iter().try_for_each(|outcome| outcome)?;
+    for outcome in client.admin.grow_topics(vec![topic]).await? {
+        outcome?;
+    }
     let has_grown = || async {
         let found = client.image()?.topics.by_name(name).map(|topic| topic.partition_count());
         found.filter(|found| *found >= count).ok_or_else(|| not_yet("partitions are missing"))

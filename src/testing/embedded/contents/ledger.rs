@@ -48,11 +48,11 @@ impl Ledger {
     pub async fn load(path: Option<&Path>) -> Result<Ledger> {
         let Some(path) = path else { return Ok(Ledger::default()) };
         let owned = path.to_owned();
-        let read = move || match std::fs::read(owned) {
+        let reading = tokio::task::spawn_blocking(move || match std::fs::read(owned) {
             Err(error) if error.kind() == ErrorKind::NotFound => anyhow::Ok(Ledger::default()),
             bytes => Ok(serde_json::from_slice(&bytes?)?),
-        };
-        tokio::task::spawn_blocking(read).await?.with_context(|| {
+        });
+        reading.await?.with_context(|| {
             format!("cannot read {} (delete it to seed all records again)", path.display())
         })
     }
@@ -61,8 +61,9 @@ impl Ledger {
         let Some(path) = path else { return Ok(()) };
         let owned = path.to_owned();
         let bytes = serde_json::to_vec(self)?;
-        let write = move || Disk::os().write_atomically(&owned, &bytes);
-        let written = tokio::task::spawn_blocking(write).await?;
+        let written =
+            tokio::task::spawn_blocking(move || Disk::os().write_atomically(&owned, &bytes))
+                .await?;
         written.with_context(|| format!("cannot write {}", path.display()))
     }
 
@@ -86,8 +87,9 @@ impl Ledger {
         for (name, entry) in &mut self.topics {
             for write in &mut entry.pending {
                 let partition = TopicPartition::new(name, write.partition);
-                let count = || count_written(client, &partition, write.producer_id);
-                let written = Deadline::after(None).wait(count).await?;
+                let written = Deadline::after(None)
+                    .wait(|| count_written(client, &partition, write.producer_id))
+                    .await?;
                 write.fingerprints.truncate(written);
             }
         }

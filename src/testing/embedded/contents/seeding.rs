@@ -111,8 +111,10 @@ fn plan(
                 )));
             }
             let record = record(seed, schema_ids);
-            let by_key = |key| partition_of_key(key, count);
-            let index = seed.partition.map(usize::from).or(record.key.as_deref().map(by_key));
+            let index = seed
+                .partition
+                .map(usize::from)
+                .or(record.key.as_deref().map(|key| partition_of_key(key, count)));
             let partition = TopicPartition::new(name, index.unwrap_or(0).try_into()?);
             let (records, fingerprints) = writes.entry(partition).or_default();
             records.push(record);

@@ -76,7 +76,8 @@ impl SeedRecord {
     }
 
     pub(super) fn payload_bytes(&self) -> usize {
-        let headers = self.headers.iter().flat_map(|one| one.value.iter().chain([&one.key]));
+        let headers =
+            self.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
         self.parts().map(|part| &part.bytes).chain(headers).map(Bytes::len).sum()
     }
 
@@ -105,8 +106,9 @@ impl SeedRecord {
             .map_err(|_| place.error("expected a map of NAME: VALUE for 'headers'"))?;
         let partition = serde_json::from_str(member("partition"))
             .map_err(|_| place.error("expected the number of a partition for 'partition'"))?;
-        let parse = |text: String| timestamp_ms(&text).ok_or_else(|| place.error(EXPECTED_TIME));
-        let timestamp_ms = scalar(&members, "timestamp").map(parse).transpose()?;
+        let timestamp_ms = scalar(&members, "timestamp")
+            .map(|text| timestamp_ms(&text).ok_or_else(|| place.error(EXPECTED_TIME)))
+            .transpose()?;
         let extras =
             EXTRA_KEYS.iter().filter_map(|name| Some((*name, scalar(&members, name)?))).collect();
         Ok(SeedRecord {
@@ -182,10 +184,13 @@ fn encode(text: &str, schema: Option<&TopicSchema>) -> anyhow::Result<(Value, Op
 
 fn headers(text: &str) -> anyhow::Result<Vec<RecordHeader>> {
     let members: Option<Members> = serde_json::from_str(text)?;
-    let header = |(key, value): (String, &RawValue)| {
-        Ok(RecordHeader { key: key.into(), value: encode(value.get(), None)?.1 })
-    };
-    members.into_iter().flatten().map(header).collect()
+    members
+        .into_iter()
+        .flatten()
+        .map(|(key, value)| {
+            Ok(RecordHeader { key: key.into(), value: encode(value.get(), None)?.1 })
+        })
+        .collect()
 }
 
 /// Reads a list of records and files of records, or the name of one such file.

@@ -93,16 +93,17 @@ impl ClusterFile {
 
 /// Whether a setting's new value lets the brokers delete records that the old one keeps.
 pub(crate) fn may_delete_records(key: &str, old: &str, new: &str) -> bool {
-    // A negative limit is no limit, but brokers read "-0" as zero.
-    let limit = |value: &str| {
-        value.trim().parse::<i64>().ok().filter(|limit| *limit >= 0).unwrap_or(i64::MAX)
-    };
     match key {
         "cleanup.policy" => new.split(',').any(|policy| !old.contains(policy.trim())),
         "log.cleaner.enable" => !old.eq_ignore_ascii_case(new) && new.eq_ignore_ascii_case("true"),
-        "offsets.retention.minutes" => limit(new) < limit(old),
-        _ => SETTINGS.contains(&key) && limit(new) < limit(old),
+        "offsets.retention.minutes" => parse_limit(new) < parse_limit(old),
+        _ => SETTINGS.contains(&key) && parse_limit(new) < parse_limit(old),
     }
+}
+
+/// A negative limit is no limit, but brokers read "-0" as zero.
+fn parse_limit(value: &str) -> i64 {
+    value.trim().parse::<i64>().ok().filter(|limit| *limit >= 0).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

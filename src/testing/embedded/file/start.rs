@@ -36,7 +36,9 @@ impl ClusterFile {
         let nodes = self.nodes.or(held).unwrap_or(NODES_DEFAULT);
         let is_in_range = (1..=NODES_MAX).contains(&nodes);
         ensure!(is_in_range, "a cluster has 1 to {NODES_MAX} nodes, not {nodes}");
-        kept.map_or(Ok(()), |kept| kept.check_nodes(first_id, nodes))?;
+        if let Some(kept) = kept {
+            kept.check_nodes(first_id, nodes)?;
+        }
         Ok(nodes)
     }
 
@@ -152,8 +154,11 @@ impl ClusterFile {
         let needs_keys = setting("cleanup.policy").is_some_and(|list| list.contains("compact"));
         let bytes_max = setting("max.message.bytes").and_then(|bytes| bytes.parse().ok());
         let bytes_max = bytes_max.unwrap_or(usize::MAX);
-        let by_default = || self.settings.get("num.partitions")?.parse().ok();
-        let partitions = declared.topic.partitions.or_else(by_default).unwrap_or(1);
+        let partitions = declared
+            .topic
+            .partitions
+            .or_else(|| self.settings.get("num.partitions")?.parse().ok())
+            .unwrap_or(1);
         let limit = |name| setting(name)?.parse::<i64>().ok().filter(|millis| *millis >= 0);
         let limit = |name| limit(name).unwrap_or(i64::MAX);
         let ages =

@@ -137,21 +137,21 @@ impl YamlNode {
 
     /// The value as JSON, with the keys in their order and the numbers as they were written.
     pub fn json(&self) -> String {
-        let is_literal = |text: &str| {
-            matches!(serde_json::from_str(text), Ok(Value::Bool(_) | Value::Number(_)))
-        };
         match &self.content {
             Content::Null => "null".to_owned(),
-            Content::Scalar { text, is_quoted: false } if is_literal(text) => text.clone(),
+            Content::Scalar { text, is_quoted: false } if is_json_literal(text) => text.clone(),
             Content::Scalar { text, .. } => Value::from(text.as_str()).to_string(),
             Content::List(items) => {
                 format!("[{}]", items.iter().map(YamlNode::json).collect::<Vec<_>>().join(","))
             }
             Content::Map(entries) => {
-                let member = |entry: &YamlEntry| {
-                    format!("{}:{}", Value::from(entry.key.as_str()), entry.value.json())
-                };
-                format!("{{{}}}", entries.iter().map(member).collect::<Vec<_>>().join(","))
+                let members: Vec<_> = entries
+                    .iter()
+                    .map(|entry| {
+                        format!("{}:{}", Value::from(entry.key.as_str()), entry.value.json())
+                    })
+                    .collect();
+                format!("{{{}}}", members.join(","))
             }
         }
     }
@@ -179,6 +179,11 @@ impl YamlNode {
         };
         content.filter(|_| depth <= DEPTH_MAX).map(|bytes| bytes + size_of::<YamlEntry>())
     }
+}
+
+/// Whether the text is a boolean or a number in JSON.
+fn is_json_literal(text: &str) -> bool {
+    matches!(serde_json::from_str(text), Ok(Value::Bool(_) | Value::Number(_)))
 }
 
 /// Builds the tree from the parser's events.

@@ -186,7 +186,7 @@ impl Story<'_> {
             assert_eq!(site.committed_by(STAYING.1, 0).await, Some(3));
         }
         for admin in [self.tool.source(), self.tool.standby().patient()] {
-            let commits = admin.group(MOVING.1).committed(false).await.unwrap();
+            let commits = admin.group(MOVING.1).committed().await.unwrap();
             assert_eq!(commits[&partition()].offset, offset);
         }
         for value in [11, 12] {
@@ -346,7 +346,7 @@ fn topics_of_a_transaction_return_together_or_it_is_written() {
                 story.fail_back("--offsets kafka").await;
                 story.check(&[21, 13], 2).await;
             }
-            let offsets = story.tool.source().group(MOVING.1).committed(true).await.unwrap();
+            let offsets = story.tool.source().group(MOVING.1).committed_stable().await.unwrap();
             let offset = offsets[&TopicPartition::new(SECOND_INPUT, 0)].offset;
             assert_eq!(offset, i64::from(is_forced));
         });

@@ -62,7 +62,7 @@ impl Clients {
 
     /// Where a group resumes; 0 if it has no offset.
     pub async fn position(&self, id: &TopicPartition, name: &str) -> i64 {
-        let commits = Box::pin(self.group(name).committed(true)).await.unwrap();
+        let commits = Box::pin(self.group(name).committed_stable()).await.unwrap();
         match commits.get(id) {
             Some(commit) if commit.leader_epoch >= 0 => self.validate(id, name, *commit).await,
             commit => commit.map_or(0, |commit| commit.offset),
@@ -72,7 +72,7 @@ impl Clients {
     /// Repeats a group's commit without its leader epoch, if that epoch ends below the offset.
     pub async fn clear_outdated_epoch(&self, id: &TopicPartition, name: &str) {
         let group = self.group(name);
-        let commits = Box::pin(group.committed(false)).await.unwrap();
+        let commits = Box::pin(group.committed()).await.unwrap();
         if let Some(&GroupCommit { offset, leader_epoch }) = commits.get(id)
             && leader_epoch >= 0
             && (0..offset).contains(&self.epoch_end(id, leader_epoch, -1).await)

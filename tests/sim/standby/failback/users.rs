@@ -151,9 +151,9 @@ fn record_or_commit_that_arrives_after_the_plan_makes_it_an_ordinary_failback() 
             Box::pin(story.fail_over("--force")).await;
             let change = async |story: &mut Story| {
                 if writes {
-                    story.applications.write(&input()).await
+                    story.applications.write(&input()).await;
                 } else {
-                    drop(story.standby.commit(&input(), LAGGING, 1).await)
+                    story.standby.commit(&input(), LAGGING, 1).await;
                 }
             };
             let result = Box::pin(run_with_change(story, UNUSED, change)).await;

@@ -4,7 +4,7 @@
 use mirror::MirroringState::{self, Failed, Mirroring, Stopped};
 use mirror::bootstrap::BootstrapTarget;
 use operations::bootstrap;
-use operations::note::Note;
+use operations::note::{Mode, Note};
 use operations::notice::Notice;
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::stop;
@@ -149,7 +149,7 @@ pub async fn redirect_clients_both_ways(desk: &mut Desk) {
     redirect_clients(desk, notice, "--stop", BootstrapTarget::Destination).await;
 
     desk.mirrors("--start --wait", ".*").await;
-    let notices = bootstrap::start_notes(&admin, &request, &[], false).await;
+    let notices = bootstrap::start_notes(&admin, &request, &[], Mode::Real).await;
     redirect_clients(desk, &notices[0], "--start", BootstrapTarget::Source).await;
 }
 

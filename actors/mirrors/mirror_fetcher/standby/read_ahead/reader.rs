@@ -121,9 +121,9 @@ impl Drop for AheadReader {
 }
 
 /// The source may have recompressed a batch or set its time, but it keeps these fields.
-pub(super) fn is_same_write(one: &BatchHeader, other: &BatchHeader) -> bool {
-    let identity = |header: &BatchHeader| {
-        (header.producer_id, header.producer_epoch, header.base_sequence, header.record_count)
-    };
-    identity(one) == identity(other)
+pub(super) fn is_same_write(left: &BatchHeader, right: &BatchHeader) -> bool {
+    left.producer_id == right.producer_id
+        && left.producer_epoch == right.producer_epoch
+        && left.base_sequence == right.base_sequence
+        && left.record_count == right.record_count
 }

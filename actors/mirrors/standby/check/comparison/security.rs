@@ -226,9 +226,12 @@ impl Comparer<'_> {
     pub(super) async fn transactions(&self) -> Compared {
         let client = &self.context.client;
         let mut ids = Vec::new();
-        let list =
-            |broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_TIMEOUT);
-        let requests: Vec<_> = client.view().brokers.into_keys().map(list).collect();
+        let requests: Vec<_> = client
+            .view()
+            .brokers
+            .into_keys()
+            .map(|broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_TIMEOUT))
+            .collect();
         for response in join_all(requests).await {
             let response: ListTransactionsResponse = expect(response)?;
             if response.error_code != 0 {

@@ -30,10 +30,6 @@ impl SourceGroup<'_> {
         let request = self.commit_request(positions);
         let host = &self.context.host;
         host.standby.forwarded_ids.groups.add(self.group_id);
-        let first_error = |response: &OffsetCommitResponse| {
-            let results = response.topics.iter().flat_map(|topic| &topic.partitions);
-            results.map(|result| result.error_code).find(|code| *code != 0)
-        };
         let response = self.call(|_| request.clone().into(), first_error).await;
         let response = response.map_err(|failure| self.hide_denial(failure))?;
         host.standby.offset_owners.unserved.remove(self.group_id);
@@ -41,7 +37,11 @@ impl SourceGroup<'_> {
         for topic in &response.topics {
             for result in &topic.partitions {
                 let id = self.local_id(&topic.name, topic.topic_id, result.partition_index);
-                note(&mut report, id, self.commit_code(ErrorCode::from_code(result.error_code))?);
+                update_refusal(
+                    &mut report,
+                    id,
+                    self.commit_code(ErrorCode::from_code(result.error_code))?,
+                );
             }
         }
         host.standby.offset_owners.conflicting.remove(self.group_id);
@@ -69,25 +69,25 @@ impl SourceGroup<'_> {
     /// A log that was writable keeps its own records after a start, until it has been compared
     /// with the source's. An offset in those would make the group skip the source's records.
     async fn has_only_copied_records(&self, positions: &Positions) -> bool {
-        let is_in_doubt = |id: &&TopicIdPartition| {
-            let topics = &self.image.topics;
-            topics.by_id(id.topic_id).zip(topics.partition(**id)).is_some_and(
-                |(topic, partition)| {
-                    let was_writable =
-                        topic.adopted_after_start() || partition.stop.last().is_some();
-                    // The leader of a paused partition does not report whether it has a copy.
-                    let is_paused_copy = !topic.is_active_in(self.context.mirror())
-                        && partition.history.has_copied_offsets;
-                    self.topics.contains(&topic.id)
-                        && was_writable
-                        && !partition.history.is_swapped
-                        && !is_paused_copy
-                },
-            )
-        };
-        let in_doubt: Vec<_> = positions.keys().filter(is_in_doubt).copied().collect();
+        let in_doubt: Vec<_> =
+            positions.keys().copied().filter(|id| self.may_have_own_records(*id)).collect();
         in_doubt.is_empty()
             || Box::pin(locate::standby::are_copies(&self.context, &in_doubt)).await
+    }
+
+    /// Whether the image leaves open that a partition's log still has records that were written
+    /// here.
+    fn may_have_own_records(&self, id: TopicIdPartition) -> bool {
+        let Some(topic) = self.image.topics.by_id(id.topic_id) else { return false };
+        let Some(partition) = self.image.topics.partition(id) else { return false };
+        let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
+        // The leader of a paused partition does not report whether it has a copy.
+        let is_paused_copy =
+            !topic.is_active_in(self.context.mirror()) && partition.history.has_copied_offsets;
+        self.topics.contains(&topic.id)
+            && was_writable
+            && !partition.history.is_swapped
+            && !is_paused_copy
     }
 
     /// The client's code for the source's. An error about membership would make the client rejoin
@@ -135,7 +135,7 @@ impl SourceGroup<'_> {
                     ErrorCode::UnknownTopicOrPartition => ErrorCode::None,
                     code => code,
                 };
-                note(
+                update_refusal(
                     &mut report,
                     self.local_id(&topic.name, Uuid::nil(), result.partition_index),
                     code,
@@ -180,11 +180,16 @@ impl SourceGroup<'_> {
     }
 }
 
-fn note(report: &mut OffsetReport, id: Option<TopicIdPartition>, code: ErrorCode) {
+fn update_refusal(report: &mut OffsetReport, id: Option<TopicIdPartition>, code: ErrorCode) {
     if let Some(id) = id
         && report.refused.remove(&id).is_some()
         && code != ErrorCode::None
     {
         report.refused.insert(id, code);
     }
+}
+
+fn first_error(response: &OffsetCommitResponse) -> Option<i16> {
+    let results = response.topics.iter().flat_map(|topic| &topic.partitions);
+    results.map(|result| result.error_code).find(|code| *code != 0)
 }

@@ -75,7 +75,8 @@ impl SourceGroup<'_> {
 
     /// Commits the copies that override the source's offsets, if it still has their records.
     pub(super) async fn repair(&self, local: &LocalPositions) -> OffsetResult {
-        let mut overriding = self.compare(local, true).await?.overriding;
+        let requires_stable = true;
+        let mut overriding = self.compare(local, requires_stable).await?.overriding;
         if !overriding.is_empty() {
             let ids = overriding.keys().copied().collect();
             let ends = Box::pin(source_ends(&self.context, self.image, &ids)).await;

@@ -3,7 +3,7 @@
 use super::{Advice, require};
 use crate::history::event::{CallFailure, Change, Event};
 use crate::judge::case::Case;
-use crate::plan::Sink;
+use crate::plan::{BREAK_DEPENDENCY, Sink};
 
 pub fn ignored_call_error(case: &Case<'_>) -> Option<Advice> {
     let delivered_ms = case.last_delivery_ms()?;
@@ -13,14 +13,7 @@ pub fn ignored_call_error(case: &Case<'_>) -> Option<Advice> {
     require(calls.next().is_none_or(|(.., call)| call.failure != CallFailure::ResponseLost))?;
     // Without commits, only the results of later records show that it has gone on.
     let passed_ms = case.committed_ms.or_else(|| case.overtaken_ms())?;
-    // After any of these, it may have given the record up for that reason instead.
-    let interrupts = |event: &Event| {
-        let Event::Instance { change, .. } = event else {
-            return matches!(event, Event::RebalanceBegan);
-        };
-        change.is_end() || *change == Change::AskedToStop
-    };
-    let interrupted_ms = case.first_since(delivered_ms, interrupts);
+    let interrupted_ms = case.first_since(delivered_ms, interrupts_processing);
     require(failed_ms < passed_ms && interrupted_ms.is_none_or(|time_ms| time_ms > passed_ms))?;
     let cure = "After a failed call, try again until it works, write a dead letter, or exit \
                 without a commit. Check your framework's error handler too, because some skip a \
@@ -56,7 +49,7 @@ pub fn repeated_call(case: &Case<'_>) -> Option<Advice> {
     // During a hang, only the application's own timeout ends a call.
     let away = history.entries_since(since_ms).iter().filter_map(|entry| {
         let Event::OutageEnded { dependency, .. } = &entry.event else { return None };
-        dependency.as_deref().filter(|name| *name != "break")
+        dependency.as_deref().filter(|name| *name != BREAK_DEPENDENCY)
     });
     let mut dependencies = failed.map(|(_, dependency, _)| dependency).chain(away);
     let dependency =
@@ -82,4 +75,13 @@ pub fn idempotence(sink: &Sink) -> Option<&'static str> {
                  does not know keys in a body.",
         ),
     }
+}
+
+/// Whether an instance ends or is asked to stop, or a rebalance begins. After any of these, the
+/// application may have given the record up for that reason instead.
+fn interrupts_processing(event: &Event) -> bool {
+    let Event::Instance { change, .. } = event else {
+        return matches!(event, Event::RebalanceBegan);
+    };
+    change.is_end() || *change == Change::AskedToStop
 }

@@ -1,10 +1,13 @@
 //! The causes of lost records.
 
 use chaos_api::RequestEntry;
+use protocol::api::ApiKey;
 
 use super::{Advice, require};
 use crate::history::event::Event;
-use crate::history::requests::{ended_ms, is_overwritten_by, is_refused, is_write_to, offset_in};
+use crate::history::requests::{
+    ended_ms, is_api, is_overwritten_by, is_refused, is_write_to, offset_in,
+};
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
 
@@ -13,15 +16,13 @@ pub fn starts_at_end(case: &Case<'_>) -> Option<Advice> {
     require(case.deliveries.is_empty() && case.committed_ms.is_some())?;
     let requests = || history.requests_since(input.offered_ms);
     let lookup = requests().find(|request| {
-        request.api == "ListOffsets" && offset_in(request, &input.at) > input.offset
+        is_api(request, ApiKey::ListOffsets) && offset_in(request, &input.at) > input.offset
     })?;
     // A consumer that has an offset and still goes to the end does so by its own code.
     let mut earlier = requests().filter(|request| request.time_ms < lookup.time_ms);
-    require(
-        !earlier.any(|request| {
-            request.api == "OffsetFetch" && offset_in(request, &input.at).is_some()
-        }),
-    )?;
+    require(!earlier.any(|request| {
+        is_api(request, ApiKey::OffsetFetch) && offset_in(request, &input.at).is_some()
+    }))?;
     let setting = spelling(history, lookup, |library| library.from_start);
     Some(Advice {
         evidence: format!(

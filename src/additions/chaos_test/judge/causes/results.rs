@@ -1,10 +1,11 @@
 //! The causes of results that are repeated, unwanted or out of order.
 
 use chaos_api::RequestEntry;
+use protocol::api::ApiKey;
 
 use super::{Advice, calls, require};
 use crate::history::event::Change;
-use crate::history::requests::{ended_ms, offset_in};
+use crate::history::requests::{ended_ms, is_api, offset_in};
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
 use crate::judge::order;
@@ -49,15 +50,15 @@ fn can_commit_in_transactions(case: &Case<'_>) -> bool {
 
 pub fn offsets_outside_transaction(case: &Case<'_>) -> Option<Advice> {
     let history = case.history;
-    let at = &case.input.at;
+    let partition = &case.input.at;
     require(has_transactions(case) && !history.habits.commits_in_transactions)?;
     require(can_commit_in_transactions(case))?;
     // An application with checkpoints of its own does not resume from its group's offsets.
     let first_ms = case.first_delivery_ms()?;
     let last_ms = case.last_delivery_ms()?;
     history.requests_since(first_ms).find(|request| {
-        let offset = offset_in(request, at);
-        request.api == "OffsetFetch"
+        let offset = offset_in(request, partition);
+        is_api(request, ApiKey::OffsetFetch)
             && request.time_ms < last_ms
             && offset.is_some()
             && offset <= case.input.offset

@@ -1,10 +1,14 @@
 //! The causes of an application that no longer works, or no longer commits.
 
 use chaos_api::RequestEntry;
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 
 use super::{Advice, require};
 use crate::history::event::{Change, Event};
-use crate::history::requests::{ended_ms, is_acknowledged, is_commit, is_write};
+use crate::history::requests::{
+    ended_ms, has_error, is_acknowledged, is_api, is_commit, is_write,
+};
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
 
@@ -33,8 +37,7 @@ pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
 
 pub fn no_offset_reset(case: &Case<'_>) -> Option<Advice> {
     let mut requests = case.history.requests_since(case.history.round.began_ms);
-    let fetch =
-        requests.find(|request| request.error.as_deref() == Some("OFFSET_OUT_OF_RANGE"))?;
+    let fetch = requests.find(|request| has_error(request, ErrorCode::OffsetOutOfRange))?;
     require(case.deliveries.is_empty())?;
     let setting = spelling(case.history, fetch, |library| library.from_start);
     let evidence =
@@ -49,14 +52,14 @@ pub fn slow_batch(case: &Case<'_>) -> Option<Advice> {
     let history = case.history;
     let interval = history.habits.poll_interval?;
     let first_ms = history.requests_since(history.round.began_ms).filter(|request| {
-        history.current().next().is_some_and(|record| history.inputs[record].is_in(request))
+        history.round_inputs().next().is_some_and(|record| history.inputs[record].is_in(request))
     });
     let first_ms = first_ms.map(ended_ms).next()?;
     // It has worked for a whole interval, without any fault, and was then out of its group.
     let due_ms = first_ms + interval.as_secs_f64() * 1000.0;
     case.first_since(due_ms - IN_FLIGHT_MS, |event| matches!(event, Event::RebalanceBegan))?;
-    let is_fault = |event: &Event| matches!(event, Event::Fault { .. });
-    require(case.first_since(first_ms, is_fault).is_none() && history.steps() > 0)?;
+    let fault_ms = case.first_since(first_ms, |event| matches!(event, Event::Fault { .. }));
+    require(fault_ms.is_none() && history.steps() > 0)?;
     require(history.commits_offsets() && history.last_commit_ms() < history.rebalanced_ms)?;
     require(history.first_end_since(first_ms).is_none_or(|end_ms| end_ms > due_ms))?;
     let cure = "Take fewer records at once, or raise max.poll.interval.ms, so that each batch \
@@ -86,13 +89,13 @@ fn is_silent_after(case: &Case<'_>, failed: &RequestEntry) -> bool {
 
 pub fn ignored_fencing(case: &Case<'_>) -> Option<Advice> {
     let mut requests = case.history.requests_since(case.history.round.began_ms);
-    let fenced =
-        requests.rfind(|request| request.error.as_deref() == Some("FENCED_INSTANCE_ID"))?;
+    let fenced = requests.rfind(|request| has_error(request, ErrorCode::FencedInstanceId))?;
     // An instance that wakes up and joins again fences its replacement, which the test then kills.
     let woken_ms = case.first_change_since(case.history.round.began_ms, &Change::Woken);
     let mut later =
         case.history.requests_since(ended_ms(fenced).min(woken_ms.unwrap_or(f64::MAX)));
-    let has_joined = later.any(|request| request.api == "JoinGroup" && is_acknowledged(request));
+    let has_joined =
+        later.any(|request| is_api(request, ApiKey::JoinGroup) && is_acknowledged(request));
     require(has_lived_on(case, fenced) && !has_joined)?;
     let evidence = "Kafka told an instance that another had taken its place \
                     (FENCED_INSTANCE_ID), but it kept running.";

@@ -61,7 +61,9 @@ pub fn ranges(checkpoint: &Checkpoint) -> Vec<MappedRange> {
     let first_retried = retries::first_unread(checkpoint, checkpoint.start);
     if let Some((end, position)) = retries::end(checkpoint).zip(first_retried) {
         // Up to the last retried record, an application must resume in front of them all.
-        ranges.iter_mut().for_each(|range| range.cut_below(end));
+        for range in &mut ranges {
+            range.cut_below(end);
+        }
         ranges.insert(0, MappedRange::collapsed(checkpoint.start, end - 1, position));
     }
     ranges.retain(|range| range.first <= range.last);
@@ -113,12 +115,14 @@ pub fn ranges_before_newer_records(
             .into_iter()
             .collect();
     }
-    let lower = |range: MappedRange| MappedRange {
-        source_first: range.source_first.min(first),
-        source_last: range.source_last.min(first),
-        ..range
-    };
-    ranges(checkpoint).into_iter().map(lower).collect()
+    ranges(checkpoint)
+        .into_iter()
+        .map(|range| MappedRange {
+            source_first: range.source_first.min(first),
+            source_last: range.source_last.min(first),
+            ..range
+        })
+        .collect()
 }
 
 #[cfg(test)]

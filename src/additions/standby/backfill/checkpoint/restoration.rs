@@ -52,7 +52,9 @@ impl Checkpoint {
     /// Notes that the source's log is empty, and begins where the pending padding was to end.
     pub fn finish_padding(&mut self) {
         let Some(end) = self.pending_padding.take() else { return };
-        (self.origin, self.after_last, self.source_end) = (end, end, end);
+        self.origin = end;
+        self.after_last = end;
+        self.source_end = end;
         self.last_seen = Fingerprint::new(end, None);
         self.baseline = Some(self.last_seen);
         self.is_staging_stale = true;

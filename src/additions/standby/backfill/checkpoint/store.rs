@@ -59,10 +59,15 @@ impl<'a> CheckpointStore<'a> {
     /// Reads what earlier runs have stored.
     pub async fn load(&self, partitions: &mut [PartitionPair]) -> Result<()> {
         // An update with version 0 is never stored, so it only reads.
-        let read = |partition: &PartitionPair| (partition.id.clone(), BackfillUpdate::default());
-        let reads: Vec<_> = partitions.iter().map(read).collect();
+        let reads: Vec<_> = partitions
+            .iter()
+            .map(|partition| (partition.id.clone(), BackfillUpdate::default()))
+            .collect();
         let stored = checkpoints::update_backfill(self.admin, &self.mirror, &reads).await?;
-        partitions.iter_mut().try_for_each(|partition| adopt(stored.get(&partition.id), partition))
+        for partition in partitions {
+            adopt(stored.get(&partition.id), partition)?;
+        }
+        Ok(())
     }
 
     /// Fences earlier runs, and gives their last requests time to arrive.
@@ -123,7 +128,9 @@ impl<'a> CheckpointStore<'a> {
         updates: &[Update],
     ) -> Result<BTreeMap<TopicPartition, StoredBackfill>> {
         let mut updates = updates.to_vec();
-        updates.iter_mut().for_each(|(_, update)| update.is_restore = self.are_frozen);
+        for (_, update) in &mut updates {
+            update.is_restore = self.are_frozen;
+        }
         match Box::pin(checkpoints::update_backfill(self.admin, &self.mirror, &updates)).await {
             Err(error) if is_fenced(&error) => Err(Error::Fenced),
             stored => Ok(stored?),
@@ -186,7 +193,8 @@ fn confirm(
     {
         return Err(Error::Fenced);
     }
-    (partition.version, partition.is_stored) = (sent.version, true);
+    partition.version = sent.version;
+    partition.is_stored = true;
     partition.saved_at = Instant::now();
     partition.saved_announced.clone_from(&partition.checkpoint.announced);
     Ok(())
@@ -207,8 +215,9 @@ fn adopt(stored: Option<&StoredBackfill>, partition: &mut PartitionPair) -> Resu
         let message = cause.to_string();
         FailbackFailure::MalformedCheckpoint { topic: topic.to_owned(), partition: index, message }
     })?;
-    let unknown = || FailbackFailure::UnknownPhase { topic: topic.to_owned(), partition: index };
-    let phase = BackfillPhase::from_code(stored.phase).ok_or_else(unknown)?;
+    let phase = BackfillPhase::from_code(stored.phase).ok_or_else(|| {
+        FailbackFailure::UnknownPhase { topic: topic.to_owned(), partition: index }
+    })?;
     let is_void = partition.checkpoint.source.as_ref().is_some_and(|stored| {
         partition.topic.is_missing() || !stored.may_be(&partition.topic.source_identity)
     });

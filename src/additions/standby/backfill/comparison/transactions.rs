@@ -23,7 +23,7 @@ use crate::codes::FailbackFailure;
 
 /// Kafka's default `transaction.timeout.ms`, plus time for the coordinator to abort.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(90);
-/// The same for Kafka's default `transaction.max.timeout.ms`, if the run's timeout allows it.
+/// The wait for Kafka's default `transaction.max.timeout.ms`, if the run's timeout allows it.
 pub const TRANSACTION_TIMEOUT_MAX: Duration = Duration::from_secs(930);
 /// Polling interval while a transaction is open at the source.
 const PAUSE: Duration = Duration::from_millis(500);

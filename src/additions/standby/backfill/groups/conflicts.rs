@@ -27,7 +27,7 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// A group, and a partition that it reads.
 pub type ReadingGroup = (String, TopicPartition);
 
-/// Those of the `readers` for which the source has stored a commit since `time_ms`. No API of
+/// Finds the `readers` for which the source has stored a commit since `time_ms`. No API of
 /// Kafka reports the time of a commit, so this reads the end of its offsets topic. Returns `None`
 /// if the user may not read that topic, or if the source hides it.
 pub async fn committed_since(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::group::commits::{Commits, Committer, GroupCommit, PendingCommits};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
@@ -46,7 +46,7 @@ pub async fn preview_moves(
     let translations =
         translate_commits(context, partitions, &groups, ShiftedOffsets::Estimate).await?;
     let previews = groups.into_iter().map(async |group| {
-        let theirs = context.group_at_source(group).committed(false).await;
+        let theirs = context.group_at_source(group).committed().await;
         place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
         Ok(())
     });
@@ -69,7 +69,7 @@ pub async fn move_groups(
         translate_commits(context, partitions, &groups, ShiftedOffsets::LookUp).await?;
     let has_lost_records = translations.values().any(|partition| partition.has_lost_records);
     let placing = groups.iter_mut().map(async |group| {
-        let theirs = context.group_at_source(group).committed(false).await;
+        let theirs = context.group_at_source(group).committed().await;
         place_group(group, &theirs.map_err(Error::MoveGroup)?, &translations);
         group.lowered_from = beyond_end.lowered_from(&group.id);
         Ok(())
@@ -85,7 +85,11 @@ pub async fn move_groups(
             group.moves_in(id) || (has_lost_records && group.commits.contains_key(id))
         };
         let client = context.group_at_source(group);
-        Ok(client.committed_with_metadata(true, may_be_set).await.map_err(Error::MoveGroup)?.0)
+        Ok(client
+            .committed_with_metadata(PendingCommits::Await, may_be_set)
+            .await
+            .map_err(Error::MoveGroup)?
+            .0)
     });
     let at_source = concurrently(reads).await?;
     let compared = groups.iter().zip(&at_source);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::admin::Admin;
 use client::admin::configs::{MIRROR, SettingsResource};
-use client::admin::group::commits::{CommitMetadata, Commits};
+use client::admin::group::commits::{CommitMetadata, Commits, PendingCommits};
 use client::admin::group::description::is_absent;
 use client::admin::group::{GroupClient, GroupListing};
 use config::schema::split_list;
@@ -70,9 +70,10 @@ async fn examine_group(
     let on_standby = context.standby_groups.get(&listing.id, &listing.group_type);
     let description = if listing.has_members() { on_standby.describe().await? } else { None };
     let requires_stable = search.pending == PendingOffsets::Await && description.is_none();
-    let is_backfilled = |id: &TopicPartition| search.backfilled.contains(id);
-    let (commits, mut metadata) =
-        on_standby.committed_with_metadata(requires_stable, is_backfilled).await?;
+    let pending = if requires_stable { PendingCommits::Await } else { PendingCommits::Ignore };
+    let (commits, mut metadata) = on_standby
+        .committed_with_metadata(pending, |id: &TopicPartition| search.backfilled.contains(id))
+        .await?;
     remove_metadata_beyond_copy(&on_standby, search.partitions, &mut metadata).await?;
     let is_reading_on_standby = description.is_some_and(|description| {
         let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
@@ -91,7 +92,7 @@ async fn examine_group(
 
     let at_source = context.group_at_source(&group);
     let is_unsupported = group.is_share_group()
-        && at_source.committed(false).await.is_err_and(|error| is_absent(&error));
+        && at_source.committed().await.is_err_and(|error| is_absent(&error));
     let is_active_at_source = search.active_at_source.contains(&group.id);
     // The source has no position in a lost topic, and accepts one only for an empty group.
     let reads_lost_topic = search

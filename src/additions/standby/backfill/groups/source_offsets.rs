@@ -102,13 +102,16 @@ pub async fn compare_offsets(
     Box::pin(note_offsets_before_first_backfill(context, partitions, &comparisons)).await?;
 
     let before: Vec<_> = groups.iter().map(|group| BackfillGroup::clone(group)).collect();
-    let compare = |(group, comparison): (_, &BothOffsets)| {
-        partitions
-            .iter()
-            .filter_map(|partition| comparison.compare(group, partition))
-            .collect::<Vec<_>>()
-    };
-    let mut all: Vec<_> = before.iter().zip(&comparisons).map(compare).collect();
+    let mut all: Vec<_> = before
+        .iter()
+        .zip(&comparisons)
+        .map(|(group, comparison)| {
+            partitions
+                .iter()
+                .filter_map(|partition| comparison.compare(group, partition))
+                .collect::<Vec<_>>()
+        })
+        .collect();
     Box::pin(find_work_on_both(context, all.iter_mut().flatten())).await?;
     let preferred = context.options.preferred_offsets;
     for ((group, comparison), compared) in groups.iter_mut().zip(&comparisons).zip(&all) {
@@ -182,7 +185,7 @@ async fn warn_of_other_lost_offsets(
     listings.retain(GroupListing::has_offsets);
     let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
         // This is only a warning, and the group may have nothing to do with these topics.
-        let theirs = context.source_groups.get(&id, &group_type).committed(false).await;
+        let theirs = context.source_groups.get(&id, &group_type).committed().await;
         let Ok(theirs) = theirs else { return Ok(None) };
         let known = ours.iter().find(|group| group.id == id && !group.is_local());
         let skips = partitions.iter().any(|partition| {

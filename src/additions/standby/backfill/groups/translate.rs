@@ -48,8 +48,15 @@ pub struct Lookups {
 impl Lookups {
     /// Keeps the cached results only if the backfill has done nothing but append records since.
     fn advance_to(self, checkpoint: &Checkpoint) -> Lookups {
-        let layout = |one: &Checkpoint| {
-            (one.start, one.origin, one.equal_end, one.producer_ids, one.known_offsets.losses())
+        let layout = |checkpoint: &Checkpoint| {
+            let losses = checkpoint.known_offsets.losses();
+            (
+                checkpoint.start,
+                checkpoint.origin,
+                checkpoint.equal_end,
+                checkpoint.producer_ids,
+                losses,
+            )
         };
         let is_valid = layout(&self.checkpoint) == layout(checkpoint)
             && self.checkpoint.retried == checkpoint.retried
@@ -93,10 +100,12 @@ async fn try_translate(
     let highest = partition.newer_records_start().unwrap_or(SourceOffset::MAX);
     if highest == checkpoint.start.same_at_source() {
         // No offset shows whether a group has read those records, or the lost ones in their place.
-        let before_both = |offset: StandbyOffset| {
-            (offset, TranslatedOffset::exact(offset.same_at_source()).at_most(highest))
-        };
-        return Ok(offsets.into_iter().map(before_both).collect());
+        return Ok(offsets
+            .into_iter()
+            .map(|offset| {
+                (offset, TranslatedOffset::exact(offset.same_at_source()).at_most(highest))
+            })
+            .collect());
     }
     let mut lookups = partition.lookups.take().advance_to(checkpoint);
     let caught_up = lowest_caught_up(partition, &offsets, &mut lookups).await?;

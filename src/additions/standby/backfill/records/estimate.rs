@@ -89,13 +89,14 @@ fn round_trips(totals: &Totals) -> u64 {
 
 fn time_at_source(totals: &Totals, rate_mb: Option<u32>) -> Duration {
     let rate_mb = rate_mb.unwrap_or(u32::MAX).clamp(1, MEGABYTES_PER_SECOND);
-    let time_for = |count: i64, per_second: u64| {
-        Duration::from_millis(count.unsigned_abs() / (per_second / 1_000))
-    };
     // At 1 MB/s, a byte takes a microsecond.
     Duration::from_micros(u64::try_from(totals.bytes).unwrap_or(u64::MAX)) / rate_mb
         + time_for(totals.padding, PADDING_PER_SECOND)
         + time_for(totals.fillers, FILLERS_PER_SECOND)
+}
+
+fn time_for(count: i64, per_second: u64) -> Duration {
+    Duration::from_millis(count.unsigned_abs() / (per_second / 1_000))
 }
 
 #[cfg(test)]

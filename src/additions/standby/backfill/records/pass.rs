@@ -70,7 +70,9 @@ pub async fn count_all(
     context: &BackfillContext<'_>,
     partitions: &mut [PartitionPair],
 ) -> Result<()> {
-    partitions.iter_mut().for_each(|partition| partition.checkpoint.finish_padding());
+    for partition in &mut *partitions {
+        partition.checkpoint.finish_padding();
+    }
     let ends = committed_ends(context, partitions).await?;
     let _step = context.events.begin(ProgressStep::Counting);
     let meter = &Meter::new(context.events, backlog(partitions, &ends), None);

@@ -56,8 +56,8 @@ pub async fn find(
 ) -> Result<Findings> {
     let selected: BTreeSet<_> =
         partitions.iter().map(|partition| partition.topic.name()).collect();
-    let describe = || context.admin.describe(Some(&context.options.mirror));
-    let mut rows = context.standby.retry(describe).await?;
+    let mut rows =
+        context.standby.retry(|| context.admin.describe(Some(&context.options.mirror))).await?;
     rows.retain(|row| !selected.contains(row.topic.as_str()));
     let unselected: BTreeSet<_> = rows.iter().map(|row| row.topic.clone()).collect();
     rows.retain(PartitionRow::has_left_source);

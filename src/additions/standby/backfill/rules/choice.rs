@@ -118,7 +118,7 @@ pub fn compare(pair: &OffsetPair<'_>, known: &KnownOffsets) -> GroupFinding {
         // Even an idle group must move past the second copies of the records that it has read.
         // One that has gone on at the source may have skipped them there as aborted.
         let is_idle = (at_source..=pair.read_at_source).contains(&on_standby.same_at_source());
-        let must_move = is_idle && pair.first_stranded.is_some_and(|at| at < on_standby);
+        let must_move = is_idle && pair.first_stranded.is_some_and(|offset| offset < on_standby);
         return if must_move {
             GroupFinding::OutdatedAtSource
         } else {

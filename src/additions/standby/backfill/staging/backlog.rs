@@ -11,7 +11,7 @@ use crate::requests::staging::StagedLogs;
 
 /// A wait fails if none of the logs that it needs changes for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(90);
-/// The same limit for replicas beyond the topic's minimum. The run then goes on without them.
+/// The stall limit for replicas beyond the topic's minimum. The run then goes on without them.
 pub const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
 /// A replica reports no size until it has taken its first records from the live log. That counts
 /// as progress for this long, because the replica may also be stuck.

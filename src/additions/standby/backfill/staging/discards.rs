@@ -20,6 +20,7 @@ use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{Backfill, topics};
+use crate::requests::staging::LogSync;
 
 /// Records that the standby may give up only with the operator's consent.
 #[derive(Debug, Default)]
@@ -42,7 +43,7 @@ pub struct DiscardedRange {
 #[derive(Default)]
 pub struct Consents(BTreeMap<TopicPartition, Consent>);
 
-/// The same in one partition.
+/// The consent for one partition.
 #[derive(Clone, Copy, Default)]
 pub struct Consent {
     /// The staging log may begin at this offset.
@@ -79,7 +80,7 @@ impl Consents {
         source_starts: &SourceOffsets,
     ) -> Result<Option<Discards>> {
         let Backfill { context, partitions, .. } = backfill;
-        let logs = describe(backfill, true).await?;
+        let logs = describe(backfill, LogSync::ToDisk).await?;
         let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
         let searches = partitions.iter().map(async |partition| {
             let id = &partition.id;
@@ -209,8 +210,9 @@ async fn save(
             Ok(None) => return Ok(records),
             Ok(Some(batch)) if batch.header.is_control() => {}
             Ok(Some(batch)) => {
-                let is_unread = |offset| unread.contains(&StandbyOffset::new(offset));
-                records += save_batch(sink, topic, index, &batch, is_unread)?;
+                records += save_batch(sink, topic, index, &batch, |offset| {
+                    unread.contains(&StandbyOffset::new(offset))
+                })?;
                 unread.start = batch.header.next_offset().into();
             }
             Err(error) if error.is_out_of_range() => {

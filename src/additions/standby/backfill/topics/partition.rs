@@ -44,10 +44,10 @@ pub struct Totals {
     pub only_at_source: u64,
     /// Whether the timestamp of any such record is later than the failover.
     pub is_source_in_use: bool,
-    /// Those of the records to backfill that the source has aborted, but the standby has
+    /// The number of records to backfill that the source has aborted, but the standby has
     /// committed.
     pub stranded: usize,
-    /// Those of the stranded records that the source has deleted, so that it may have committed
+    /// The number of stranded records that the source has deleted, so that it may have committed
     /// them after all.
     pub of_unknown_outcome: usize,
     /// Backfilled records that the source has lost.
@@ -61,7 +61,7 @@ pub enum RestorationObstacle {
     OtherRecords,
     /// The lost end of the log would follow newer records.
     NewerRecords,
-    /// The same in a compacted topic, where old values would replace newer ones.
+    /// Like `NewerRecords`, in a compacted topic, where old values would replace newer ones.
     NewerValues,
     /// A failover has committed records that an interrupted restore had skipped.
     SkippedCommits,

@@ -76,7 +76,6 @@ impl TopicPair {
         }
         let age_max = source.value("message.timestamp.before.max.ms").parse().unwrap_or(i64::MAX);
         let lead_max = source.value("message.timestamp.after.max.ms").parse().unwrap_or(i64::MAX);
-        let differs = |key: &&str| !is_lost && standby.value(key) != source.value(key);
         TopicPair {
             source_identity: SourceIdentity { cluster_id, topic_id: source.topic.id() },
             is_lost,
@@ -84,7 +83,10 @@ impl TopicPair {
             has_append_time: source.value("message.timestamp.type") == "LogAppendTime",
             batch_bytes_max,
             fillers: if standby.is_compacted() { Fillers::Limited } else { Fillers::Always },
-            different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
+            different_settings: COMPARED_KEYS
+                .into_iter()
+                .filter(|key| !is_lost && standby.value(key) != source.value(key))
+                .collect(),
             timestamp_min: now.0.saturating_sub(age_max),
             timestamp_max: now.0.saturating_add(lead_max),
             opened_at: Instant::now(),

@@ -57,7 +57,7 @@ impl Binding {
             }
             if self.plan.restarts_mirror {
                 let wait = Wait::new(SETTLING_TIME, POLL_PAUSE);
-                wait.until(|| start::check(run, lost_topics), Result::is_ok).await?;
+                wait.until(|| start::check_can_start(run, lost_topics), Result::is_ok).await?;
             }
         }
         if !self.plan.creation.is_empty() {
@@ -72,8 +72,8 @@ impl Binding {
         &self,
         run: &FailbackRun<'_, O>,
     ) -> RunResult<O> {
-        let poll = || groups_with_members(&self.plan.source, &self.plan.preview);
         let wait = Wait::new(run.options.drain.timeout, POLL_PAUSE);
+        let poll = || groups_with_members(&self.plan.source, &self.plan.preview);
         let groups = wait.try_until(poll, Vec::is_empty).await?;
         refuse_if_any((!groups.is_empty()).then_some(Blocker::ConsumersAtSource { groups }))
     }
@@ -92,8 +92,9 @@ impl Binding {
             return Ok(());
         }
         let topics = &TopicSelector::names([new_topics.names(), lost_topics.clone()].concat());
-        let check = || check_mirror_may_read(run, topics);
-        Wait::new(SETTLING_TIME, POLL_PAUSE).until(check, Result::is_ok).await
+        Wait::new(SETTLING_TIME, POLL_PAUSE)
+            .until(|| check_mirror_may_read(run, topics), Result::is_ok)
+            .await
     }
 }
 

@@ -19,10 +19,11 @@ use crate::backfill::{self, Backfill, staging, topics};
 use crate::codes::FailbackDetail;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
+use crate::requests::staging::LogSync;
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
 const SHORT_PASS: Duration = Duration::from_secs(3);
-/// The same limit for passes that no longer get shorter, but hardly get longer either. With many
+/// The time limit for passes that no longer get shorter, but hardly get longer either. With many
 /// partitions and a slow link, even a small backlog takes a while.
 const STEADY_PASS: Duration = Duration::from_secs(30);
 /// Fewer fillers than this in a pass cost only a few round trips.
@@ -132,7 +133,7 @@ impl Copying {
             return Ok(false);
         }
         // With a sync now, the one before the swap has little to write.
-        staging::describe(backfill, true).await?;
+        staging::describe(backfill, LogSync::ToDisk).await?;
         let Backfill { context, partitions, .. } = backfill;
         let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await?;
         Box::pin(positions::locate(partitions, &groups)).await?;

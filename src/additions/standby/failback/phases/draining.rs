@@ -40,7 +40,7 @@ impl Draining {
         run.enter(Phase::Draining);
         // The source gets its quotas only now, because they could have slowed down the copy.
         if let Some(access) = &self.swap.plan.access {
-            let restored = Box::pin(self.swap.plan.source.set_quotas(&access.quotas, false)).await;
+            let restored = Box::pin(self.swap.plan.source.set_quotas(&access.quotas)).await;
             restored.map_err(access::explain::<O::Error>)?;
         }
         Box::pin(drain(backfill, run.options.drain)).await?;
@@ -121,8 +121,8 @@ pub(super) async fn unsettled_partitions(
     backfill: &Backfill<'_>,
 ) -> Result<Option<FailbackDetail>> {
     let Backfill { context, partitions, .. } = backfill;
-    let describe = || context.admin.describe(Some(&context.options.mirror));
-    let rows = context.standby.retry(describe).await?;
+    let rows =
+        context.standby.retry(|| context.admin.describe(Some(&context.options.mirror))).await?;
     let known: BTreeMap<_, _> =
         partitions.iter().map(|partition| (&partition.id, partition)).collect();
     let topics: BTreeSet<&str> = known.keys().map(|id| id.topic.as_str()).collect();

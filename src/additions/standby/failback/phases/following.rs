@@ -48,7 +48,7 @@ impl Following {
         }
         let selector = TopicSelector::names(topics.clone());
         let mut outcomes =
-            start::send::<O::Error>(admin, &TopicRequest::new(mirror, &selector)).await?;
+            start::start_topics::<O::Error>(admin, &TopicRequest::new(mirror, &selector)).await?;
         outcomes.retain(|outcome| outcome.failure.is_some());
         if !outcomes.is_empty() {
             return Err(RunFailure::CannotMirror(outcomes).into());
@@ -74,7 +74,9 @@ async fn store_phase(
     }
     for (id, update) in &mut updates {
         update.version = before.get(id).map_or(0, |stored| stored.version).saturating_add(1);
-        (update.phase, update.leader_epoch, update.source_epoch) = (phase.code(), -1, -1);
+        update.phase = phase.code();
+        update.leader_epoch = -1;
+        update.source_epoch = -1;
     }
     let after = checkpoints::update_backfill(admin, mirror, &updates).await?;
     let is_stored = after

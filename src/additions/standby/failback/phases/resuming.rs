@@ -56,7 +56,7 @@ impl Resuming {
             refuse_if_any(scope.staying_topics_in(&run.admin.preview_start(&request).await?))?;
         }
         Box::pin(wait_for_leaders(run, running)).await?;
-        let mut outcomes = start::send::<O::Error>(run.admin, &request).await?;
+        let mut outcomes = start::start_topics::<O::Error>(run.admin, &request).await?;
         let outcome = operations::start::outcome(&topics, &outcomes);
         // Other failures concern topics that are new at the source, and the status names those.
         outcomes.retain(|outcome| outcome.failure.is_some() && running.contains(&outcome.topic));
@@ -77,9 +77,6 @@ async fn wait_for_leaders<O: Operator>(
     topics: &[String],
 ) -> RunResult<O> {
     let standby = run.admin.patient();
-    let is_opening = |row: &PartitionRow| {
-        row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
-    };
     let poll = || async {
         let mut rows = standby.retry(|| run.admin.describe(Some(&run.options.mirror))).await?;
         rows.retain(|row| is_opening(row) && topics.contains(&row.topic));
@@ -109,9 +106,13 @@ async fn ensure_port_is_turned<O: Operator>(
     }
     let topics = TopicSelector::names(started.to_vec());
     let request = TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
-    let outcomes = start::send::<O::Error>(run.admin, &request).await?;
+    let outcomes = start::start_topics::<O::Error>(run.admin, &request).await?;
     if outcomes.iter().any(|outcome| outcome.failure.is_some()) {
         return Err(RunFailure::PortNotTurned.into());
     }
     Ok(())
+}
+
+fn is_opening(row: &PartitionRow) -> bool {
+    row.has_left_source() || row.is_frozen() || row.is(MirroringState::Unknown)
 }

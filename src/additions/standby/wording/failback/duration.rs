@@ -51,8 +51,9 @@ pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) 
          - If this machine is far from Kafka, run the command near Kafka instead. It continues \
          where this run has stopped."
     )];
-    let limit = |rate| format!("- --rate limits the copy to {rate} MB per second.");
-    lines.extend(options.rate_mb.map(limit));
+    lines.extend(
+        options.rate_mb.map(|rate| format!("- --rate limits the copy to {rate} MB per second.")),
+    );
     if !slowed.is_empty() {
         lines.push(format!(
             "- Or press Ctrl-C, and run the command again with --shift-offsets. Records then get \

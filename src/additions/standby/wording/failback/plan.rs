@@ -140,8 +140,12 @@ fn transaction_lines(plan: &BackfillReport) -> Vec<String> {
             short_list(repeating)
         ));
     }
-    let is_open = |note: &FailbackNote| matches!(note, FailbackNote::TransactionStillOpen { .. });
-    if plan.warnings.notes.iter().any(is_open) {
+    let has_open_transaction = plan
+        .warnings
+        .notes
+        .iter()
+        .any(|note| matches!(note, FailbackNote::TransactionStillOpen { .. }));
+    if has_open_transaction {
         lines.push(
             "- Kafka still has open transactions. The failback waits until Kafka has ended them, \
              usually within a minute, so the numbers above may be too high."

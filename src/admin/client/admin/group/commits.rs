@@ -38,6 +38,15 @@ pub type Commits = BTreeMap<TopicPartition, GroupCommit>;
 /// says when it may be stored with another offset.
 pub type CommitMetadata = BTreeMap<TopicPartition, String>;
 
+/// What a read of committed offsets does about the offsets of open transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PendingCommits {
+    /// Returns the offsets that were committed before.
+    Ignore,
+    /// Waits until the transactions have ended: Kafka's `require_stable`.
+    Await,
+}
+
 /// Who commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committer {
@@ -52,18 +61,23 @@ impl Committer {
 }
 
 impl GroupClient {
-    /// All committed offsets. With `stable`, waits for those of open transactions.
-    pub async fn committed(&self, stable: bool) -> Result<Commits> {
-        Ok(self.committed_with_metadata(stable, |_| true).await?.0)
+    /// All committed offsets. Those of open transactions are not awaited.
+    pub async fn committed(&self) -> Result<Commits> {
+        Ok(self.committed_with_metadata(PendingCommits::Ignore, |_| true).await?.0)
+    }
+
+    /// All committed offsets, once no open transaction has one of them.
+    pub async fn committed_stable(&self) -> Result<Commits> {
+        Ok(self.committed_with_metadata(PendingCommits::Await, |_| true).await?.0)
     }
 
     /// Like [`GroupClient::committed`], in only some partitions. It waits for no other partition.
     pub async fn committed_with_metadata(
         &self,
-        stable: bool,
+        pending: PendingCommits,
         is_wanted: impl Fn(&TopicPartition) -> bool,
     ) -> Result<(Commits, CommitMetadata)> {
-        self.admin.retry(|| self.committed_once(stable, &is_wanted)).await
+        self.admin.retry(|| self.committed_once(pending, &is_wanted)).await
     }
 
     /// The partitions in which an open transaction has an offset of this group.
@@ -71,7 +85,7 @@ impl GroupClient {
         if self.is_share {
             return Ok(Vec::new());
         }
-        let mut fetched = self.admin.retry(|| self.fetch_offsets(true)).await?;
+        let mut fetched = self.admin.retry(|| self.fetch_offsets(PendingCommits::Await)).await?;
         fetched
             .retain(|_, partition| partition.error_code == ErrorCode::UnstableOffsetCommit.code());
         Ok(fetched.into_keys().collect())
@@ -97,7 +111,7 @@ impl GroupClient {
 
     async fn committed_once(
         &self,
-        stable: bool,
+        pending: PendingCommits,
         is_wanted: &impl Fn(&TopicPartition) -> bool,
     ) -> Result<(Commits, CommitMetadata)> {
         let mut commits = Commits::new();
@@ -108,7 +122,7 @@ impl GroupClient {
             );
             return Ok((commits, metadata));
         }
-        for (id, partition) in self.fetch_offsets(stable).await? {
+        for (id, partition) in self.fetch_offsets(pending).await? {
             if !is_wanted(&id) {
                 continue;
             }
@@ -126,7 +140,7 @@ impl GroupClient {
     /// The response for each partition whose topic still exists, with its own error code.
     async fn fetch_offsets(
         &self,
-        stable: bool,
+        pending: PendingCommits,
     ) -> Result<BTreeMap<TopicPartition, OffsetFetchResponsePartitions>> {
         let request = |version: i16| {
             let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
@@ -136,7 +150,8 @@ impl GroupClient {
             } else {
                 OffsetFetchRequest::for_groups(&[&self.id])
             };
-            request.require_stable = stable && version >= OffsetFetchRequest::STABLE_VERSION;
+            request.require_stable =
+                pending == PendingCommits::Await && version >= OffsetFetchRequest::STABLE_VERSION;
             request.into()
         };
         let response: OffsetFetchResponse =
@@ -172,7 +187,7 @@ impl GroupClient {
         if self.is_share {
             return self.set_start_offsets(commits).await;
         }
-        let existing = self.admin.topics_once(&topic_names(commits.keys()), false).await?;
+        let existing = self.admin.topics_once(&topic_names(commits.keys())).await?;
         let partitions = commits.iter().map(|(partition, commit)| {
             let committed = OffsetCommitRequestPartition {
                 partition_index: partition.partition.0,

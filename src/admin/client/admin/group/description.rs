@@ -86,7 +86,7 @@ impl GroupClient {
         description: &GroupDescription,
     ) -> Result<BTreeMap<TopicPartition, PartitionLag>> {
         let mut lags: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
-        for (partition, commit) in self.committed(false).await? {
+        for (partition, commit) in self.committed().await? {
             lags.entry(partition).or_default().committed = Some(commit);
         }
         for (index, member) in description.members.iter().enumerate() {

@@ -17,10 +17,18 @@ use super::commits::{Commits, GroupCommit};
 use crate::admin::offsets::{OffsetMap, by_topic};
 use crate::{Result, only};
 
+/// How much a description of start offsets includes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Offsets,
+    /// The offsets, and whether a mirror copied each. Only Heliograph reports that.
+    WithOrigins,
+}
+
 impl GroupClient {
     pub(super) async fn start_offsets(&self) -> Result<Commits> {
         let mut starts = Commits::new();
-        for (id, partition) in self.describe_start_offsets(false).await? {
+        for (id, partition) in self.describe_start_offsets(Detail::Offsets).await? {
             if partition.start_offset >= 0 {
                 starts
                     .insert(id, GroupCommit { offset: partition.start_offset, leader_epoch: -1 });
@@ -31,7 +39,7 @@ impl GroupClient {
 
     /// How many offsets the share group has not finished, where its broker reports that.
     pub async fn share_lags(&self) -> Result<OffsetMap> {
-        let described = self.admin.retry(|| self.describe_start_offsets(false)).await?;
+        let described = self.admin.retry(|| self.describe_start_offsets(Detail::Offsets)).await?;
         let lags = described.into_iter().map(|(id, partition)| (id, partition.lag));
         Ok(lags.filter(|(_, lag)| *lag >= 0).collect())
     }
@@ -39,13 +47,16 @@ impl GroupClient {
     /// Describes all partitions of the share group. An error of any partition fails the call.
     pub(super) async fn describe_start_offsets(
         &self,
-        include_origins: bool,
+        detail: Detail,
     ) -> Result<Vec<(TopicPartition, described::DescribeShareGroupOffsetsResponsePartition)>> {
         let group = requested::DescribeShareGroupOffsetsRequestGroup {
             group_id: self.id.clone(),
             topics: None,
         };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![group], include_origins };
+        let request = DescribeShareGroupOffsetsRequest {
+            groups: vec![group],
+            include_origins: detail == Detail::WithOrigins,
+        };
         let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, group.error_message.as_deref())?;

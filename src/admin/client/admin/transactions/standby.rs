@@ -124,7 +124,7 @@ impl Admin {
         if ids.is_empty() {
             return Ok(leaders);
         }
-        let topics = self.topics_once(&topic_names(ids), false).await?;
+        let topics = self.topics_once(&topic_names(ids)).await?;
         for id in ids {
             let leader = find(&topics, &id.topic).and_then(|topic| topic.leader(id.partition.0));
             let leader =

@@ -7,7 +7,7 @@ use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 use tokio::time::Instant;
 
-use super::{Drain, active_partitions, copy_activity, is_within, sample};
+use super::{Drain, Query, active_partitions, copy_activity, is_within, sample};
 use crate::admin::MirrorAdmin;
 use crate::request::TopicRequest;
 use crate::rows::PartitionRow;
@@ -32,7 +32,7 @@ pub(super) async fn settle(
     loop {
         tokio::time::sleep(HOLD_PAUSE).await;
         let sent = Instant::now();
-        let (status, rows) = match sample(admin, request, Vec::new(), false).await {
+        let (status, rows) = match sample(admin, request, Vec::new(), Query::CheckOnly).await {
             Ok(sample) => sample,
             Err(error) => return vec![Activity::StepFailed(Problem::other(error))],
         };

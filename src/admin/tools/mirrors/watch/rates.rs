@@ -9,8 +9,8 @@ use operations::rows::PartitionRow;
 /// Rates are averages over this time.
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// The same for a partition of which nothing was copied in that time: a throttled copy advances by
-/// whole batches, which can take minutes each.
+/// The window for a partition of which nothing was copied in [`WINDOW`]: a throttled copy advances
+/// by whole batches, which can take minutes each.
 const SLOW_WINDOW: Duration = Duration::from_secs(600);
 
 /// Interval between the samples that are kept for slow copies.
@@ -18,8 +18,12 @@ const SLOW_PERIOD: Duration = Duration::from_secs(60);
 
 type Key = (String, String, i32);
 
-/// End offsets at the source and here.
-type Ends = (i64, i64);
+/// The end offsets of a partition.
+#[derive(Clone, Copy, Debug)]
+struct Ends {
+    source: i64,
+    destination: i64,
+}
 
 /// The end offsets of all partitions at one time.
 type Sample = (Instant, BTreeMap<Key, Ends>);
@@ -45,16 +49,19 @@ impl Rates {
     /// Adds a sample, and forgets those before the window.
     pub fn add(&mut self, now: Instant, rows: &[PartitionRow]) {
         while self.samples.len() > 1
-            && self.samples.get(1).is_some_and(|(at, _)| *at + WINDOW <= now)
+            && self.samples.get(1).is_some_and(|(time, _)| *time + WINDOW <= now)
         {
             self.samples.pop_front();
         }
         let ends = rows.iter().filter_map(|row| {
-            Some((key(row), (row.source.end_offset?, row.destination.end_offset?)))
+            Some((
+                key(row),
+                Ends { source: row.source.end_offset?, destination: row.destination.end_offset? },
+            ))
         });
         let sample = (now, ends.collect::<BTreeMap<Key, Ends>>());
-        if self.slow.back().is_none_or(|(at, _)| *at + SLOW_PERIOD <= now) {
-            while self.slow.front().is_some_and(|(at, _)| *at + SLOW_WINDOW <= now) {
+        if self.slow.back().is_none_or(|(time, _)| *time + SLOW_PERIOD <= now) {
+            while self.slow.front().is_some_and(|(time, _)| *time + SLOW_WINDOW <= now) {
                 self.slow.pop_front();
             }
             self.slow.push_back(sample.clone());
@@ -72,12 +79,15 @@ impl Rates {
     /// The average since the first of these samples.
     fn since(&self, samples: &VecDeque<Sample>, row: &PartitionRow) -> Option<Rate> {
         let key = key(row);
-        let known = |(at, ends): &Sample| Some((*at, *ends.get(&key)?));
+        let known = |(time, ends): &Sample| Some((*time, *ends.get(&key)?));
         let (first, old) = samples.iter().find_map(known)?;
         let (last, new) = self.samples.iter().rev().find_map(known)?;
         let seconds = last.duration_since(first).as_secs_f64();
         let rate = |old: i64, new: i64| count(new.saturating_sub(old).max(0)) / seconds;
-        (seconds > 0.0).then(|| Rate { written: rate(old.0, new.0), copied: rate(old.1, new.1) })
+        (seconds > 0.0).then(|| Rate {
+            written: rate(old.source, new.source),
+            copied: rate(old.destination, new.destination),
+        })
     }
 }
 

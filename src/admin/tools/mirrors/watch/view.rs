@@ -15,8 +15,8 @@ use crate::layout::{columns, paragraph};
 
 /// Lines reserved below the table on a small terminal, at the expense of rows.
 const NOTES_MIN: usize = 8;
-/// Stands for all partitions of a topic.
-const ALL: i32 = -1;
+/// The lines that are always taken: the header, and the line of the cursor.
+const FIXED_LINES: usize = 2;
 const HEADER: [&str; 8] =
     ["MIRROR", "TOPIC", "PARTITION", "STATE", "LAG", "LAG-MS", "RECORDS/S", "CATCH-UP"];
 
@@ -32,8 +32,8 @@ pub struct Size {
 struct Row {
     mirror: String,
     topic: String,
-    /// Or [`ALL`].
-    partition: i32,
+    /// `None` for all partitions of the topic.
+    partition: Option<i32>,
     /// Number of partitions by state.
     states: BTreeMap<String, usize>,
     lag: Count,
@@ -59,25 +59,43 @@ pub fn text(
     let notes: String = lines.map(|line| paragraph(&line, width)).collect();
     let mut rows: Vec<Row> =
         description.rows.iter().map(|row| partition(row, rates.of(row))).collect();
-    let place = |row: &Row| (row.mirror.clone(), row.topic.clone(), row.partition);
-    rows.sort_by_cached_key(place);
-    let Some(size) = size else {
-        return table(&rows, None) + &notes;
-    };
-    let notes: Vec<&str> = notes.lines().collect();
-    // The header, and the line of the cursor.
-    let room = size.rows.saturating_sub(2);
-    let rows_max = room.saturating_sub(notes.len().min(NOTES_MIN).min(room / 2)).max(1);
-    let (rows, topics_omitted) = fitting(rows, rows_max);
-    let left = room.saturating_sub(rows.len());
-    let is_truncated = topics_omitted > 0 || notes.len() > left;
-    let shown = if is_truncated { notes.len().min(left.saturating_sub(1)) } else { notes.len() };
-    let last = is_truncated.then(|| missing(topics_omitted, notes.len() - shown));
-    let text = table(&rows, width);
-    // A longer line would take two rows of the terminal.
-    let truncate = |line: &str| line.chars().take(size.columns).chain(['\n']).collect::<String>();
-    let notes = notes.iter().take(shown).copied();
-    text.lines().chain(notes).chain(last.as_deref()).map(truncate).collect()
+    rows.sort_by_cached_key(|row| (row.mirror.clone(), row.topic.clone(), row.partition));
+    match size {
+        Some(size) => fit_to_terminal(rows, &notes, size),
+        None => table(&rows, None) + &notes,
+    }
+}
+
+/// The rows come first, but leave some lines to the notes. The last line says what is omitted.
+fn fit_to_terminal(rows: Vec<Row>, notes: &str, size: Size) -> String {
+    let mut notes: Vec<&str> = notes.lines().collect();
+    let height = size.rows.saturating_sub(FIXED_LINES);
+    let (rows, topics_omitted) = fit_rows(rows, rows_max(height, notes.len()));
+    let footer = fit_notes(&mut notes, height.saturating_sub(rows.len()), topics_omitted);
+    table(&rows, Some(size.columns))
+        .lines()
+        .chain(notes)
+        .chain(footer.as_deref())
+        // A longer line would take two rows of the terminal.
+        .flat_map(|line| line.chars().take(size.columns).chain(['\n']))
+        .collect()
+}
+
+/// How many of `height` lines the table's rows may take. The notes get up to half.
+fn rows_max(height: usize, note_lines: usize) -> usize {
+    let reserved = note_lines.min(NOTES_MIN).min(height / 2);
+    (height - reserved).max(1)
+}
+
+/// Truncates the notes to `height` lines. If anything is omitted, one of those lines is left to
+/// the returned footer, which says so.
+fn fit_notes(notes: &mut Vec<&str>, height: usize, topics_omitted: usize) -> Option<String> {
+    if topics_omitted == 0 && notes.len() <= height {
+        return None;
+    }
+    let total = notes.len();
+    notes.truncate(height.saturating_sub(1));
+    Some(missing(topics_omitted, total - notes.len()))
 }
 
 fn remarks(description: &Description) -> Vec<Remark> {
@@ -100,7 +118,7 @@ fn missing(topics: usize, lines: usize) -> String {
 
 /// The rows if they fit, else one per topic, else the topics that lag most, and how many are left
 /// out.
-fn fitting(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
+fn fit_rows(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
     if rows.len() <= room {
         return (rows, 0);
     }
@@ -110,7 +128,7 @@ fn fitting(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
             Some(last) if (&last.mirror, &last.topic) == (&row.mirror, &row.topic) => {
                 last.add(row);
             }
-            _ => topics.push(Row { partition: ALL, ..row }),
+            _ => topics.push(Row { partition: None, ..row }),
         }
     }
     let truncated = topics.len().saturating_sub(room);
@@ -134,9 +152,9 @@ fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
     Row {
         mirror: row.mirror.clone(),
         topic: row.topic.clone(),
-        partition: row.partition,
+        partition: Some(row.partition),
         states: BTreeMap::from([(row.state.to_string(), 1)]),
-        lag: Count::of(row.lag, row.is_lag_exact()),
+        lag: row.lag.map_or(Count::Unknown, Count::at_least).exact_if(row.is_lag_exact()),
         lag_ms: if row.has_left_source() { None } else { row.lag_ms },
         // After a stop, the log grows by what clients write here.
         rate: if row.has_left_source() { Some(Rate::default()) } else { rate },
@@ -150,7 +168,7 @@ impl Row {
             *self.states.entry(state).or_default() += count;
         }
         self.lag = [self.lag, other.lag].into_iter().sum();
-        self.lag_ms = self.lag_ms.zip(other.lag_ms).map(|(one, other)| one.max(other));
+        self.lag_ms = self.lag_ms.zip(other.lag_ms).map(|(a, b)| a.max(b));
         self.rate = self
             .rate
             .zip(other.rate)
@@ -162,8 +180,11 @@ impl Row {
         if let (1, Some(state)) = (self.states.len(), self.states.keys().next()) {
             return state.clone();
         }
-        let state = |(state, count): (&String, &usize)| format!("{count} {state}");
-        self.states.iter().map(state).collect::<Vec<_>>().join(", ")
+        self.states
+            .iter()
+            .map(|(state, count)| format!("{count} {state}"))
+            .collect::<Vec<_>>()
+            .join(", ")
     }
 }
 
@@ -171,20 +192,21 @@ fn table(rows: &[Row], width: Option<usize>) -> String {
     if rows.is_empty() {
         return "No mirror partitions found\n".to_owned();
     }
-    let cells = |row: &Row| {
-        [
-            row.mirror.clone(),
-            row.topic.clone(),
-            if row.partition == ALL { "all".to_owned() } else { row.partition.to_string() },
-            row.state(),
-            row.lag.to_string(),
-            Count::of(row.lag_ms, true).to_string(),
-            row.rate.map_or_else(|| "?".to_owned(), |rate| format!("{:.0}", rate.copied)),
-            duration(row.catch_up),
-        ]
-    };
-    let cells: Vec<_> = rows.iter().map(cells).collect();
+    let cells: Vec<_> = rows.iter().map(cells_of).collect();
     columns(HEADER, &cells, &[0, 1, 3], width)
+}
+
+fn cells_of(row: &Row) -> [String; 8] {
+    [
+        row.mirror.clone(),
+        row.topic.clone(),
+        row.partition.map_or_else(|| "all".to_owned(), |partition| partition.to_string()),
+        row.state(),
+        row.lag.to_string(),
+        row.lag_ms.filter(|lag_ms| *lag_ms >= 0).map_or(Count::Unknown, Count::Exact).to_string(),
+        row.rate.map_or_else(|| "?".to_owned(), |rate| format!("{:.0}", rate.copied)),
+        duration(row.catch_up),
+    ]
 }
 
 /// An estimate such as `~45 s` or `~3 h`; `never` if the copy falls behind.
@@ -213,11 +235,11 @@ mod tests {
     fn mirrors(topics: i32, partitions: i32) -> (Description, Rates) {
         let rows = |copied: i64| -> Vec<PartitionRow> {
             let all = (0..topics).flat_map(|topic| (0..partitions).map(move |part| (topic, part)));
-            let one = |(topic, part): (i32, i32)| {
+            let row_of = |(topic, part): (i32, i32)| {
                 row(&format!("topic-{topic:02}"), part, 100 - i64::from(topic))
                     .with(|row| row.destination.end_offset = Some(copied))
             };
-            all.map(one).collect()
+            all.map(row_of).collect()
         };
         let mut rates = Rates::default();
         let start = Instant::now();

@@ -44,7 +44,9 @@ impl Assignor {
     pub(super) fn assign(self, sizes: &[i32], members: &[Subscriber]) -> Vec<Vec<PartitionSlot>> {
         let mut subscribers = vec![Vec::new(); sizes.len()];
         for (index, member) in members.iter().enumerate() {
-            member.topics.iter().for_each(|topic| subscribers[*topic].push(index));
+            for topic in &member.topics {
+                subscribers[*topic].push(index);
+            }
         }
         match self {
             Assignor::Uniform => uniform(sizes, members, &subscribers),
@@ -85,8 +87,8 @@ fn uniform(
     topics.sort_by_key(|topic| subscribers[*topic].len());
     for topic in topics {
         let slots = (0..sizes[topic]).map(|partition| (topic, partition));
-        let load_of = |member: &usize| (shares.loads[*member], *member);
-        let mut by_load: BTreeSet<_> = subscribers[topic].iter().map(load_of).collect();
+        let mut by_load: BTreeSet<_> =
+            subscribers[topic].iter().map(|member| (shares.loads[*member], *member)).collect();
         for slot in slots.filter(|slot| !kept.contains(slot)) {
             let Some((load, lightest)) = by_load.pop_first() else { break };
             shares.give(lightest, slot);

@@ -91,9 +91,13 @@ impl Protocol for Consumer {
 
 impl ConsumerGroup {
     /// The names that a member subscribes to, directly or by its regular expression.
-    pub(super) fn topics_of<'a>(&'a self, of: &'a Profile) -> impl Iterator<Item = &'a String> {
-        let resolution = regex_of(of).and_then(|regex| self.protocol.regexes.get(regex));
-        of.subscribed_topic_names
+    pub(super) fn topics_of<'a>(
+        &'a self,
+        profile: &'a Profile,
+    ) -> impl Iterator<Item = &'a String> {
+        let resolution = regex_of(profile).and_then(|regex| self.protocol.regexes.get(regex));
+        profile
+            .subscribed_topic_names
             .iter()
             .chain(resolution.into_iter().flat_map(|resolution| &resolution.topics))
     }

@@ -59,10 +59,11 @@ impl ConsumerHeartbeat {
             is_join && !has_subscription,
             "A member that joins must give SubscribedTopicNames or SubscribedTopicRegex.",
         )?;
-        let names = || limits.assignors.iter().map(|assignor| assignor.name());
         match &request.server_assignor {
-            Some(wish) if !names().any(|name| name == wish) => {
-                let names = names().collect::<Vec<_>>().join(", ");
+            Some(wish) if !limits.assignors.iter().any(|assignor| assignor.name() == wish) => {
+                let names: Vec<_> =
+                    limits.assignors.iter().map(|assignor| assignor.name()).collect();
+                let names = names.join(", ");
                 let message = format!(
                     "ServerAssignor {wish} is not supported. Supported assignors: {names}."
                 );
@@ -216,7 +217,9 @@ impl ConsumerGroup {
         if known.is_none_or(|known| known.profile != profile) {
             check_size(&profile)?;
         }
-        heartbeat.matches.iter().try_for_each(records::check_matches)?;
+        if let Some(matches) = &heartbeat.matches {
+            records::check_matches(matches)?;
+        }
         self.check_room(cx, request.member_epoch == JOIN_EPOCH && known.is_none())?;
         Ok(profile)
     }

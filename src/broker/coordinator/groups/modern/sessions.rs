@@ -26,7 +26,6 @@ pub(in crate::groups) struct HeartbeatSender<'a> {
 impl HeartbeatSender<'_> {
     /// Checks the fields that the heartbeats of all kinds of group have.
     pub(in crate::groups) fn validate(self) -> Result<(), GroupRefusal> {
-        let is_blank = |text: &str| text.trim().is_empty();
         invalid_if(is_blank(self.id), "MemberId can't be empty.")?;
         invalid_if(is_blank(self.group_id), "GroupId can't be empty.")?;
         invalid_if(self.instance_id.is_some_and(is_blank), "InstanceId can't be empty.")?;
@@ -345,4 +344,8 @@ fn stale_code<P: Protocol>(member: &MemberOf<P>) -> ErrorCode {
         Some(_) => ErrorCode::IllegalGeneration,
         None => ErrorCode::StaleMemberEpoch,
     }
+}
+
+fn is_blank(text: &str) -> bool {
+    text.trim().is_empty()
 }

@@ -37,8 +37,10 @@ pub(in crate::groups) fn hash_bytes(bytes: &[u8]) -> i64 {
     if bytes.is_empty() {
         return 0;
     }
-    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(PRIME);
-    bytes.iter().fold(OFFSET_BASIS, step).cast_signed()
+    bytes
+        .iter()
+        .fold(OFFSET_BASIS, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME))
+        .cast_signed()
 }
 
 /// Whether a member may have joined its group on a mirror's source cluster. That is assumed if it

@@ -80,16 +80,16 @@ pub(super) fn replay(
 fn encode_topics(share: &Share) -> TopicsValue {
     let mut value = TopicsValue::default();
     for (&topic_id, topic) in &share.topics {
-        let info = |indexes: &BTreeSet<i32>| TopicPartitionsInfo {
+        let partitions_info = |indexes: &BTreeSet<i32>| TopicPartitionsInfo {
             topic_id,
             topic_name: topic.name.clone(),
             partitions: indexes.iter().copied().collect(),
         };
         if !topic.initializing.is_empty() {
-            value.initializing_topics.push(info(&topic.initializing));
+            value.initializing_topics.push(partitions_info(&topic.initializing));
         }
         if !topic.initialized.is_empty() {
-            value.initialized_topics.push(info(&topic.initialized));
+            value.initialized_topics.push(partitions_info(&topic.initialized));
         }
         if topic.is_deleting {
             value.deleting_topics.push(TopicInfo { topic_id, topic_name: topic.name.clone() });
@@ -100,19 +100,19 @@ fn encode_topics(share: &Share) -> TopicsValue {
 
 fn decode_topics(value: TopicsValue) -> Share {
     let mut share = Share::default();
-    for info in value.initializing_topics {
-        let topic = share.topics.entry(info.topic_id).or_default();
-        topic.name = info.topic_name;
-        topic.initializing.extend(info.partitions);
+    for partitions_info in value.initializing_topics {
+        let topic = share.topics.entry(partitions_info.topic_id).or_default();
+        topic.name = partitions_info.topic_name;
+        topic.initializing.extend(partitions_info.partitions);
     }
-    for info in value.initialized_topics {
-        let topic = share.topics.entry(info.topic_id).or_default();
-        topic.name = info.topic_name;
-        topic.initialized.extend(info.partitions);
+    for partitions_info in value.initialized_topics {
+        let topic = share.topics.entry(partitions_info.topic_id).or_default();
+        topic.name = partitions_info.topic_name;
+        topic.initialized.extend(partitions_info.partitions);
     }
-    for info in value.deleting_topics {
-        let topic = share.topics.entry(info.topic_id).or_default();
-        topic.name = info.topic_name;
+    for partitions_info in value.deleting_topics {
+        let topic = share.topics.entry(partitions_info.topic_id).or_default();
+        topic.name = partitions_info.topic_name;
         topic.is_deleting = true;
     }
     share

@@ -361,7 +361,8 @@ impl GroupMachine {
             {
                 let existing = indexes.filter(|index| (0..count).contains(index));
                 owned.extend(
-                    existing.map(|at| (partition_id(topic_id, at), (name.to_owned(), at))),
+                    existing
+                        .map(|index| (partition_id(topic_id, index), (name.to_owned(), index))),
                 );
             }
         };
@@ -401,8 +402,11 @@ impl GroupMachine {
         let Some(call) = self.standby.calls.remove(&token) else { return Vec::new() };
         let group_id = call.group_id.clone();
         let mut out = Vec::new();
-        let is_owned = |id: &TopicIdPartition| self.mirrored.source_owns(&group_id, id.topic_id);
-        let has_same_owner = call.step.partitions().iter().all(is_owned);
+        let has_same_owner = call
+            .step
+            .partitions()
+            .iter()
+            .all(|id| self.mirrored.source_owns(&group_id, id.topic_id));
         // A group that the source lacks is still deleted here.
         let is_deleted_here = *result == Err(OffsetFailure::Refused(ErrorCode::GroupIdNotFound))
             && self.offsets.has_group(&group_id);
@@ -417,7 +421,9 @@ impl GroupMachine {
             matches!(result, Err(OffsetFailure::Unreachable | OffsetFailure::Unanswered));
         if is_silent && !has_same_owner {
             // A failover has come first, so the requests can now be served here.
-            call.requests.into_iter().rev().for_each(|request| group.waiting.push_front(request));
+            for request in call.requests.into_iter().rev() {
+                group.waiting.push_front(request);
+            }
         } else {
             let fails_queue = is_silent && !call.requests.is_empty();
             out = self.finish(now, call, result);

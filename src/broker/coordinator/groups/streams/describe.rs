@@ -85,14 +85,14 @@ fn describe_offset(reported: sent::TaskOffset) -> TaskOffset {
 }
 
 fn assignment<'a>(tasks: impl Iterator<Item = &'a Task> + Clone) -> Assignment {
-    let list = |role: Role, tasks| {
+    let task_ids = |role: Role, tasks| {
         role.list(tasks)
             .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
             .collect()
     };
     Assignment {
-        active_tasks: list(Role::Active, tasks.clone()),
-        standby_tasks: list(Role::Standby, tasks),
+        active_tasks: task_ids(Role::Active, tasks.clone()),
+        standby_tasks: task_ids(Role::Standby, tasks),
         warmup_tasks: Vec::new(),
     }
 }

@@ -152,18 +152,6 @@ pub(super) fn accept(sent: sent::Topology) -> Result<Topology, GroupRefusal> {
 }
 
 fn to_stored(sent: sent::Subtopology) -> Subtopology {
-    let stored_topic = |topic: sent::TopicInfo| {
-        let configs = topic
-            .topic_configs
-            .into_iter()
-            .map(|config| TopicConfig { key: config.key, value: config.value });
-        TopicInfo {
-            name: topic.name,
-            partitions: topic.partitions,
-            replication_factor: topic.replication_factor,
-            topic_configs: configs.collect(),
-        }
-    };
     let groups = sent.copartition_groups.into_iter().map(|group| CopartitionGroup {
         source_topics: group.source_topics,
         source_topic_regex: group.source_topic_regex,
@@ -417,6 +405,20 @@ fn summary(names: &BTreeSet<&String>) -> String {
     match names.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),
+    }
+}
+
+/// Converts a topic of a request to the form in which it is stored.
+fn stored_topic(topic: sent::TopicInfo) -> TopicInfo {
+    let configs = topic
+        .topic_configs
+        .into_iter()
+        .map(|config| TopicConfig { key: config.key, value: config.value });
+    TopicInfo {
+        name: topic.name,
+        partitions: topic.partitions,
+        replication_factor: topic.replication_factor,
+        topic_configs: configs.collect(),
     }
 }
 

@@ -97,7 +97,7 @@ impl Transaction {
             && matches!(next.standby.issuer, Issuer::Source | Issuer::FormerSource)
         {
             // A drain has held this request until the stop, which has not finished yet.
-            if next.partitions.iter().any(|at| metadata.is_read_only(at)) {
+            if next.partitions.iter().any(|partition| metadata.is_read_only(partition)) {
                 return refuse(ErrorCode::ConcurrentTransactions);
             }
             next.standby.issuer = Issuer::FormerSource;
@@ -191,7 +191,8 @@ impl Transaction {
             // error, but INVALID_TXN_STATE is fatal to them.
             Commit if self.phase.is_idle() => refuse(ErrorCode::InvalidProducerIdMapping),
             Commit => {
-                let written = self.partitions.iter().filter(|at| !is_group_partition(at));
+                let written =
+                    self.partitions.iter().filter(|partition| !is_group_partition(partition));
                 let step = ForwardingStep::Locate(self.producer, written.cloned().collect());
                 forward(mirror, step)
             }
@@ -232,19 +233,21 @@ impl Transaction {
         answer: SourceAnswer,
         parts: &BTreeMap<TopicPartition, PartState>,
     ) -> Transaction {
-        let has = |state| parts.values().any(|part| *part == state);
-        let is_refused = answer == SourceAnswer::Refused && !has(PartState::Open);
+        let has_part = |state| parts.values().any(|part| *part == state);
+        let is_refused = answer == SourceAnswer::Refused && !has_part(PartState::Open);
         let mut next = self.fenced(now, EpochPerTransaction);
-        if (has(PartState::Aborted) || is_refused) && !answer.proves_commit(parts) {
+        if (has_part(PartState::Aborted) || is_refused) && !answer.proves_commit(parts) {
             // The source's answer to the abort says whether the producer can continue.
             return next;
         }
         next.phase = TransactionPhase::Prepare(Commit);
         next.take_answer(answer);
         if let Some(forwarding) = &mut next.standby.forwarding {
-            forwarding.first_offsets.retain(|at, _| parts.get(at) == Some(&PartState::Open));
+            forwarding
+                .first_offsets
+                .retain(|partition, _| parts.get(partition) == Some(&PartState::Open));
         }
-        if !has(PartState::Open) {
+        if !has_part(PartState::Open) {
             next.end_forwarding();
         }
         next

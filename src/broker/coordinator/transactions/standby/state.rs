@@ -105,8 +105,10 @@ impl TransactionStandby {
         };
         value.forwarding_mirror.clone_from(mirror);
         if !first_offsets.is_empty() {
-            let offset_of = |at| first_offsets.get(at).map_or(-1, |offset| offset.0);
-            value.first_offsets = partitions.iter().map(offset_of).collect();
+            value.first_offsets = partitions
+                .iter()
+                .map(|partition| first_offsets.get(partition).map_or(-1, |offset| offset.0))
+                .collect();
         }
     }
 
@@ -127,8 +129,8 @@ impl TransactionStandby {
 }
 
 /// Whether a partition of a transaction holds offsets, rather than the producer's own records.
-pub(super) fn is_group_partition(at: &TopicPartition) -> bool {
-    at.topic == "__consumer_offsets"
+pub(super) fn is_group_partition(partition: &TopicPartition) -> bool {
+    partition.topic == "__consumer_offsets"
 }
 
 impl TransactionForwarding {
@@ -142,7 +144,9 @@ impl TransactionForwarding {
         metadata: &dyn StandbyMetadata,
         partitions: &BTreeSet<TopicPartition>,
     ) -> bool {
-        let is_covered = |at| is_group_partition(at) || metadata.is_forwarded(&self.mirror, at);
+        let is_covered = |partition| {
+            is_group_partition(partition) || metadata.is_forwarded(&self.mirror, partition)
+        };
         metadata.is_mirror_running(&self.mirror) && partitions.iter().all(is_covered)
     }
 }

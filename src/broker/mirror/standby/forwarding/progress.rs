@@ -272,7 +272,8 @@ impl<R: ClientRequest> WriteForwarding<R> {
                 return;
             }
             assert!(self.is_active, "no write is forwarded once a stop is requested");
-            (pending.stage, pending.sent_at) = (WriteStage::Sent, context.now);
+            pending.stage = WriteStage::Sent;
+            pending.sent_at = context.now;
             context.order.on_sent(pending.header(), context.now);
             self.direct_writes.on_sent(pending.header());
             let batch = Arc::clone(&pending.write.batch);

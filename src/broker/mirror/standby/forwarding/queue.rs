@@ -50,7 +50,9 @@ impl<R> WriteQueue<R> {
     /// Makes all writes unsent again, and returns the pause before the next attempt.
     pub fn requeue(&mut self, reason: Problem, now: TimestampMs) -> i64 {
         assert!(self.is_repeatable(), "only an idempotent batch is repeated while it is in doubt");
-        self.writes.iter_mut().for_each(QueuedWrite::requeue);
+        for write in &mut self.writes {
+            write.requeue();
+        }
         let count =
             self.failed_attempts.as_ref().map_or(0, |attempts| attempts.count).saturating_add(1);
         let seed = self.writes.front().map_or(0, |first| first.id.number);

@@ -37,7 +37,7 @@ pub enum Differences {
 /// The source's topics that are not copied completely.
 #[derive(Clone, Debug, Default)]
 pub struct TopicFacts {
-    /// Those that the mirror does not select.
+    /// The topics that the mirror does not select.
     pub left_out: Vec<Item>,
     pub too_few_partitions: Vec<Item>,
     pub missing: Vec<MissingTopic>,
@@ -65,12 +65,12 @@ pub struct DeniedWrites {
 /// The source's groups that are not copied completely.
 #[derive(Clone, Debug)]
 pub struct GroupFacts {
-    /// Those that read the mirror's topics, but that it does not select.
+    /// The groups that read the mirror's topics, but that the mirror does not select.
     pub left_out: Vec<Item>,
     pub settings_differ: Vec<Item>,
     pub settings_denied: Vec<Item>,
     pub offsets_denied: Vec<Item>,
-    /// Those whose forwarded commits the source would refuse.
+    /// The groups whose forwarded commits the source would refuse.
     pub commits_denied: Vec<String>,
 }
 

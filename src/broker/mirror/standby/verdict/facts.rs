@@ -28,7 +28,7 @@ pub struct Facts<'a> {
     pub frozen_topics: BTreeSet<&'a str>,
     /// What the mirror's coordinator reports about the mirror as a whole.
     pub mirror_problems: Vec<Problem>,
-    /// What it reports about topics, with each topic's name.
+    /// What the coordinator reports about topics, with each topic's name.
     pub topic_problems: Vec<(&'a str, Problem)>,
     pub syncs: Vec<SyncFacts>,
     pub timeline: Timeline,

@@ -15,7 +15,7 @@ pub enum Remedy {
     FailBack,
     /// Adds the topics to `mirror.topics.exclude`.
     ExcludeTopics,
-    /// Also stops copying them.
+    /// Excludes the topics and stops copying them.
     ExcludeRunningTopics,
     /// Adds the groups to `mirror.groups.exclude`.
     ExcludeGroups,
@@ -30,7 +30,7 @@ pub enum Remedy {
     LowerCoordinatorMinIsr,
     /// This remedy and all that follow grant the mirror's user a permission at the source.
     AllowReading,
-    /// Also retries the partitions that have failed for lack of that permission.
+    /// Allows reading, and retries the partitions that have failed for lack of that permission.
     AllowReadingAndRecover,
     AllowWriting,
     AllowGroups,

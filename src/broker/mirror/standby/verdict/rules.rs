@@ -47,8 +47,11 @@ pub(super) fn findings(facts: &Facts<'_>, copy: &CopyState) -> Vec<Finding> {
     findings.extend(super::loss::findings(facts));
     findings.extend(copy.forwarding.as_ref().and_then(direct_writers));
     findings.extend(direct_consumers(facts));
-    let is_use = |problem: &&Problem| matches!(problem, Problem::SourceTopicsInUse { .. });
-    findings.extend(facts.mirror_problems.iter().find(is_use).cloned().map(Finding::from));
+    let in_use = facts
+        .mirror_problems
+        .iter()
+        .find(|problem| matches!(problem, Problem::SourceTopicsInUse { .. }));
+    findings.extend(in_use.cloned().map(Finding::from));
     if facts.comparison.is_none() && !facts.partitions.is_empty() {
         findings.push(Problem::NeverCompared.into());
     }

@@ -121,12 +121,12 @@ impl Cache {
 async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
     match location {
         JwksLocation::File(path) => {
-            let read = move || {
+            tokio::task::spawn_blocking(move || {
                 let file = std::fs::File::open(path)?;
                 let mut text = Vec::new();
                 file.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut text).map(|_| text)
-            };
-            tokio::task::spawn_blocking(read).await?
+            })
+            .await?
         }
         JwksLocation::Http(url, truststore) => {
             let endpoint = HttpEndpoint::new(url, truststore, Arc::new(TcpConnector));

@@ -21,7 +21,7 @@ pub(super) struct TokenValidator {
 
 impl TokenValidator {
     pub(super) fn new(config: JwtConfig) -> TokenValidator {
-        let keys = config.jwks.clone().map(|at| KeySet::new(at, config.jwks_refresh));
+        let keys = config.jwks.clone().map(|location| KeySet::new(location, config.jwks_refresh));
         TokenValidator { keys, config }
     }
 

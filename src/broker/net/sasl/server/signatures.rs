@@ -62,12 +62,13 @@ impl PublicKey {
         };
         let allows = |field: &str, value: &str| jwk[field].is_null() || jwk[field] == value;
         uses.retain(|(algorithm, _)| allows("use", "sig") && allows("alg", algorithm));
-        let id = || jwk["kid"].as_str().map(str::to_owned);
-        Some(
-            uses.into_iter()
-                .map(|(algorithm, material)| PublicKey { id: id(), algorithm, material })
-                .collect(),
-        )
+        let id = jwk["kid"].as_str().map(str::to_owned);
+        let keys = uses.into_iter().map(|(algorithm, material)| PublicKey {
+            id: id.clone(),
+            algorithm,
+            material,
+        });
+        Some(keys.collect())
     }
 
     pub(super) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {

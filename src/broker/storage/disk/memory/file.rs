@@ -139,7 +139,8 @@ impl FileBytes {
     pub(super) fn sync(&mut self) {
         self.durable.resize(self.dirty_from, 0);
         self.durable.extend_from_slice(&self.live[self.dirty_from..]);
-        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
+        self.dirty_from = self.live.len();
+        self.shortest = self.live.len();
     }
 
     pub(super) fn crash(&mut self, leave: impl FnOnce(u64) -> Remains) {
@@ -148,16 +149,15 @@ impl FileBytes {
             && (self.dirty_from < self.live.len() || self.shortest < self.durable.len());
         let remains = if is_changed { leave(length(added)) } else { Remains::Synced };
         if let Remains::Tail { written, blank } = remains {
-            let at_most =
-                |bytes: u64, limit: usize| usize::try_from(bytes).unwrap_or(usize::MAX).min(limit);
-            let written = at_most(written, added.len());
-            let blank = at_most(blank, added.len() - written);
+            let written = usize::try_from(written).unwrap_or(usize::MAX).min(added.len());
+            let blank = usize::try_from(blank).unwrap_or(usize::MAX).min(added.len() - written);
             self.durable.truncate(self.shortest);
             self.durable.extend_from_slice(&added[..written]);
             self.durable.resize(self.durable.len() + blank, 0);
         }
         self.live.clone_from(&self.durable);
         self.lost_from = None;
-        (self.dirty_from, self.shortest) = (self.live.len(), self.live.len());
+        self.dirty_from = self.live.len();
+        self.shortest = self.live.len();
     }
 }

@@ -66,7 +66,7 @@ fn commands_to_the_same_log_complete_the_append_first() {
         |dir, lease, replies| dir.reset(lease, Offset(0), Follows::Source, replies.note("next")),
         |dir, _, replies| dir.lease(id(), small(), replies.note("next")),
         |dir, _, replies| dir.delete(id(), replies.note("next")),
-        |dir, _, replies| dir.close(false, replies.note("next")),
+        |dir, _, replies| dir.close(crate::CloseMode::Unclean, replies.note("next")),
     ];
     for (index, command) in commands.into_iter().enumerate() {
         let Copying { bench, lease, jobs, replies } = copying();

@@ -231,7 +231,8 @@ impl Scenario {
         let end = lease.view.log_end();
         let results = results(&lease, end);
         let batches = read_all(&lease).into_iter().map(|batch| batch.bytes).collect();
-        call(&bench.dir, |reply| bench.dir.close(self.stop == Stop::Clean, reply)).unwrap();
+        let mode = if self.stop == Stop::Clean { CloseMode::Clean } else { CloseMode::Unclean };
+        call(&bench.dir, |reply| bench.dir.close(mode, reply)).unwrap();
         let mut files = files(&disk);
         if self.stop == Stop::Unclean {
             files.insert(Path::new(super::DIR).join(".lock"), b"another boot".to_vec());

@@ -73,7 +73,7 @@ fn filled_with(clean: bool, config: LogConfig) -> (Bench, Files) {
     lease.view.advance_high_watermark(lease.incarnation, LOG_END);
     bench.tick(10_000);
     if clean {
-        call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
+        call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap();
     } else {
         bench.dir.crash();
     }

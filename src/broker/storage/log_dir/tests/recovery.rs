@@ -50,7 +50,7 @@ fn reopen(mut bench: Bench, damage: impl FnOnce(&Disk)) -> (Bench, Lease) {
 }
 
 fn stop(bench: &Bench) {
-    super::call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
+    super::call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap();
 }
 
 fn flip(disk: &Disk, path: &Path, at: u64) {

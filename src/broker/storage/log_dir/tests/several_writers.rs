@@ -62,7 +62,7 @@ fn hanging_write_does_not_stop_the_logs_of_another_writer() {
     assert_eq!(replies.take(), [""; 0]);
 
     drop(release);
-    call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
+    call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap();
     assert_eq!(replies.take(), ["written", "tick"]);
 }
 
@@ -110,7 +110,7 @@ fn clean_stop_covers_all_writers_and_their_number_may_change() {
         for log in &logs {
             bench.dir.append(log, client(produced(1)), replies.note("written"));
         }
-        call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
+        call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap();
         assert_eq!(replies.take(), ["written"; 3]);
         bench.disk.crash();
         bench.dir = open_with_writers(&bench.disk, writers).unwrap();
@@ -125,7 +125,7 @@ fn failed_log_of_any_writer_prevents_the_clean_shutdown_file() {
         let (mut bench, logs) = filled();
         bench.disk.fail_write(1);
         bench.produce(&logs[failed], produced(1)).unwrap_err();
-        call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap_err();
+        call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap_err();
         bench.kill();
         assert_eq!(bench.dir.previous_broker_epoch(), None);
     }

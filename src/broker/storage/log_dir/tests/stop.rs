@@ -46,7 +46,7 @@ fn many_logs_share_one_sync_and_survive_a_power_cut() {
 fn failed_joint_sync_makes_the_next_start_write_the_records_again() {
     let mut bench = many_changed_logs();
     bench.disk.fail_sync(1);
-    call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap_err();
+    call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply)).unwrap_err();
     bench.dir = open(&bench.disk);
     assert_eq!(bench.dir.previous_broker_epoch(), None);
     bench.stop_and_cut_power();
@@ -177,7 +177,7 @@ fn power_cut_at_any_step_of_a_stop_keeps_the_producers() {
         bench.produce(&bench.lease(), transactional(2, 0, 1)).unwrap();
         bench.disk.sync_all();
         bench.disk.halt_at_change(step);
-        let stopped = call(&bench.dir, |reply| bench.dir.close(true, reply));
+        let stopped = call(&bench.dir, |reply| bench.dir.close(crate::CloseMode::Clean, reply));
         bench.cut_power();
         assert_eq!(open_producers(&bench), [1, 2], "step {step}");
         if stopped.is_ok() {

@@ -355,7 +355,7 @@ fn clean_close_waits_for_a_recovery_in_progress() {
     let jobs = hold_jobs(&bench);
     bench.dir.lease(id(), small(), replies.note("leased"));
     bench.dir.run_pending();
-    bench.dir.close(true, replies.note("closed"));
+    bench.dir.close(crate::CloseMode::Clean, replies.note("closed"));
     bench.dir.lease(partition(1), small(), replies.note("made"));
     bench.dir.run_pending();
     assert_eq!(replies.take(), ["made refused"]);

@@ -7,7 +7,7 @@ use crate::damage_scan::Damage;
 use crate::disk::ReadMode;
 use crate::partition_log::producer_state::replay_batch;
 use crate::producers::ProducerStates;
-use crate::read_view::{ReadUpTo, ReadView};
+use crate::read_view::ReadView;
 
 /// The batches that `damage` has hit, if `copies` has them all.
 pub(super) fn same_batches(
@@ -90,7 +90,7 @@ fn has_content_of(damaged: &RecordBatch, copy: &RecordBatch) -> bool {
 fn has_following_batch(view: &ReadView, damage: &Damage, copies: &[RecordBatch]) -> bool {
     let following = damage.following.or_else(|| {
         let offset = damage.offsets.end;
-        let read = view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock).ok()?;
+        let read = view.read_batch(offset, ReadMode::MayBlock).ok()?;
         BatchHeader::parse(&read.bytes).ok()
     });
     copies.iter().any(|copy| Some(copy.header) == following)

@@ -28,7 +28,7 @@ use crate::origin::Origin;
 use crate::partition_log::PartitionLog;
 use crate::partition_log::open::remove;
 use crate::pending_write::Chunk;
-use crate::read_view::{Loss, ReadUpTo};
+use crate::read_view::Loss;
 use crate::scan::size_of_batch;
 use crate::segment::Segment;
 use crate::set_aside;
@@ -141,7 +141,7 @@ impl RepairJob {
                 };
             for RecordBatch { header, bytes } in batches {
                 order.check(&header, old)?;
-                new.note(&header, &self.config);
+                new.note_batch(&header, &self.config);
                 new.stage(Chunk::Shared(bytes));
             }
             if new.bytes() - new.segment.bytes() >= WRITE_BYTES {
@@ -241,7 +241,7 @@ fn finish_salvage(log: &mut PartitionLog, salvage: &Salvage) -> Result<(), Error
     make_durable(log)?;
     for &offset in &salvage.kept_damaged {
         // The read fails, and so marks the segment.
-        let _ = log.view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+        let _ = log.view.read_batch(offset, ReadMode::MayBlock);
     }
     if log.view.loss().is_some_and(|loss| loss.log_end <= log.next_offset) {
         log.view.clear_loss();

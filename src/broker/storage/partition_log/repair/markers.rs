@@ -117,7 +117,8 @@ impl Outcomes {
     fn markers_in(&self, damage: &Damage, producers: &ProducerStates) -> Result<Markers, Error> {
         let offsets = &damage.offsets;
         let mut markers = Markers::new();
-        for aborted in self.aborted.iter().filter(|one| offsets.contains(&one.last_offset)) {
+        for aborted in self.aborted.iter().filter(|aborted| offsets.contains(&aborted.last_offset))
+        {
             let producer_id = aborted.producer_id;
             if markers.insert(aborted.last_offset, (producer_id, TransactionEnd::Abort)).is_some()
             {

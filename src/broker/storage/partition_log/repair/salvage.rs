@@ -21,7 +21,7 @@ use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::partition_log::producer_state::replay_batch;
 use crate::producers::ProducerStates;
-use crate::read_view::{ReadUpTo, ReadView};
+use crate::read_view::ReadView;
 use crate::set_aside::{PendingFile, pending_files};
 
 /// Bytes to append at a time, so that other logs do not wait long.
@@ -32,7 +32,7 @@ const PIECE_BYTES: u64 = 4 << 20;
 pub enum Unrestorable {
     /// They are given up.
     GiveUp,
-    /// The same, except behind the last intact batch, from where a mirror goes on copying.
+    /// They are given up, except after the last intact batch, where a mirror resumes copying.
     GiveUpExceptAtEnd,
     /// They return to the log as damage, for a mirror to fetch them again. The plan ends before
     /// damage at the end, and before damage that may have hit a transaction's marker.
@@ -122,7 +122,7 @@ fn files_behind(view: &ReadView) -> Result<Vec<PendingFile>, Error> {
 
 fn last_batch(view: &ReadView) -> Option<BatchHeader> {
     let last_offset = Offset(view.log_end().0 - 1);
-    let read = view.read(last_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock).ok()?;
+    let read = view.read_batch(last_offset, ReadMode::MayBlock).ok()?;
     BatchHeader::parse(&read.bytes).ok()
 }
 
@@ -283,7 +283,7 @@ impl Planner<'_> {
             self.refuse_if_marker_is_lost(&replacement.damage);
         }
         for batch in replacement.batches {
-            self.note(&batch);
+            self.note_batch(&batch);
             self.salvage.pieces.push_back(Piece::InMemory(batch.bytes));
         }
         if self.plan.log_end < end
@@ -353,7 +353,7 @@ impl Planner<'_> {
     }
 
     fn add_stored(&mut self, path: &Path, position: u64, batch: &RecordBatch) {
-        self.note(batch);
+        self.note_batch(batch);
         let end = position + batch.bytes.len() as u64;
         match self.salvage.pieces.back_mut() {
             Some(Piece::InFile(last_path, positions))
@@ -369,7 +369,7 @@ impl Planner<'_> {
         }
     }
 
-    fn note(&mut self, batch: &RecordBatch) {
+    fn note_batch(&mut self, batch: &RecordBatch) {
         replay_batch(&mut self.producers, &batch.header, batch.bytes.clone());
         self.plan.log_end = batch.header.next_offset();
         self.plan.last_epoch = self.plan.last_epoch.max(batch.header.leader_epoch);

@@ -230,8 +230,9 @@ impl ReadView {
             let committed = divergence.min(self.high_watermark());
             let segments = self.segments();
             let linked = seed_end(self, &segments, committed)?.map_or(0, |end| end.segment);
-            let bytes_from =
-                |at: usize| segments[at..].iter().map(|segment| segment.bytes()).sum::<u64>();
+            let bytes_from = |index: usize| {
+                segments[index..].iter().map(|segment| segment.bytes()).sum::<u64>()
+            };
             Ok(bytes_from(linked) + bytes_from(0) / BYTES_PER_INDEX_BYTE)
         })
     }

@@ -112,7 +112,8 @@ impl PartitionLog {
         let segments = self.view.segments();
         let unsynced = segments.windows(2).filter(|pair| pair[1].base > recovery_point);
         self.to_sync = unsynced.map(|pair| SealedSegment::new(Arc::clone(&pair[0]))).collect();
-        (self.changed, self.epochs_durable) = (true, false);
+        self.changed = true;
+        self.epochs_durable = false;
         self
     }
 }

@@ -10,7 +10,7 @@ use protocol::control::{
     EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
 };
 use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
-use storage::{Lease, LogDir, Origin};
+use storage::{CloseMode, Lease, LogDir, Origin};
 
 use crate::setup::{append, batch, call, lease, open};
 
@@ -139,7 +139,7 @@ fn kafkas_dump_tool_reads_every_file_after_a_kill_and_after_a_clean_stop() {
     let dir = open(directory.path());
     let log = lease(&dir);
     assert_eq!(log.view.log_end(), log_end);
-    call(|reply| dir.close(true, reply)).unwrap();
+    call(|reply| dir.close(CloseMode::Clean, reply)).unwrap();
     check(directory.path(), log_end);
     let again = open(directory.path());
     assert_eq!(lease(&again).view.log_end(), log_end);

@@ -28,7 +28,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let previews = match source.rebinding {
         // The brokers cannot use this source yet, so Binding makes the check.
         Some(_) => Vec::new(),
-        None => Box::pin(start::check(run, &source.lost_topics)).await?,
+        None => Box::pin(start::check_can_start(run, &source.lost_topics)).await?,
     };
     let mut plan = Box::pin(steps::compare(run, source, scope.backfill_options(options))).await?;
     plan.restarts_mirror = true;

@@ -8,6 +8,7 @@ use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use protocol::offset_origin::OffsetOrigin;
 
 use crate::admin::group::GroupClient;
+use crate::admin::group::start_offsets::Detail;
 use crate::{Result, only};
 
 /// The origins of a group's offsets, by partition.
@@ -68,7 +69,7 @@ impl GroupClient {
 
     async fn stored_start_offsets(&self) -> Result<StoredOffsets> {
         let mut stored = StoredOffsets::new();
-        for (id, partition) in self.describe_start_offsets(true).await? {
+        for (id, partition) in self.describe_start_offsets(Detail::WithOrigins).await? {
             let start = StoredOffset {
                 offset: partition.start_offset,
                 metadata: String::new(),

@@ -38,7 +38,7 @@ impl GroupMachine {
             let id = partition_id(committed.topic_id, *index);
             if owned.contains_key(&id) {
                 // An offset from before a swap or truncation means another record at the source.
-                *committed = committed.current(&call.group_id, *index, cx.mirrored);
+                *committed = committed.after_truncations(&call.group_id, *index, cx.mirrored);
                 let offset = committed.offset;
                 let previous = committed.origin;
                 committed.origin = OffsetOrigin {

@@ -44,8 +44,9 @@ pub(in crate::groups) fn outdated_copies(
             if !is_comparable {
                 return Err(OffsetRefusal::NotForwarded(ErrorCode::UnstableOffsetCommit));
             }
-            let is_revoked = late_commits
-                .is_some_and(|late| late.revoked(id).any(|at| at == copy.committed_offset));
+            let is_revoked = late_commits.is_some_and(|late| {
+                late.revoked(id).any(|offset| offset == copy.committed_offset)
+            });
             if is_revoked || versions.of(group_id, id) > copy.local_version {
                 outdated.insert(place);
             }

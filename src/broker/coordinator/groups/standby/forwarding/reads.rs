@@ -35,7 +35,7 @@ impl GroupMachine {
         let stored = self.offsets.finder(group_id)(place)?;
         stored
             .belongs_to(id.topic_id.0)
-            .then(|| stored.current(group_id, place.1, &*self.mirrored))
+            .then(|| stored.after_truncations(group_id, place.1, &*self.mirrored))
     }
 
     /// The offset below which only a reset on this cluster moves the group.
@@ -109,7 +109,8 @@ impl GroupMachine {
                 .then(|| (id, place.clone()))
         });
         let watched = watched.collect();
-        let local = self.local_positions(now, group_id, watched, true);
+        let requires_stable = true;
+        let local = self.local_positions(now, group_id, watched, requires_stable);
         (!local.is_empty()).then(|| Call::new(group_id, OffsetStep::Repair(local)))
     }
 

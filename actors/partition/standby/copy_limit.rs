@@ -20,7 +20,7 @@ impl CopyLimit {
     }
 
     /// Resets the limit to zero, because the source may now have other records below the old one.
-    pub(super) fn reset(&self) {
+    pub(in crate::partition) fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
 }
