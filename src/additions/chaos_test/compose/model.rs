@@ -1,9 +1,10 @@
 //! Turns the team's Compose file into one whose containers share nothing with the team's own. It
 //! works on what `docker compose config` prints, in which every key has its long form.
 
+mod mounts;
+mod network;
+
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, RandomState};
-use std::ops::Range;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,7 +13,8 @@ use serde_json::{Map, Value, json};
 use super::HOST;
 use crate::launcher::Addresses;
 use crate::plan::{Plan, Sink};
-use crate::secrets::for_each_text;
+pub use network::ServiceEndpoint;
+use network::{add_host, addresses_in, alias_links, names_of, number};
 
 /// The last parts of the names of images whose place the test's cluster takes.
 const BROKERS: [&str; 7] = [
@@ -48,19 +50,6 @@ const REFUSED: [&str; 9] = [
 /// What the test decides instead.
 const REPLACED: [&str; 8] =
     ["ports", "profiles", "scale", "develop", "links", "tty", "stdin_open", "pull_policy"];
-
-/// A directory that is mounted below these has a database's files, which the test does not want.
-const DATA_DIRECTORIES: [&str; 3] = ["/var/lib", "/data", "/bitnami"];
-
-/// Below the ports that the kernel gives to connections, so that one stays free during a restart.
-const PUBLISHED_PORTS: Range<u16> = 20_000..32_000;
-
-/// How the other containers call a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServiceEndpoint {
-    pub names: Vec<String>,
-    pub ports: Vec<u16>,
-}
 
 #[derive(Debug, Default)]
 pub struct Model {
@@ -174,34 +163,6 @@ impl Model {
         true
     }
 
-    /// The nodes of a cluster become one endpoint, because they often have the same port.
-    fn joined(
-        &self,
-        known: Option<&ServiceEndpoint>,
-        mut names: Vec<String>,
-        usual: u16,
-    ) -> ServiceEndpoint {
-        names.splice(..0, known.iter().flat_map(|known| known.names.clone()));
-        let mut ports = self.ports_named(&names);
-        ports.extend(ports.is_empty().then_some(usual));
-        ServiceEndpoint { names, ports }
-    }
-
-    /// The ports that follow these names anywhere in the file, except those of controllers.
-    fn ports_named(&self, names: &[String]) -> Vec<u16> {
-        let mut services = Value::from(self.originals.clone());
-        let mut ports = Vec::new();
-        for_each_text(&mut services, &mut |text| {
-            for part in text.split(',').filter(|part| !is_controller_address(part)) {
-                let addresses = names.iter().flat_map(|name| addresses_in(part, name));
-                ports.extend(addresses.map(|(_, port)| port));
-            }
-        });
-        ports.sort_unstable();
-        ports.dedup();
-        ports
-    }
-
     fn isolate_service(
         &mut self,
         name: &str,
@@ -242,45 +203,6 @@ impl Model {
         Ok(())
     }
 
-    /// A mounted file becomes the file `copy`, and a directory a volume with the same contents.
-    fn isolate_mount(&mut self, mount: &mut Value, container: &str, copy: &Path) -> Result<()> {
-        let [source, target] =
-            ["source", "target"].map(|key| mount[key].as_str().unwrap_or_default().to_owned());
-        if mount["type"] != "bind" {
-            return Ok(());
-        }
-        let path = Path::new(&source);
-        ensure!(
-            path.is_file() || path.is_dir() || !path.exists(),
-            "it mounts the socket or device {source}"
-        );
-        if path.exists() && mount["read_only"] == true {
-            return Ok(());
-        }
-        if path.is_file() {
-            std::fs::copy(path, copy).with_context(|| format!("cannot copy {source}"))?;
-            mount["source"] = copy.display().to_string().into();
-            return Ok(());
-        }
-        // Services that share a directory share its volume.
-        let volume = format!(
-            "mount-{:x}",
-            BuildHasherDefault::<DefaultHasher>::default().hash_one(&source)
-        );
-        let is_new =
-            entries(&mut self.root, "volumes").insert(volume.clone(), json!({})).is_none();
-        let is_data = DATA_DIRECTORIES.iter().any(|data| Path::new(&target).starts_with(data));
-        *mount = json!({"type": "volume", "source": volume, "target": target});
-        if path.is_dir() && !is_data {
-            // The directory would also have hidden the image's files.
-            mount["volume"] = json!({"nocopy": true});
-            let copy =
-                (format!("{source}/."), format!("{container}:{}", target.trim_end_matches('/')));
-            self.copies.extend(is_new.then_some(copy));
-        }
-        Ok(())
-    }
-
     /// Only the test starts and restarts the application, so Compose must not wait for it.
     fn untangle(&mut self, plan: &Plan) {
         for (name, service) in &mut self.services {
@@ -293,104 +215,6 @@ impl Model {
                 service["restart"] = "no".into();
             }
         }
-    }
-
-    /// If an address means one of the services, publishes that port on the loopback interface.
-    /// Returns how the containers call it, and its new address.
-    pub fn publish(&mut self, address: &str) -> Result<Option<(ServiceEndpoint, String)>> {
-        let (host, port) = address.rsplit_once(':').unwrap_or((address, "80"));
-        let port = port.parse().ok();
-        let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host);
-        let found = self.originals.iter().find_map(|(name, service)| {
-            let names = names_of(name, service);
-            let published =
-                items(&service["ports"]).find(|own| is_local && number(&own["published"]) == port);
-            let target = published.and_then(|own| number(&own["target"]));
-            let target = target.or(port.filter(|_| names.iter().any(|own| own == host)))?;
-            Some((name, ServiceEndpoint { names, ports: vec![target] }))
-        });
-        let Some((name, endpoint)) = found else { return Ok(None) };
-        let service = self
-            .services
-            .get_mut(name)
-            .with_context(|| format!("the test takes the place of {name}"))?;
-        let skipped = usize::try_from(RandomState::new().hash_one(0) % 10_000)?;
-        let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
-        let free = PUBLISHED_PORTS.skip(skipped).find(is_free).context("no port is free")?;
-        let published = free.to_string();
-        let target = endpoint.ports[0];
-        let mapping = json!({"host_ip": "127.0.0.1", "published": published, "target": target});
-        service["ports"] = items(&service["ports"]).cloned().chain([mapping]).collect();
-        Ok(Some((endpoint, format!("127.0.0.1:{free}"))))
-    }
-
-    /// The services that call a replaced service, or the application if that is still there.
-    fn callers(
-        &mut self,
-        endpoint: &ServiceEndpoint,
-        plan: &Plan,
-    ) -> impl Iterator<Item = &mut Value> {
-        let is_replaced = !self.services.contains_key(&endpoint.names[0]);
-        let is_caller = move |name: &String| is_replaced || plan.services.contains(name);
-        let callers: Vec<_> = self
-            .services
-            .iter_mut()
-            .filter(|(name, _)| is_caller(name))
-            .map(|(_, service)| service)
-            .collect();
-        callers.into_iter()
-    }
-
-    /// Lets an endpoint's names lead to `host`.
-    pub fn give_name(&mut self, endpoint: &ServiceEndpoint, host: &str, plan: &Plan) {
-        for service in self.callers(endpoint, plan) {
-            for name in &endpoint.names {
-                add_host(service, name, host);
-            }
-        }
-    }
-
-    /// Replaces an endpoint whose port this machine already uses, usually for the team's own
-    /// container. Its names must then not lead to this machine.
-    pub fn give_address(
-        &mut self,
-        endpoint: &ServiceEndpoint,
-        address: &str,
-        placeholder: &str,
-        plan: &Plan,
-    ) -> Result<()> {
-        let mut is_told =
-            plan.environment.iter().any(|(_, value)| value.contains(&format!("{{{placeholder}")));
-        for service in self.callers(endpoint, plan) {
-            is_told |= replace_host_and_port(entries(service, "environment"), endpoint, address);
-        }
-        let mut replace = |text: &mut String| {
-            for name in &endpoint.names {
-                let found: Vec<_> = addresses_in(text, name)
-                    .filter(|(_, port)| endpoint.ports.contains(port))
-                    .collect();
-                is_told |= !found.is_empty();
-                for (range, _) in found.into_iter().rev() {
-                    text.replace_range(range, address);
-                }
-            }
-        };
-        for service in self.callers(endpoint, plan) {
-            for key in ["environment", "command", "entrypoint"] {
-                if let Some(value) = service.get_mut(key) {
-                    for_each_text(value, &mut replace);
-                }
-            }
-        }
-        let name = &endpoint.names[0];
-        let port = endpoint.ports[0];
-        ensure!(
-            is_told,
-            "the test cannot take the place of {name}:{port}, because that port of this machine \
-             is taken or needs root. Stop what uses it, or give your service another address with \
-             --env VARIABLE={{{placeholder}}}"
-        );
-        Ok(())
     }
 
     /// Tells the application the addresses, and adds a service for each further instance.
@@ -427,65 +251,11 @@ impl Model {
     }
 }
 
-/// Replaces an address that is in two variables, such as `DB_HOST` and `DB_PORT`. Returns whether
-/// there was one.
-fn replace_host_and_port(
-    variables: &mut Map<String, Value>,
-    endpoint: &ServiceEndpoint,
-    address: &str,
-) -> bool {
-    let port_variable = |(name, host): (&String, &Value)| {
-        let other = name.strip_suffix("HOST")?.to_owned() + "PORT";
-        let is_own = endpoint.names.iter().any(|own| host == own)
-            && endpoint.ports.contains(&number(variables.get(&other)?)?);
-        is_own.then(|| (name.clone(), other))
-    };
-    let pairs: Vec<_> = variables.iter().filter_map(port_variable).collect();
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    for (host_variable, port_variable) in &pairs {
-        variables
-            .extend([(host_variable.clone(), host.into()), (port_variable.clone(), port.into())]);
-    }
-    !pairs.is_empty()
-}
-
 /// Compose names an image that it builds after the project and the service.
 fn use_image_of(service: &mut Value, project: &str, builder: &str) {
     service.as_object_mut().map(|fields| fields.remove("build"));
     service["image"] = format!("{project}-{builder}").into();
     service["pull_policy"] = "never".into();
-}
-
-/// Versions of Compose print `extra_hosts` as a list or as a map.
-fn add_host(service: &mut Value, name: &str, host: &str) {
-    match service["extra_hosts"].as_array_mut() {
-        Some(hosts) => hosts.push(format!("{name}:{host}").into()),
-        None => service["extra_hosts"][name] = host.into(),
-    }
-}
-
-/// A link, as in `db:database`, is one more name of a service.
-fn alias_links(services: &mut Map<String, Value>) {
-    let links: Vec<_> =
-        services.values().flat_map(|service| items(&service["links"])).cloned().collect();
-    for (name, alias) in links.iter().filter_map(|link| link.as_str()?.split_once(':')) {
-        if let Some(service) = services.get_mut(name) {
-            let aliases = &mut service["networks"]["default"]["aliases"];
-            *aliases = items(aliases).cloned().chain([alias.into()]).collect();
-        }
-    }
-}
-
-/// The names of a service in its networks, beginning with its own.
-fn names_of(name: &str, service: &Value) -> Vec<String> {
-    let networks = service["networks"].as_object().into_iter().flat_map(Map::values);
-    let aliases = networks.flat_map(|network| items(&network["aliases"]));
-    let mut names = vec![name.to_owned()];
-    for other in aliases.chain([&service["container_name"], &service["hostname"]]) {
-        let other = other.as_str().filter(|other| names.iter().all(|known| known != other));
-        names.extend(other.map(str::to_owned));
-    }
-    names
 }
 
 fn has_broker_setting(service: &Value, names: &[String]) -> bool {
@@ -494,21 +264,6 @@ fn has_broker_setting(service: &Value, names: &[String]) -> bool {
         .filter(|(variable, _)| BROKER_SETTINGS.iter().any(|ending| variable.ends_with(ending)))
         .filter_map(|(_, value)| value.as_str())
         .any(|value| names.iter().any(|name| addresses_in(value, name).next().is_some()))
-}
-
-/// Where a text has `NAME:PORT`, and with which port.
-fn addresses_in<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = (Range<usize>, u16)> {
-    text.match_indices(name).filter_map(move |(start, _)| {
-        let is_longer = text[..start]
-            .ends_with(|letter: char| letter.is_alphanumeric() || "-_.".contains(letter));
-        let rest = text[start + name.len()..].strip_prefix(':').filter(|_| !is_longer)?;
-        let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next()?;
-        Some((start..start + name.len() + 1 + digits.len(), digits.parse().ok()?))
-    })
-}
-
-fn number(value: &Value) -> Option<u16> {
-    value.as_str().map_or(value.to_string(), str::to_owned).trim_end_matches("/tcp").parse().ok()
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -521,12 +276,6 @@ fn entries<'a>(parent: &'a mut Value, key: &str) -> &'a mut Map<String, Value> {
         parent[key] = json!({});
     }
     parent[key].as_object_mut().expect("it is a map by now")
-}
-
-/// Whether an entry of a list is a controller listener, or a voter such as `1@host:9093`.
-fn is_controller_address(part: &str) -> bool {
-    part.contains("CONTROLLER://")
-        || part.split_once('@').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
 }
 
 /// Whether a key in [`REFUSED`] has a value that shares nothing with the host.
