@@ -1,4 +1,7 @@
-"""`heliograph chaos test --compose` with real Docker. services/compose/ is the team's project."""
+"""`heliograph chaos test --compose` with real Docker. services/compose/ is the team's project.
+
+The binary runs as an ordinary user, because root could listen on any port and read any file.
+"""
 
 import contextlib
 import os
@@ -45,10 +48,16 @@ with_and_without_the_bug = pytest.mark.parametrize("cured", [False, True], ids=[
 def engine():
     if reason := box.obstacle():
         pytest.skip(reason)
-    with box.Docker() as started:
+    with box.Docker() as started, started.ordinary_user():
         images.add_python("python:3-slim")
         images.add_postgresql("postgres:17")
         yield started
+
+
+@pytest.fixture
+def tmp_path(engine):
+    """Only root can enter the one that pytest makes."""
+    return engine.user_directory()
 
 
 @pytest.fixture

@@ -12,6 +12,7 @@ import contextlib
 import ctypes
 import json
 import os
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -27,6 +28,8 @@ HIERARCHIES = ["cpu", "cpuacct", "cpuset", "memory", "devices", "freezer", "blki
                "systemd"]
 CANNOT_RUN = "this machine cannot run Docker and Kubernetes for tests"
 CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
+# The id of a user and a group that own nothing on this machine.
+ORDINARY_USER = 54321
 
 
 def obstacle():
@@ -143,6 +146,35 @@ class Docker(Box):
         self.output(SCRIPTS / "docker.sh")
         if self.archive:
             self.output("docker", "load", "--input", self.archive)
+
+    @contextlib.contextmanager
+    def ordinary_user(self):
+        """Inside `with`, the binary under test runs as a user whose only privilege is Docker."""
+        home = self.directory / "home"
+        programs, plugins = home / "bin", home / ".docker" / "cli-plugins"
+        programs.mkdir(parents=True)
+        plugins.mkdir(parents=True)
+        for path in [home, plugins.parent, self.directory / "docker.sock"]:
+            os.chown(path, ORDINARY_USER, ORDINARY_USER)
+        # The user may be unable to enter the directory of the repository.
+        shutil.copy(harness.heliograph_binary(), programs / "heliograph")
+        shutil.copy(shutil.which("docker"), programs)
+        shutil.copy(TOOLS / "bin" / "docker-compose", plugins)
+        launcher = home / "heliograph"
+        launcher.write_text(
+            f"#!/bin/sh\nexport HOME={home} DOCKER_CONFIG={plugins.parent}\n"
+            f"exec setpriv --reuid {ORDINARY_USER} --regid {ORDINARY_USER} --clear-groups "
+            f'{programs}/heliograph "$@"\n')
+        launcher.chmod(0o755)
+        variables = {"HELIOGRAPH_BIN": str(launcher), "PATH": f"{programs}:{os.environ['PATH']}"}
+        with mock.patch.dict(os.environ, variables):
+            yield
+
+    def user_directory(self):
+        """A new directory that belongs to the ordinary user, and is removed with the box."""
+        directory = Path(tempfile.mkdtemp(dir=self.directory))
+        os.chown(directory, ORDINARY_USER, ORDINARY_USER)
+        return directory
 
 
 class Kubernetes(Box):
