@@ -45,15 +45,17 @@ def add_python(name):
 def add_postgresql(name):
     """Adds an image that runs PostgreSQL, after the scripts in /docker-entrypoint-initdb.d."""
     assert postgresql.PROGRAMS.exists(), "PostgreSQL is missing: run scripts/setup.sh long"
-    home, data = postgresql.PROGRAMS.parent, "/var/lib/postgresql/data"
-    programs = [postgresql.PROGRAMS / it for it in ["postgres", "initdb", "psql", "pg_isready"]]
+    # A link on the way would be missing in the image.
+    installed = postgresql.PROGRAMS.resolve()
+    home, data = installed.parent, "/var/lib/postgresql/data"
+    programs = [installed / it for it in ["postgres", "initdb", "psql", "pg_isready"]]
     with tempfile.TemporaryDirectory() as directory:
         root = system(Path(directory))
         (root / data[1:]).mkdir(parents=True)
         (root / "bin" / "start").write_text(START_POSTGRESQL)
         (root / "bin" / "start").chmod(0o755)
         add(name, root, [*programs, home / "lib", home / "share", *libraries(*programs)],
-            [f"ENV PATH={postgresql.PROGRAMS}:/bin PGDATA={data}", f"VOLUME {data}",
+            [f"ENV PATH={installed}:/bin PGDATA={data}", f"VOLUME {data}",
              'CMD ["/bin/start"]'])
 
 
