@@ -2,6 +2,7 @@
 
 pub mod event;
 pub mod habits;
+pub mod readers;
 pub mod requests;
 pub mod results;
 
@@ -525,7 +526,9 @@ impl History {
         }
         let is_past = |entry: &&Entry| {
             let Event::Commits(offsets) = &entry.event else { return false };
-            offsets.iter().any(|(at, offset)| *at == input.at && Some(*offset) > input.offset)
+            offsets
+                .iter()
+                .any(|(partition, offset)| *partition == input.at && Some(*offset) > input.offset)
         };
         let seen = || Some(self.entries_since(input.offered_ms).iter().find(is_past)?.time_ms);
         self.commits_past(input).next().map(|commit| commit.time_ms).or_else(seen)
@@ -539,8 +542,8 @@ impl Input {
     }
 
     /// Another record with the same id.
-    fn copy_at(&self, at: TopicPartition, offset: i64) -> Input {
-        Input { offset: Some(offset), ..Input::new(self.kind, at, self.offered_ms) }
+    fn copy_at(&self, partition: TopicPartition, offset: i64) -> Input {
+        Input { offset: Some(offset), ..Input::new(self.kind, partition, self.offered_ms) }
     }
 
     /// All requests count as one partition, of a topic that cannot exist.

@@ -24,6 +24,10 @@ use story::InputStory;
 
 const AFTER_RESTART: &str = "Its result came only after the test had restarted the application";
 
+const STOPPED_AT_GAP: &str = "After retention had deleted unread records, the application did \
+                              not go on. That is right if it must never skip a record, but \
+                              someone then has to move its offsets.";
+
 /// A history, and what follows from it so far.
 #[derive(Debug, Default)]
 pub struct Judge {
@@ -115,6 +119,11 @@ impl Judge {
         let Some(result) = &mut self.current else { return };
         result.records += history.round_inputs().count();
         result.warnings.extend(warnings(history, &findings, &result.scenario.name));
+        result.has_stopped_at_gap = history.has_stopped_at_gap();
+        if result.has_stopped_at_gap {
+            result.tolerated.push("it stopped at the deleted records".to_owned());
+            result.warnings.push(STOPPED_AT_GAP.to_owned());
+        }
         if let Some(id) = &history.round.open_transaction {
             result.unchecked = Some(format!(
                 "the transaction {id} is still open, and may hide results: raise --stuck-after"
@@ -208,7 +217,7 @@ fn lacks_verification(history: &History, findings: &[TestFinding]) -> bool {
     let has_bug =
         history.has_ids() && findings.iter().any(|finding| finding.is_bug(&history.plan));
     let is_due = history.plan.verify.is_some() && !history.round.is_cut_short;
-    is_due && !history.round.is_verified && !has_bug
+    is_due && !history.round.is_verified && !has_bug && !history.has_stopped_at_gap()
 }
 
 fn lag_cost(history: &History, processed: &[Number], lost_inputs: usize) -> String {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use chaos_api::{PartitionEntry, RequestEntry};
 
+use crate::history::event::InputKind;
 use crate::history::requests::is_delivery;
 use crate::history::results::Results;
 use crate::history::{Attempts, History, Input};
@@ -65,6 +66,14 @@ impl History {
             self.missing().all(|number| self.furthest_beside(number) >= Some(first))
         });
         RoundProgress::Missing { is_overtaken }
+    }
+
+    /// Whether it has not gone on since retention deleted records at its position. Many
+    /// applications refuse to skip records on purpose.
+    pub fn has_stopped_at_gap(&self) -> bool {
+        let mut inputs = self.inputs[self.round.first..].iter();
+        inputs.any(|input| matches!(input.kind, InputKind::Deleted(_)))
+            && self.progress() == RoundProgress::Behind
     }
 
     pub fn is_caught_up(&self) -> bool {

@@ -21,12 +21,18 @@ def run(tmp_path):
 @pytest.mark.parametrize("variant, options, finding, cause", [
     ("joins", ["--input", "payments", "--same-ids"], "kill-in-join:lost", "join-in-memory"),
     ("takes_large_batches", [], "backlog:stuck", "batch-too-slow"),
-    ("never_resets_its_offsets", [], "retention:stuck", "no-offset-reset"),
-], ids=["join-in-memory", "batch-too-slow", "no-offset-reset"])
+], ids=["join-in-memory", "batch-too-slow"])
 def test_service_has_its_cause(run, variant, options, finding, cause, cured):
     done = run(*options, *options_for(finding, cured),
                command=python("dependents.py", variant, cured=cured))
     assert_outcome(done, cured, finding, cause)
+
+
+def test_refusal_to_skip_deleted_records_is_a_warning(run, cured):
+    done = run("--only", "retention,backlog", "--stuck-after", "20s", "--wait", "3s",
+               command=python("dependents.py", "never_resets_its_offsets", cured=cured))
+    is_warned = "After retention" in " ".join(done.verdict["warnings"])
+    assert (done.code, done.verdict["passed"], is_warned) == (0, 2, not cured), str(done)
 
 
 @pytest.mark.parametrize("faulty", ["prices", "bills"])

@@ -7,12 +7,14 @@ use chaos_api::{PartitionEntry, RequestEntry};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 
+use super::readers::Readers;
 use super::requests::{api_of, error_name, is_commit, is_write};
 use crate::plan::Plan;
 
 #[derive(Debug, Default)]
 pub struct Habits {
     pub groups: BTreeSet<String>,
+    pub readers: Readers,
     /// Any further group belongs to one of the user's other commands.
     pub has_all_groups: bool,
     /// How many members of groups one instance has; 0 until that is known.
@@ -54,6 +56,7 @@ impl Habits {
         let topics = || request.partitions.iter().map(|entry| &entry.topic);
         let unplanned = || topics().filter(|topic| plan.topics().all(|name| name != *topic));
         self.groups.extend(request.group.clone());
+        self.readers.learn_from(request);
         if let Some(name) = &request.software {
             self.software.entry(request.client_id.clone()).or_insert_with(|| name.clone());
         }

@@ -59,17 +59,17 @@ impl<'a> Case<'a> {
         resent_ms.or(self.deliveries.last().copied().map(ended_ms)).or(self.first_delivery_ms())
     }
 
-    /// Whether the record has more results than its deliveries explain.
+    /// Whether the record has more results than the deliveries to one group explain.
     pub fn exceeds_deliveries(&self) -> Option<bool> {
         let results = self.results?;
         let expected = results.expected.as_ref()?[self.input.kind.sample()?] as usize;
         let deliveries = match &self.input.request {
             Some(attempts) => 1 + usize::from(attempts.resent_ms.is_some()),
-            None => self.deliveries.len(),
+            None => self.history.deliveries_per_group(self.input),
         };
         // It may also have come again in a topic between two services.
         let hops = self.history.round.hops.get(&self.number).into_iter().flatten();
-        let forwarded = hops.map(|hop| self.history.deliveries(hop).count()).sum();
+        let forwarded = hops.map(|hop| self.history.deliveries_per_group(hop)).sum();
         Some(results.count(self.number) as usize > expected * deliveries.max(forwarded))
     }
 

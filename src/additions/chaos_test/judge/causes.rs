@@ -2,6 +2,7 @@
 //! No rule knows the scenario, and a finding that matches no rule gets no cure.
 
 mod calls;
+mod commits;
 mod losses;
 mod promises;
 mod results;
@@ -42,10 +43,10 @@ const RULES: &[Row] = &[
     ("ignored-call-error", &[Lost], calls::ignored_call_error),
     ("skipped-batch", &[Lost], losses::skipped_batch),
     ("dropped-batch", &[Lost], losses::dropped_batch),
-    ("commit-before-result", &[Lost], losses::commit_before_result),
+    ("dropped-at-timeout", &[Lost], commits::dropped_at_timeout),
+    ("commit-before-result", &[Lost], commits::commit_before_result),
     ("skipped-redelivery", &[Lost], losses::skipped_redelivery),
     ("stops-at-unreadable-record", &[Stuck], standstills::unreadable_record),
-    ("no-offset-reset", &[Stuck], standstills::no_offset_reset),
     ("batch-too-slow", &[Stuck, Uncommitted], standstills::slow_batch),
     ("ignores-fencing", &[Stuck, Uncommitted], standstills::ignored_fencing),
     ("dies-on-failed-write", &[Stuck], standstills::failed_write),
@@ -53,8 +54,9 @@ const RULES: &[Row] = &[
     ("dies-on-failed-call", &[Stuck], calls::failed_call),
     ("not-fenced", &[Duplicated], results::not_fenced),
     ("offsets-outside-transaction", &[Duplicated], results::offsets_outside_transaction),
-    ("not-idempotent", &[Duplicated], results::not_idempotent),
     ("retried-write", &[Duplicated], results::retried_write),
+    ("no-commit-on-revoke", &[Duplicated], results::no_commit_on_revoke),
+    ("not-idempotent", &[Duplicated], results::not_idempotent),
     ("repeated-call", &[Duplicated], calls::repeated_call),
     ("reads-uncommitted", &[Aborted], results::reads_uncommitted),
     ("detour", &[Reordered], results::detour),

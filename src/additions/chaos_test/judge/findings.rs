@@ -71,7 +71,9 @@ pub(super) fn find(
         add(FindingKind::Lost, &mut lost.into_iter());
         add(FindingKind::Inconsistent, &mut half_done.into_iter());
         let waiting = history.round_inputs().filter(|record| !history.is_passed(*record));
-        add(FindingKind::Stuck, &mut waiting.chain(round.refused));
+        if !history.has_stopped_at_gap() {
+            add(FindingKind::Stuck, &mut waiting.chain(round.refused));
+        }
     }
     if let Some((ended_ms, _)) = round.fault_end {
         let due_ms = ended_ms + history.plan.wait.as_secs_f64() * 1000.0;

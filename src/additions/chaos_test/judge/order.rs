@@ -1,9 +1,9 @@
 //! Compares the order of results with that of their input, if `--ordered` asks for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::History;
 use crate::history::results::Results;
+use crate::history::{History, Input};
 use crate::ids::Number;
 
 /// Fewer pairs of results can be in the order of their ids by chance.
@@ -78,10 +78,85 @@ pub fn hidden(history: &History) -> Option<String> {
 pub fn gap(history: &History) -> Option<String> {
     hidden(history).or_else(|| {
         let sink = &sequences(history).find(|(_, all)| !has_pair(all))?.0.sink;
-        Some(format!("no two results of one key follow each other in {sink}, so it has no order"))
+        Some(format!(
+            "the order in {sink} was not checked, because no two results could be compared. That \
+             needs input whose keys repeat, and separate results of one key in one partition"
+        ))
     })
 }
 
 fn has_pair(all: &Sequences) -> bool {
     all.iter().flat_map(|sequence| sequence.windows(2)).any(|pair| pair[0].1 != pair[1].1)
+}
+
+/// What could not be compared, although the order of other results could.
+pub fn warnings(history: &History) -> Vec<String> {
+    let compared = sequences(history).map(|(results, _)| results);
+    let spread = compared.filter_map(|results| spread_warning(history, results));
+    spread.chain(unique_keys_warning(history)).collect()
+}
+
+/// Input whose results a reader expects in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Stream<'a> {
+    Key {
+        topic: &'a str,
+        key: &'a str,
+    },
+    /// Requests have no key, but those of one sample differ only in their ids.
+    Requests {
+        sample: usize,
+    },
+}
+
+impl Stream<'_> {
+    fn of(input: &Input) -> Option<Stream<'_>> {
+        let sample = input.kind.sample()?;
+        Some(if input.is_request() {
+            Stream::Requests { sample }
+        } else {
+            Stream::Key { topic: &input.at.topic, key: &input.key }
+        })
+    }
+}
+
+fn spread_warning(history: &History, results: &Results) -> Option<String> {
+    let mut partitions: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (number, appearances) in &results.by_record {
+        let input = &history.inputs[*number];
+        let Some(stream) = Stream::of(input) else { continue };
+        // The test itself moves a key when it writes to a new partition.
+        partitions.entry((stream, &input.at)).or_default().insert(appearances.first.0);
+    }
+    let ((stream, _), spread) = partitions.iter().find(|(_, spread)| spread.len() > 1)?;
+    let subject = match stream {
+        Stream::Key { key, .. } => format!("the input key {key}"),
+        Stream::Requests { sample } => format!("the requests of sample {}", sample + 1),
+    };
+    Some(format!(
+        "The results of {subject} are spread over {} partitions of {}. Kafka keeps no order \
+         between partitions, so --ordered could not compare them. If their order matters, give \
+         them the same key.",
+        spread.len(),
+        results.sink
+    ))
+}
+
+/// Names a sample whose records share no key, as with `{id}` in it.
+fn unique_keys_warning(history: &History) -> Option<String> {
+    let (_, all) = sequences(history).find(|(_, all)| has_pair(all))?;
+    let mut uses: BTreeMap<_, usize> = BTreeMap::new();
+    for stream in history.inputs.iter().filter_map(Stream::of) {
+        *uses.entry(stream).or_default() += 1;
+    }
+    let mut has_shared_key: BTreeMap<usize, bool> = BTreeMap::new();
+    for (number, _) in all.iter().flatten() {
+        let input = &history.inputs[*number];
+        *has_shared_key.entry(input.kind.sample()?).or_default() |= uses[&Stream::of(input)?] > 1;
+    }
+    let (sample, _) = has_shared_key.into_iter().find(|(_, is_shared)| !is_shared)?;
+    Some(format!(
+        "No two records of sample {} have the same key, so --ordered could not compare them.",
+        sample + 1
+    ))
 }

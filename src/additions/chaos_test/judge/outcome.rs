@@ -49,6 +49,8 @@ pub struct ScenarioResult {
     /// Findings that the guarantee allows, such as duplicates, or that need no fault.
     pub tolerated: Vec<String>,
     pub warnings: Vec<String>,
+    /// The application refuses to skip deleted records, which is only a warning.
+    pub has_stopped_at_gap: bool,
     /// For a failover, what is not the application's fault.
     pub lag_cost: Option<String>,
 }
@@ -136,6 +138,7 @@ impl ScenarioOutcome {
         let can_pass = self.count(Status::Failed) == 0 && !self.checks_only_setup;
         self.gap = error.or_else(|| self.find_gap(history).filter(|_| can_pass));
         self.warnings.extend(self.unneeded_acceptances());
+        self.warnings.extend(order::warnings(history));
         self.never_broken = (!self.scenarios.is_empty()).then(|| self.never_broken(history));
         self.outage = history.has_had_outage.then_some(history.plan.outage);
     }
@@ -219,7 +222,7 @@ impl ScenarioOutcome {
             Some("no kill has hit the application at its moment".to_owned())
         } else if self.count(Status::NotExercised) == self.scenarios.len() {
             Some("no scenario was exercised".to_owned())
-        } else if history.is_blocked {
+        } else if history.is_blocked && !self.scenarios.iter().any(|ran| ran.has_stopped_at_gap) {
             let reason = "the application has not got past an accepted finding, so the later \
                           scenarios could not run: use --skip for its scenario instead";
             Some(reason.to_owned())

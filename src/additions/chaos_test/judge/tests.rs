@@ -61,6 +61,15 @@ impl Script {
             "results-in" => {
                 numbers[1..].iter().for_each(|number| self.add_result(numbers[0], *number))
             }
+            "result-in-partition" => {
+                self.results += 1;
+                let first = (numbers[1].try_into().unwrap(), self.results);
+                self.add(Event::Results { sink: 0, record: numbers[0], count: 1, first });
+            }
+            "resume" => {
+                let lookup = format!("send OffsetFetch offset={rest}");
+                return self.run(&format!("{lookup}; send Fetch count=1 offset={rest}"));
+            }
             "post" => {
                 let kind = InputKind::Valid(0);
                 let at = Input::place_of_requests();

@@ -77,7 +77,8 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
         let lines = stage.application(|application| application.logs.about(&id, fault_ms));
         stage.record(Event::Printed { record, lines });
     }
-    stage.needs_restart.set(is_hidden || !bugs.is_empty());
+    let has_stopped = stage.history(History::has_stopped_at_gap);
+    stage.needs_restart.set(is_hidden || has_stopped || !bugs.is_empty());
     stage.record(Event::RoundEnded);
     Ok(())
 }

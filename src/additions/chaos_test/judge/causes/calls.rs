@@ -79,7 +79,7 @@ pub fn idempotence(sink: &Sink) -> Option<&'static str> {
 
 /// Whether an instance ends or is asked to stop, or a rebalance begins. After any of these, the
 /// application may have given the record up for that reason instead.
-fn interrupts_processing(event: &Event) -> bool {
+pub(super) fn interrupts_processing(event: &Event) -> bool {
     let Event::Instance { change, .. } = event else {
         return matches!(event, Event::RebalanceBegan);
     };

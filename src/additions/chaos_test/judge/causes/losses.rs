@@ -179,44 +179,8 @@ pub fn dropped_batch(case: &Case<'_>) -> Option<Advice> {
 }
 
 /// Whether a later record of the same partition had a result in the same sink by some time.
-fn is_overtaken_before(case: &Case<'_>, time_ms: f64) -> bool {
+pub(super) fn is_overtaken_before(case: &Case<'_>, time_ms: f64) -> bool {
     case.overtaken_ms().is_some_and(|overtaken_ms| overtaken_ms < time_ms)
-}
-
-/// The commit past a record that an instance was still working on when it ended.
-fn early_commit<'a>(case: &Case<'a>) -> Option<&'a RequestEntry> {
-    let history = case.history;
-    let delivered_ms = case.last_delivery_ms()?;
-    let commit = history.commits_past(case.input).next()?;
-    let end_ms = history.first_end_since(delivered_ms)?;
-    // If it had got further without trouble, it had dropped the record before its end.
-    let was_in_work = case.has_failed_write_since(delivered_ms)
-        || case.failed_dependency_since(delivered_ms).is_some()
-        || !is_overtaken_before(case, end_ms);
-    let is_handed_on = case.input.at == case.origin.at
-        && case.other_topics(case.number).any(|topic| case.reads(topic));
-    let is_early =
-        (delivered_ms..end_ms).contains(&commit.time_ms) && commit.transactional_id.is_none();
-    (is_early && was_in_work && !is_handed_on).then_some(commit)
-}
-
-/// No request shows whether the application or its library has decided to commit.
-pub fn commit_before_result(case: &Case<'_>) -> Option<Advice> {
-    let commit = early_commit(case)?;
-    let evidence = "The record was committed before its result was stored.";
-    let cure = "Commit only offsets up to which every result is stored. That includes any \
-                automatic commits of your library. If a framework commits for you, await each \
-                write before you return or acknowledge.";
-    Some(if is_overtaken_before(case, commit.time_ms) {
-        Advice {
-            evidence: format!("{evidence} A later record had its result first."),
-            cure: format!(
-                "{cure} A commit also covers all earlier records, so acknowledge them in order."
-            ),
-        }
-    } else {
-        Advice { evidence: evidence.to_owned(), cure: cure.to_owned() }
-    })
 }
 
 pub fn skipped_redelivery(case: &Case<'_>) -> Option<Advice> {

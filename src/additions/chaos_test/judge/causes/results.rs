@@ -2,10 +2,13 @@
 
 use chaos_api::RequestEntry;
 use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
 
 use super::{Advice, calls, require};
-use crate::history::event::Change;
-use crate::history::requests::{ended_ms, is_api, offset_in};
+use crate::history::event::{Change, Event};
+use crate::history::requests::{
+    ended_ms, has_error, is_acknowledged, is_api, is_commit, offset_in,
+};
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
 use crate::judge::order;
@@ -70,17 +73,58 @@ pub fn offsets_outside_transaction(case: &Case<'_>) -> Option<Advice> {
     Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
 }
 
+pub fn no_commit_on_revoke(case: &Case<'_>) -> Option<Advice> {
+    let history = case.history;
+    require(!case.exceeds_deliveries()? && !has_transactions(case))?;
+    require(history.has_members() && history.commits_offsets())?;
+    let first_ms = case.first_delivery_ms()?;
+    let last_ms = case.last_delivery_ms()?;
+    // A member keeps fetching until a heartbeat tells it of a rebalance that has begun.
+    let revoked_ms = case.first_since(first_ms, |event| {
+        matches!(event, Event::RebalanceBegan | Event::RebalanceEnded)
+    })?;
+    require(revoked_ms < last_ms && case.is_undisturbed_since(first_ms))?;
+    // A consumer that is out of its group, or whose commit fails, had no chance to commit.
+    let mut requests = history.requests_since(first_ms);
+    require(!requests.any(|request| request.time_ms < last_ms && has_lost_membership(request)))?;
+    require(case.committed_ms.is_none_or(|committed_ms| committed_ms > last_ms))?;
+    let evidence = "In an orderly rebalance, the application gave up a partition without \
+                    committing what it had finished, and then processed that again.";
+    let cure = "When partitions are revoked, finish the records in work, and commit them before \
+                the callback returns.";
+    Some(Advice {
+        evidence: evidence.to_owned(),
+        cure: format!("{cure} A crash can still repeat results. {}", cure_for_redelivery(case)?),
+    })
+}
+
+/// Whether a member was told that it is out of its group, or could not commit for another reason
+/// than a rebalance.
+fn has_lost_membership(request: &RequestEntry) -> bool {
+    let is_out = [ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch]
+        .into_iter()
+        .any(|code| has_error(request, code));
+    let has_failed =
+        !is_acknowledged(request) && !has_error(request, ErrorCode::RebalanceInProgress);
+    is_out || is_commit(request) && has_failed
+}
+
 pub fn not_idempotent(case: &Case<'_>) -> Option<Advice> {
     require(!case.exceeds_deliveries()? && !has_transactions(case))?;
+    let evidence = "Kafka delivered the record again, as it may, and that added a result.";
+    Some(Advice { evidence: evidence.to_owned(), cure: cure_for_redelivery(case)?.to_owned() })
+}
+
+fn cure_for_redelivery(case: &Case<'_>) -> Option<&'static str> {
     let in_transaction = can_commit_in_transactions(case)
         .then_some("Write the results and the offsets in one transaction.");
-    let cure = calls::idempotence(&case.results?.sink).or(in_transaction)?;
-    let evidence = "Kafka delivered the record again, as it may, and that added a result.";
-    Some(Advice { evidence: evidence.to_owned(), cure: cure.to_owned() })
+    calls::idempotence(&case.results?.sink).or(in_transaction)
 }
 
 pub fn retried_write(case: &Case<'_>) -> Option<Advice> {
-    require(case.exceeds_deliveries()? && !case.history.habits.has_producer_id)?;
+    // Without a restart or a rebalance, a second fetch can be a prefetch that was discarded.
+    let is_calm = case.history.is_calm_since(case.first_delivery_ms()?);
+    require((case.exceeds_deliveries()? || is_calm) && !case.history.habits.has_producer_id)?;
     let mut writes = case.writes_since(case.first_delivery_ms()?);
     let write = writes
         .find(|write| !write.responded && write.partitions.iter().any(|entry| entry.stored))?;

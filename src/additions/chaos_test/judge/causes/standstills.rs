@@ -10,7 +10,6 @@ use crate::history::requests::{
     ended_ms, has_error, is_acknowledged, is_api, is_commit, is_write,
 };
 use crate::judge::case::Case;
-use crate::judge::libraries::spelling;
 
 /// Requests that were already on their way can follow an error for this long.
 const IN_FLIGHT_MS: f64 = 1000.0;
@@ -32,19 +31,6 @@ pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
             "The application received {unreadable}, and finished nothing behind it."
         ),
         cure: cure.to_owned(),
-    })
-}
-
-pub fn no_offset_reset(case: &Case<'_>) -> Option<Advice> {
-    let mut requests = case.history.requests_since(case.history.round.began_ms);
-    let fetch = requests.find(|request| has_error(request, ErrorCode::OffsetOutOfRange))?;
-    require(case.deliveries.is_empty())?;
-    let setting = spelling(case.history, fetch, |library| library.from_start);
-    let evidence =
-        "The records at the group's offset were gone, and the consumer fetched no others.";
-    Some(Advice {
-        evidence: evidence.to_owned(),
-        cure: format!("Let the consumer go on at the start of such a partition{setting}."),
     })
 }
 
