@@ -225,6 +225,8 @@ impl History {
             Event::SharedLine(sink) => self.results[sink].has_shared_line = true,
             Event::Blocked => self.is_blocked = true,
             Event::Ready
+            | Event::Abandoned
+            | Event::Waiting(_)
             | Event::MixBegan { .. }
             | Event::Forecast { .. }
             | Event::ScenarioBegan(_)
@@ -327,8 +329,13 @@ impl History {
         if !by_record.contains_key(&record) {
             *grown_ms = time_ms;
         }
-        let seen_ms = by_record.remove(&record).map_or(time_ms, |known| known.seen_ms);
-        by_record.extend((count > 0).then_some((record, Appearances { count, first, seen_ms })));
+        let known = by_record.remove(&record);
+        let seen_ms = known.map_or(time_ms, |known| known.seen_ms);
+        let unchanged = known.filter(|known| known.count == count);
+        let last_seen_ms = unchanged.map_or(time_ms, |known| known.last_seen_ms);
+        if count > 0 {
+            by_record.insert(record, Appearances { count, first, seen_ms, last_seen_ms });
+        }
         self.advance_to(record);
     }
 

@@ -4,6 +4,7 @@ pub mod baseline;
 mod case;
 pub mod causes;
 pub mod findings;
+pub mod first_round;
 mod libraries;
 mod order;
 pub mod outcome;
@@ -56,11 +57,11 @@ impl Judge {
             (Event::Learned, _) => {
                 self.outcome.baseline = baseline::judge(&self.history);
                 self.without_faults = self.bugs();
-                // The others can still go away by waiting.
-                self.without_faults.retain(|bug| {
-                    matches!(bug.kind, FindingKind::Duplicated | FindingKind::Reordered)
-                });
+                // Duplicates have ended the run, and the others can still go away by waiting.
+                self.without_faults.retain(|bug| bug.kind == FindingKind::Reordered);
+                self.current = first_round::failure(&self.history);
             }
+            (Event::Abandoned, _) => self.current = first_round::failure(&self.history),
             (Event::Instance { .. }, _) => self.withdraw_late(),
             (Event::ScenarioBegan(name), current) => {
                 let mut planned = self.history.plan.scenarios.iter();

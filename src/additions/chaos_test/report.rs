@@ -47,6 +47,7 @@ impl Format {
                 let value = json!({"scenario": "no-faults", "status": status, "summary": summary});
                 (value, row("no faults", (status, summary)))
             }
+            Event::Waiting(note) => (json!({"waiting": note}), format!("({note})")),
             Event::MixBegan { seed } => {
                 (json!({"seed": seed}), format!("A random mix follows, with --seed {seed}."))
             }
@@ -195,7 +196,7 @@ fn details(result: &ScenarioResult, failure: &Violation) -> Vec<String> {
     lines.extend(
         result.scenario.reasons.get(&finding.kind).map(|reason| format!("Accepted: {reason}")),
     );
-    if finding.kind == FindingKind::Stuck && !is_accepted {
+    if finding.kind == FindingKind::Stuck && !is_accepted && !result.is_first_round() {
         let row = result.scenario.row_name();
         lines.push(format!("If it stops on purpose, add --accept {row}:{}.", finding.kind));
     }

@@ -9,6 +9,7 @@ mod recovery;
 mod rounds;
 mod settling;
 mod start;
+mod trials;
 mod verification;
 
 use std::cell::RefCell;

@@ -32,6 +32,10 @@ pub enum Event {
     Members(usize),
     /// The current round had no faults, and shows what to expect.
     Learned,
+    /// Even without faults, the application does not work steadily enough to learn from it.
+    Abandoned,
+    /// What the test is waiting for, when that takes long. No decision depends on it.
+    Waiting(String),
     /// The application can be judged, and the scenarios follow.
     Ready,
     /// The scenarios that follow are a random mix.

@@ -28,6 +28,12 @@ impl Readers {
         }
     }
 
+    /// All groups that read a topic.
+    pub fn groups_of(&self, topic: &str) -> BTreeSet<&str> {
+        let clients = self.0.get(topic).into_iter().flat_map(BTreeMap::values);
+        clients.flatten().map(String::as_str).collect()
+    }
+
     fn groups_of_client(&self, topic: &str, client_id: &str) -> BTreeSet<&str> {
         let groups = self.0.get(topic).and_then(|clients| clients.get(client_id));
         groups.into_iter().flatten().map(String::as_str).collect()

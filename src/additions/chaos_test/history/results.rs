@@ -27,6 +27,8 @@ pub struct Appearances {
     pub first: ResultPlace,
     /// When the test saw the first.
     pub seen_ms: f64,
+    /// When their number last changed.
+    pub last_seen_ms: f64,
 }
 
 /// Why a sink's results in the round without faults say nothing about single records.

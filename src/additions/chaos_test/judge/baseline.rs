@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::text::plural;
 
-use super::order;
+use super::{first_round, order};
 use crate::history::History;
 use crate::history::results::{Results, Unlearnable};
 use crate::plan::{FanOut, Sink};
@@ -38,7 +38,7 @@ pub(super) fn judge(history: &History) -> Baseline {
                 ));
             }
             Err(why) if history.plan.verify.is_none() => {
-                obstacles.push(advice(history, &why, &results.sink));
+                obstacles.push(advice(history, &why, results));
             }
             Err(why) => warnings.push(format!(
                 "Only --verify judges {}, because {}.",
@@ -62,11 +62,18 @@ fn undeclared(history: &History, results: &Results) -> Option<String> {
     let place = topic.map(|topic| format!("{topic}=")).unwrap_or_default();
     plan.is_exactly_once.then(|| {
         format!(
-            "even without faults, a record has {count} results in {}. If those are no duplicates, \
-             declare them with --results-per-record {place}{count}",
-            results.sink
+            "even without faults, a record has {count} results in {}. {}If it should have one, \
+             those are duplicates. If it should have {count}, declare that with \
+             --results-per-record {place}{count}",
+            results.sink,
+            hints(history, results)
         )
     })
+}
+
+/// Sentences that each end with a space.
+fn hints(history: &History, results: &Results) -> String {
+    first_round::hints(history, results).into_iter().map(|hint| hint + " ").collect()
 }
 
 /// Says so if the plan needs to tell results apart that a sink has run together.
@@ -146,7 +153,8 @@ fn reason(why: &Unlearnable, sink: &str) -> String {
     }
 }
 
-fn advice(history: &History, why: &Unlearnable, sink: &Sink) -> String {
+fn advice(history: &History, why: &Unlearnable, results: &Results) -> String {
+    let sink = &results.sink;
     let others: Vec<_> = history.habits.written_topics.iter().map(String::as_str).collect();
     let advice = match why {
         _ if !history.dead_letters.is_empty() => {
@@ -166,13 +174,20 @@ fn advice(history: &History, why: &Unlearnable, sink: &Sink) -> String {
         }
         Unlearnable::Varies(..) => {
             "If the application aggregates, add --verify COMMAND. If some results come late, \
-             raise --wait. Otherwise it loses or repeats records even without faults"
+             raise --wait. Otherwise it loses or repeats records"
         }
     };
     let advice = advice.replace("--input TOPIC=FILE", history.plan.samples_option());
     let reason = reason(why, &sink.to_string());
     let stop = if advice.ends_with('?') { "" } else { "." };
-    format!("there is nothing to judge by, because {reason}. {advice}{stop}")
+    match why {
+        Unlearnable::NoIds => {
+            format!("there is nothing to judge by, because {reason}. {advice}{stop}")
+        }
+        Unlearnable::Varies(..) => {
+            format!("even without faults, {reason}. {}{advice}{stop}", hints(history, results))
+        }
+    }
 }
 
 /// What is risky in the application's requests, whether or not a fault will show it.

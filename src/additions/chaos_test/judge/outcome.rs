@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::baseline::{Baseline, shared_line};
 use super::causes::Cause;
 use super::findings::TestFinding;
-use super::order;
 use super::story::InputStory;
+use super::{first_round, order};
 use crate::history::History;
 use crate::history::event::FaultKind;
 use crate::plan::{BREAK_DEPENDENCY, Plan, PlannedScenario, Sink};
@@ -93,6 +93,10 @@ impl ScenarioResult {
         ScenarioResult { scenario: scenario.clone(), began_ms, ..ScenarioResult::default() }
     }
 
+    pub fn is_first_round(&self) -> bool {
+        self.scenario.name == first_round::NAME
+    }
+
     /// Its status, and the words that follow that.
     pub fn summary(&self) -> (Status, String) {
         let worst = self.failures.iter().min_by_key(|failure| failure.is_accepted);
@@ -139,7 +143,13 @@ impl ScenarioOutcome {
         self.gap = error.or_else(|| self.find_gap(history).filter(|_| can_pass));
         self.warnings.extend(self.unneeded_acceptances());
         self.warnings.extend(order::warnings(history));
-        self.never_broken = (!self.scenarios.is_empty()).then(|| self.never_broken(history));
+        if self.scenarios.iter().any(ScenarioResult::is_first_round) {
+            // What it has taught includes the bug, and the verdict says why the run has ended.
+            self.baseline.learned.clear();
+            self.gap = None;
+        } else if !self.scenarios.is_empty() {
+            self.never_broken = Some(self.never_broken(history));
+        }
         self.outage = history.has_had_outage.then_some(history.plan.outage);
     }
 
@@ -233,6 +243,10 @@ impl ScenarioOutcome {
 
     /// The verdict, and its line. A bug that was found stands, even if the run ended early.
     pub fn verdict(&self) -> (Status, String) {
+        if let Some(result) = self.scenarios.iter().find(|result| result.is_first_round()) {
+            let (status, summary) = result.summary();
+            return (status, format!("FAILED: even without faults, {summary}. No scenario ran."));
+        }
         let failed = self.count(Status::Failed);
         let all = plural(self.scenarios.len(), "scenario");
         let others = [Status::Accepted, Status::NotExercised, Status::NotChecked];

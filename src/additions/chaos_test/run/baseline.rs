@@ -5,16 +5,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use client::admin::topics;
+use humantime::format_duration;
 use tools::progress::with_spinner;
 
 use super::start::{self, failure, keeps_exiting};
-use super::verification;
+use super::{trials, verification};
 use crate::history::event::Event;
 use crate::history::{History, now_ms};
+use crate::judge::first_round;
+use crate::plan::Plan;
 use crate::stage::{RECOVERY_TIMEOUT, Stage};
 
 /// How long the results of the first records must stay unchanged.
 const QUIET_AFTER_WARM_UP: Duration = Duration::from_millis(500);
+
+const USUAL_START: Duration = Duration::from_secs(15);
 
 /// The fewest records from which the results are learned, in all and for each sample.
 const RECORDS_MIN: usize = 24;
@@ -35,7 +40,7 @@ pub async fn run(stage: &Stage<'_>) -> Result<Duration> {
     with_spinner("waiting for its results and commits", work_undisturbed(stage, began_ms)).await?;
     let members = stage.members.get().0.div_ceil(stage.plan.instances.into());
     stage.record(Event::Members(members));
-    stage.record(Event::Learned);
+    conclude(stage, Event::Learned)?;
     for dependency in &stage.subject.dependencies {
         dependency.gate.keep_kinds();
     }
@@ -58,18 +63,54 @@ pub async fn run(stage: &Stage<'_>) -> Result<Duration> {
     Ok(start)
 }
 
+/// Records the event with which the round is judged. A bug ends the run, because it would show in
+/// every scenario.
+fn conclude(stage: &Stage<'_>, ending: Event) -> Result<()> {
+    let violation = stage.history(first_round::violation);
+    if let Some(violation) = &violation {
+        let record = violation.finding.records[0];
+        let id = stage.subject.ids.of(record);
+        let began_ms = stage.history(|history| history.round.began_ms);
+        let lines = stage.application(|application| application.logs.about(&id, began_ms));
+        stage.record(Event::Printed { record, lines });
+    }
+    stage.record(ending);
+    if violation.is_some() {
+        stage.record(Event::ScenarioEnded);
+        bail!("the application fails even without faults");
+    }
+    Ok(())
+}
+
 /// The first records only warm the application up. They also end just after a commit, so that the
 /// next ones show how long the interval between commits is.
 /// Returns how long its start has taken, and when that was over.
 async fn warm_up(stage: &Stage<'_>) -> Result<(Duration, f64)> {
     let began = Instant::now();
-    with_spinner("waiting for the application", start::await_readiness(stage)).await?;
+    with_spinner("waiting for the application", await_readiness(stage)).await?;
     let start = began.elapsed();
     let ready_ms = now_ms();
     let samples = stage.subject.samples.len();
     let count = samples * RECORDS_PER_SAMPLE.max(6 / samples);
     let work = process(stage, count, History::is_round_committed, QUIET_AFTER_WARM_UP);
     with_spinner("waiting for its first results", work).await.map(|()| (start, ready_ms))
+}
+
+/// Says what the test is waiting for, if the start takes unusually long.
+async fn await_readiness(stage: &Stage<'_>) -> Result<()> {
+    let stuck_after = stage.plan.stuck_after;
+    let mut readiness = Box::pin(start::await_readiness(stage));
+    if let Ok(outcome) = tokio::time::timeout(USUAL_START, &mut readiness).await {
+        return outcome;
+    }
+    if stuck_after > USUAL_START {
+        stage.record(Event::Waiting(format!(
+            "The application is not ready for input yet. The test waits up to {} more, as \
+             --stuck-after allows.",
+            format_duration(stuck_after - USUAL_START)
+        )));
+    }
+    readiness.await
 }
 
 /// Creates the topics that it waits for, such as one between two services.
@@ -121,7 +162,11 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
                  give it samples with {}",
                 stage.plan.samples_option()
             );
-            return Err(failure(stage, &sentence));
+            // The trials would push the lines that matter out of the quotation.
+            let error = failure(stage, &sentence);
+            Box::pin(trials::run(stage)).await?;
+            conclude(stage, Event::Abandoned)?;
+            return Err(error);
         }
         if stage.history(|history| history.round.refused.is_some()) {
             return Err(failure(stage, "even without faults, it has stopped accepting requests"));
@@ -129,7 +174,11 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
         if stage.history(|history| history.is_calm_since(round_ms)) {
             return Ok(());
         }
+        if stage.history(first_round::violation).is_some() {
+            break;
+        }
     }
+    conclude(stage, Event::Abandoned)?;
     Err(failure(stage, "even without faults, the application keeps restarting or rebalancing"))
 }
 
@@ -144,10 +193,7 @@ async fn process(
     let plan = stage.plan;
     let began_ms = now_ms();
     stage.write_valid(count).await?;
-    let is_over = |history: &History, quiet| {
-        has_committed(history) || quiet >= plan.stuck_after || keeps_exiting(stage, began_ms)
-    };
-    stage.watch_progress(is_over).await;
+    await_commit(stage, has_committed, began_ms).await;
     // The user's commands can have consumers too.
     if plan.shell_commands().next().is_some() {
         stage.record(Event::CommandsBegan);
@@ -167,4 +213,29 @@ async fn process(
     };
     stage.watch_progress(is_over).await;
     stage.refresh().await
+}
+
+/// Only time tells an application that never commits from one with long pauses between commits.
+async fn await_commit(stage: &Stage<'_>, has_committed: fn(&History) -> bool, began_ms: f64) {
+    let Plan { wait, stuck_after, .. } = *stage.plan;
+    let is_decided = |history: &History| has_committed(history) || keeps_exiting(stage, began_ms);
+    let timeout = wait.min(stuck_after);
+    stage.watch_progress(|history, quiet| is_decided(history) || quiet >= timeout).await;
+    let left = stuck_after - timeout;
+    if left.is_zero() || stage.history(is_decided) {
+        return;
+    }
+    let steps = stage.history(History::steps);
+    let seen =
+        if steps == 0 { "shown no result and no commit" } else { "not committed all its input" };
+    stage.record(Event::Waiting(format!(
+        "The application has {seen}. The test waits up to {} more, as --stuck-after allows.",
+        format_duration(left)
+    )));
+    stage
+        .watch_progress(|history, quiet| {
+            let limit = if history.steps() == steps { left } else { stuck_after };
+            is_decided(history) || quiet >= limit
+        })
+        .await;
 }

@@ -15,7 +15,7 @@ use crate::progress::RoundProgress;
 use crate::stage::Stage;
 
 /// An application can count its attempts at a record before it gives up, but hardly this far.
-const EXITS_AT_ONE_RECORD_MAX: usize = 12;
+pub(super) const EXITS_AT_ONE_RECORD_MAX: usize = 12;
 
 const TRANSACTIONS_INTERVAL: Duration = Duration::from_millis(250);
 
