@@ -1,5 +1,6 @@
 //! The databases and services that the application calls, and the means to break them.
 
+mod bodies;
 pub mod gate;
 pub mod http;
 mod tcp;

@@ -1,18 +1,23 @@
 //! Serves one HTTP/1 connection, as a relay or as a stub.
 
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hasher};
 use std::io;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Either, Full};
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 
+use super::bodies;
 use super::gate::{CallExchange, CallPart, Fate, Gate, GateSide, Notice};
+use crate::ids::Number;
 
 /// The headers that are about one connection. Some clients offer HTTP/2 in them.
 const NOT_RELAYED: [&str; 5] =
@@ -59,8 +64,7 @@ async fn respond(
     }
     let target = head.uri.to_string();
     let route = route_of(&head.method, head.uri.path());
-    let values = head.headers.values().map(HeaderValue::as_bytes);
-    let records = gate.ids.find(values.chain([target.as_bytes(), &body]));
+    let Contents { records, body_hash } = inspect(&head, &body, address, gate).await;
     let mut exchange = CallExchange::of_route(route);
     gate.note_call_part(&mut exchange, CallPart::Start, records);
     if let Some(reply) = apply(gate.pass(&exchange, GateSide::Request).await)? {
@@ -77,7 +81,8 @@ async fn respond(
         let key = head.headers.iter().find(|(name, _)| is_idempotency_header(name.as_str()));
         let key = key.map(|(_, value)| value.as_bytes());
         // A repeated PUT or GET changes nothing.
-        let content = (key.is_none() && head.method.is_idempotent()).then_some((&target, &body));
+        let content =
+            (key.is_none() && head.method.is_idempotent()).then_some((&target, body_hash));
         let key = (key.is_some() || content.is_some()).then_some((
             &head.method,
             head.uri.path(),
@@ -88,6 +93,38 @@ async fn respond(
         own_reply(StatusCode::OK)
     };
     Ok(apply(gate.pass(&exchange, GateSide::Response).await)?.unwrap_or(reply))
+}
+
+/// What remains of a request's decompressed body, which is not kept while a call is held.
+struct Contents {
+    /// Those whose ids are anywhere in the request.
+    records: BTreeSet<Number>,
+    /// Equal bodies can differ once they are compressed, because gzip adds the time.
+    body_hash: u64,
+}
+
+/// Searches a request for ids, and reports a body that cannot be read.
+async fn inspect(head: &Parts, body: &[u8], address: Option<&str>, gate: &Gate) -> Contents {
+    let (contents, obstacle) = match bodies::plain(&head.headers, body) {
+        Ok(plain) => return contents_of(head, &plain, gate),
+        Err(obstacle) => (contents_of(head, body, gate), obstacle),
+    };
+    if address.is_none() && contents.records.is_empty() {
+        // The results that a stub overlooks would count as lost.
+        gate.notify(Notice::Overload(obstacle.text())).await;
+    } else {
+        gate.warn(obstacle.text()).await;
+    }
+    contents
+}
+
+fn contents_of(head: &Parts, body: &[u8], gate: &Gate) -> Contents {
+    let target = head.uri.to_string();
+    let values = head.headers.values().map(HeaderValue::as_bytes);
+    let records = gate.ids.find(values.chain([target.as_bytes(), body]));
+    let mut hasher = DefaultHasher::new();
+    hasher.write(body);
+    Contents { records, body_hash: hasher.finish() }
 }
 
 /// Such as `PUT /v1/orders/*`. The segments that look like ids or tokens are left out.

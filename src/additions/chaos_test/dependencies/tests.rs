@@ -145,3 +145,33 @@ async fn stub_tells_routes_apart_and_executes_a_held_request_whose_client_has_le
     let routes: Vec<_> = stub.gate.kinds().into_iter().filter_map(|kind| kind.route).collect();
     assert_eq!(routes, ["POST /charge", "POST /receipt", "PUT /orders/*"]);
 }
+
+async fn put_encoded(address: &str, encoding: &str, body: Vec<u8>) {
+    let request = Request::put("/orders").header("content-encoding", encoding);
+    let response = http::send(address, request.body(Full::from(body)).unwrap()).await;
+    assert_eq!(response.unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn compressed_body_is_relayed_and_counts_once_whatever_its_time() {
+    let (stub, behind) = start(DependencyKind::Stub).await;
+    let (relay, address) = start(DependencyKind::Http(behind)).await;
+    let plain = format!("{} ", Ids::default().of(1)).repeat(50);
+    let mut body = protocol::compression::Compression::Gzip.compress(plain.as_bytes());
+    for time in [1, 2] {
+        body[4] = time;
+        put_encoded(&address, "gzip", body.clone()).await;
+    }
+    assert_eq!(notices(&stub), [Notice::Accepted { records: [1].into(), position: 0 }]);
+    assert!(relay.gate.kinds()[0].is_work);
+}
+
+#[tokio::test]
+async fn unreadable_body_is_a_warning_in_a_relay_and_ends_the_test_in_a_stub() {
+    let (stub, behind) = start(DependencyKind::Stub).await;
+    let (relay, address) = start(DependencyKind::Http(behind)).await;
+    put_encoded(&address, "br", b"unknown".to_vec()).await;
+    let text = bodies::UnreadableBody::UnknownEncoding.text();
+    assert_eq!(notices(&relay), [Notice::Warning(text)]);
+    assert_eq!(notices(&stub), [Notice::Overload(text)]);
+}
