@@ -6,6 +6,7 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
+use crate::ids;
 use crate::plan::Plan;
 use crate::process::{last_lines, quoted};
 
@@ -78,8 +79,11 @@ impl Logs {
                 self.lines(*instance, before.map_or(0, |(_, length)| *length))
             })
         };
-        let mut found: Vec<_> =
-            logs(0.0).flatten().filter(|line| line.contains(id)).take(QUOTED_LINES_MAX).collect();
+        let mut found: Vec<_> = logs(0.0)
+            .flatten()
+            .filter(|line| ids::is_in(id, line))
+            .take(QUOTED_LINES_MAX)
+            .collect();
         if found.is_empty() {
             // Nothing shows which instance has printed its error first.
             let errors = logs(fault_ms).filter_map(|mut log| log.find(|line| is_error(line)));

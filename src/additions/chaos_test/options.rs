@@ -13,6 +13,7 @@ use embedded::file::ClusterFile;
 use humantime::parse_duration;
 
 use crate::cluster_file;
+use crate::ids;
 use crate::inputs::requests;
 use crate::inputs::samples::InputSample;
 use crate::plan::{
@@ -76,7 +77,7 @@ struct Invocation {
 #[group(id = "test")]
 pub struct TestOptions {
     /// A topic that the application reads. Its records are {"id":"..."}, or the lines of FILE,
-    /// with {id} where the id belongs. A line can begin with a key and a tab
+    /// with {id} or {uuid} where the id belongs. A line can begin with a key and a tab
     #[arg(long, value_name = "TOPIC[=FILE]", help_heading = "Input")]
     input: Vec<String>,
     /// Write each id to all the topics of --input, in either order, to test a join
@@ -89,12 +90,12 @@ pub struct TestOptions {
     /// A header for those requests, such as 'Idempotency-Key: {id}'
     #[arg(long, value_name = "NAME: VALUE", requires = "post", help_heading = "Input")]
     header: Vec<String>,
-    /// Give the input to a shell command instead, on its standard input and as {sample} and {id}.
-    /// The exit code 0 promises the results
+    /// Give the input to a shell command instead, on its standard input and as {sample}, {id}
+    /// and {uuid}. The exit code 0 promises the results
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["input", "failover"])]
     #[arg(group = "requests", help_heading = "Input")]
     feed: Option<String>,
-    /// A file with a sample for --post or --feed on each line, with {id} where the id belongs
+    /// A file with a sample for --post or --feed on each line, with {id} or {uuid} for the id
     #[arg(long, value_name = "FILE", requires = "requests", help_heading = "Input")]
     samples: Option<String>,
     /// A kafka.yaml with topics, schemas, settings and tests. Input records are written as JSON,
@@ -391,7 +392,7 @@ impl TestOptions {
                 header.split_once(':').context("write --header as 'Name: value'")?;
             headers.push((name.trim().to_owned(), value.trim().to_owned()));
         }
-        let example = url.replace("{id}", "1").replace("{instance}", "1");
+        let example = ids::fill(&url, "1").replace("{instance}", "1");
         let pairs = headers.iter().map(|(name, value)| (&**name, value.clone()));
         requests::request(&example, pairs, String::new())?;
         Ok(Some(Requests::Post { url, headers }))

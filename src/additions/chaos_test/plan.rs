@@ -9,14 +9,16 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::ids;
+
 const PARTITIONS_MIN: u8 = 3;
 
 const CONTAINER_COMMANDS: [&str; 5] =
     ["docker run ", "docker container run ", "podman run ", "docker compose ", "docker-compose "];
 
 /// What stands in braces in the user's commands, besides the names of dependencies.
-const PLACEHOLDERS: [&str; 7] =
-    ["bootstrap", "schema_registry", "instance", "id", "sample", "records", "input"];
+const PLACEHOLDERS: [&str; 8] =
+    ["bootstrap", "schema_registry", "instance", "id", "uuid", "sample", "records", "input"];
 
 /// The name of the dependency that `--break` and `--mend` declare.
 pub const BREAK_DEPENDENCY: &str = "break";
@@ -284,7 +286,9 @@ impl Plan {
     /// Whether a record has its id even if its sample has none.
     pub fn has_id_outside_samples(&self) -> bool {
         match &self.requests {
-            Some(Requests::Post { url: text, .. } | Requests::Feed(text)) => text.contains("{id}"),
+            Some(Requests::Post { url: text, .. } | Requests::Feed(text)) => {
+                ids::has_placeholder(text)
+            }
             None => self.has_same_ids,
         }
     }

@@ -19,7 +19,7 @@ use wording::shell::shell_word;
 use crate::dependencies::http;
 use crate::history::event::{Event, InputKind};
 use crate::history::{History, Input};
-use crate::ids::{Number, RECORDS_MAX};
+use crate::ids::{self, Number, RECORDS_MAX};
 use crate::plan::Requests;
 use crate::process::{ChildProcess, Finished};
 use crate::stage::Stage;
@@ -128,7 +128,7 @@ impl<'a> InputCaller<'a> {
         let sample = stage.history(|history| history.inputs[record].kind.sample());
         let value = stage.subject.samples[sample.expect("requests are valid")].value(&id);
         let instance = (lane % usize::from(stage.plan.instances) + 1).to_string();
-        let fill = |text: &str| text.replace("{id}", &id).replace("{instance}", &instance);
+        let fill = |text: &str| ids::fill(text, &id).replace("{instance}", &instance);
         let call = async {
             match self.requests {
                 Requests::Post { url, headers } => {

@@ -7,10 +7,9 @@ use embedded::cluster::Cluster;
 use embedded::file::DeclaredTopic;
 
 use crate::encoding::SchemaEncoder;
-use crate::ids::Number;
+use crate::ids::{self, ID_PLACEHOLDER, Number, UUID_PLACEHOLDER};
 use crate::plan::{InputTopic, Plan};
 
-const PLACEHOLDER: &str = "{id}";
 const DEFAULT_VALUE: &str = r#"{"id":"{id}"}"#;
 
 /// The pattern for some of the input records.
@@ -41,17 +40,28 @@ impl InputSample {
         for InputTopic { topic, samples: path } in &plan.inputs {
             for (line, origin) in read_lines(plan, path.as_deref(), &format!("--input {topic}="))?
             {
-                // A join matches the records of one key, so no key may be used twice.
-                let unique = plan.has_same_ids.then_some(PLACEHOLDER);
                 let split = line.split_once('\t').map(|(key, value)| (Some(key), value));
-                let (key, value) = split.unwrap_or((unique, &line));
+                let (key, value) = split.unwrap_or((None, &line));
                 let topic = topic.clone();
                 let key = key.map(str::to_owned);
                 let value = value.to_owned();
                 samples.push(InputSample { topic, key, value, origin, ..InputSample::default() });
             }
         }
+        if plan.has_same_ids {
+            // A join matches the records of one key, so no key may be used twice.
+            let has_uuids = samples.iter().any(|sample| sample.has(UUID_PLACEHOLDER))
+                && !samples.iter().any(|sample| sample.has(ID_PLACEHOLDER));
+            let unique = if has_uuids { UUID_PLACEHOLDER } else { ID_PLACEHOLDER };
+            for sample in &mut samples {
+                sample.key.get_or_insert_with(|| unique.to_owned());
+            }
+        }
         Ok(samples)
+    }
+
+    fn has(&self, placeholder: &str) -> bool {
+        self.key.iter().chain([&self.value]).any(|text| text.contains(placeholder))
     }
 
     /// Takes its topic's partitions and schemas from the cluster, and checks that it fits them.
@@ -74,6 +84,8 @@ impl InputSample {
                 self.encoded_value("1").is_err(),
                 "{error:#}. An id has 16 digits: put {{id}} into a string, a long or the key"
             );
+            let as_uuid = ids::fill(&self.value.replace(ID_PLACEHOLDER, UUID_PLACEHOLDER), id);
+            ensure!(self.encode_value(&as_uuid).is_err(), "{error:#}. Write {{uuid}} for {{id}}");
             return Err(error);
         }
         self.encode_key(&self.key(id).unwrap_or_else(|| generated_key(0))).map(drop)
@@ -92,9 +104,13 @@ impl InputSample {
     }
 
     pub fn encoded_value(&self, id: &str) -> Result<Vec<u8>> {
-        let Some(schema) = &self.value_schema else { return Ok(self.value(id).into_bytes()) };
+        self.encode_value(&self.value(id))
+    }
+
+    pub fn encode_value(&self, value: &str) -> Result<Vec<u8>> {
+        let Some(schema) = &self.value_schema else { return Ok(value.into()) };
         let InputSample { origin, topic, .. } = self;
-        let encoded = schema.encode(&self.value(id));
+        let encoded = schema.encode(value);
         encoded.with_context(|| format!("{origin} does not fit the value_schema of {topic}"))
     }
 
@@ -118,15 +134,15 @@ impl InputSample {
 
     /// Its key, if that is the same for all its records.
     pub fn fixed_key(&self) -> Option<&str> {
-        self.key.as_deref().filter(|key| !key.contains(PLACEHOLDER))
+        self.key.as_deref().filter(|key| !ids::has_placeholder(key))
     }
 
     pub fn key(&self, id: &str) -> Option<String> {
-        self.key.as_ref().map(|key| key.replace(PLACEHOLDER, id))
+        self.key.as_ref().map(|key| ids::fill(key, id))
     }
 
     pub fn value(&self, id: &str) -> String {
-        self.value.replace(PLACEHOLDER, id)
+        ids::fill(&self.value, id)
     }
 }
 
@@ -140,9 +156,9 @@ fn read_lines(plan: &Plan, path: Option<&str>, option: &str) -> Result<Vec<(Stri
     ensure!(!text.trim().is_empty(), "{path} has no records: write one on each line");
     let sample = |(line, number): (&str, usize)| {
         ensure!(
-            line.contains(PLACEHOLDER) || plan.verify.is_some() || plan.has_id_outside_samples(),
-            "line {number} of {path} has no {PLACEHOLDER}: each line is one record, and needs \
-             {PLACEHOLDER} in a field that reaches the result"
+            ids::has_placeholder(line) || plan.verify.is_some() || plan.has_id_outside_samples(),
+            "line {number} of {path} has no {{id}}: each line is one record, and needs {{id}} \
+             or {{uuid}} in a field that reaches the result"
         );
         Ok((line.to_owned(), format!("line {number} of {path}")))
     };

@@ -20,7 +20,7 @@ use protocol::messages::{
 use super::Pace;
 use super::samples::{InputSample, generated_key};
 use crate::history::event::{Event, InputKind};
-use crate::ids::{Number, RECORDS_MAX};
+use crate::ids::{self, Number, RECORDS_MAX};
 use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage, TestSubject};
 
 /// Between the writes of a stream, and between attempts.
@@ -319,7 +319,7 @@ impl<'a> InputWriter<'a> {
             keys.nth(turn / count % KEYS).expect("there is no end to the keys")
         });
         let index = given.unwrap_or_else(|| sample.partition_of(&key));
-        if index != sample.partition_of(&key) && !key.contains(&id) {
+        if index != sample.partition_of(&key) && !ids::is_in(&id, &key) {
             // One of our own keys, for a new partition. No key may be in two partitions.
             key = format!("{key}-{index}");
         }

@@ -10,6 +10,7 @@ use embedded::file::{FilePlace, YamlEntry, YamlNode};
 use wording::shell::shell_word;
 
 use super::TestOptions;
+use crate::ids::{ID_PLACEHOLDER, UUID_PLACEHOLDER};
 use crate::secrets::without_passwords;
 
 /// The key of the words that follow `--`.
@@ -109,7 +110,10 @@ impl GivenOptions {
             words.extend(values.iter().map(|value| match value.split_once(':') {
                 _ if is_switch(key) => format!("--{key}"),
                 // A placeholder for the value would be sent as it is, so the shell must refuse it.
-                Some((name, value)) if key == "header" && value.trim() != "{id}" => {
+                Some((name, value))
+                    if key == "header"
+                        && ![ID_PLACEHOLDER, UUID_PLACEHOLDER].contains(&value.trim()) =>
+                {
                     let variable = name
                         .to_uppercase()
                         .replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
