@@ -35,6 +35,11 @@ impl SchemaEncoder {
         Ok(SchemaEncoder { id, schema, message: declared.message.clone() })
     }
 
+    #[cfg(test)]
+    pub fn of_schema(schema: Schema) -> SchemaEncoder {
+        SchemaEncoder { id: 1, schema: Arc::new(schema), message: None }
+    }
+
     /// Encodes JSON. If the schema is that of a string, the text needs no quotes.
     pub fn encode(&self, text: &str) -> Result<Vec<u8>> {
         let encode = |json: &str| self.schema.encode_text(self.id, self.message.as_deref(), json);

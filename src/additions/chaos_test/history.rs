@@ -2,12 +2,14 @@
 
 pub mod event;
 pub mod habits;
+pub mod odd;
 pub mod readers;
 pub mod requests;
 pub mod results;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chaos_api::{PartitionEntry, RequestEntry};
@@ -18,6 +20,7 @@ use crate::ids::{Ids, Number};
 use crate::plan::Plan;
 use event::{Call, Change, Entry, Event, FaultKind, InputKind, ResultPlace};
 use habits::Habits;
+use odd::OddRecord;
 use requests::{ended_ms, entries_for, is_commit, is_delivery};
 use results::{Appearances, Results};
 
@@ -42,6 +45,8 @@ pub struct History {
     pub dead_letters: BTreeSet<Number>,
     /// The samples for which a request has ever got a promise.
     pub accepted_samples: BTreeSet<usize>,
+    /// For each round with odd records, its input from the first of them on.
+    pub odd_ranges: Vec<Range<Number>>,
     pub commits: OffsetMap,
     /// Where the application has last fetched.
     pub positions: BTreeMap<TopicPartition, Option<i64>>,
@@ -102,6 +107,9 @@ pub struct Round {
     pub refused: Option<Number>,
     /// A bad record that has to become a dead letter.
     pub due_dead_letter: Option<Number>,
+    pub odd_records: Vec<OddRecord>,
+    /// How many further odd records the test has given up on.
+    pub odd_records_left: usize,
     /// A transaction that may hide results.
     pub open_transaction: Option<String>,
     /// Whether `--verify` has run, and its lines if it has failed.
@@ -139,6 +147,7 @@ impl History {
             Event::Offered { kind, .. } => kind.sample().unwrap_or(0) < self.samples,
             Event::Stored { record, .. }
             | Event::PartStored { record, .. }
+            | Event::Varied { record, .. }
             | Event::Declined { record, .. }
             | Event::Resent(record)
             | Event::Refusing(record)
@@ -169,6 +178,10 @@ impl History {
                 let part = self.inputs[record].copy_at(at, offset);
                 return self.inputs[record].parts.push(part);
             }
+            Event::Varied { record, field, adjective } => {
+                return self.add_odd_record(OddRecord { number: record, field, adjective });
+            }
+            Event::OddRecordsLeft(count) => self.round.odd_records_left = count,
             Event::Declined { record, outcome } => {
                 if let Some(request) = &mut self.inputs[record].request {
                     request.declined.get_or_insert((time_ms, outcome.clone()));
@@ -264,6 +277,9 @@ impl History {
     }
 
     fn begin_round(&mut self, began_ms: f64) {
+        if let Some(range) = self.odd_ranges.last_mut() {
+            range.end = range.end.min(self.inputs.len());
+        }
         self.round = Round { began_ms, first: self.inputs.len(), ..Round::default() };
         self.entries.retain(|entry| entry.time_ms >= began_ms - KEPT_MS);
         self.requests.retain(|request| request.time_ms >= began_ms - KEPT_MS);

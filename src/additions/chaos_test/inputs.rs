@@ -1,5 +1,6 @@
 //! Gives the application its input. Each record is first offered, and then gets a receipt.
 
+pub mod odd;
 pub mod requests;
 pub mod samples;
 pub mod topic;

@@ -6,6 +6,7 @@ pub mod causes;
 pub mod findings;
 pub mod first_round;
 mod libraries;
+mod odd;
 mod order;
 pub mod outcome;
 pub mod story;
@@ -252,6 +253,9 @@ fn warnings(history: &History, findings: &[TestFinding], scenario: &str) -> Vec<
         && history.round_inputs().any(|record| history.is_given_up(record))
     {
         warnings.push(format!("In {scenario}, valid records became dead letters."));
+    }
+    if !findings.iter().any(|finding| finding.is_bug(&history.plan)) {
+        warnings.extend(odd::untried(history));
     }
     if has(FindingKind::Aborted) && !history.plan.is_exactly_once {
         let warning = "The application processes aborted input. With --guarantee exactly-once, \

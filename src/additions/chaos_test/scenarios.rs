@@ -7,6 +7,7 @@ mod groups;
 mod input;
 pub mod kills;
 mod needs;
+mod odd;
 mod table;
 mod writes;
 

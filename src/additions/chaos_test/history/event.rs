@@ -87,6 +87,14 @@ pub enum Event {
         at: TopicPartition,
         offset: i64,
     },
+    /// In this odd record, the field is negative, zero, null, missing or empty.
+    Varied {
+        record: Number,
+        field: String,
+        adjective: String,
+    },
+    /// So many odd records were not tried, because the application took too long over the others.
+    OddRecordsLeft(usize),
     /// A request has got no promise, but this outcome. It may still have been executed.
     Declined {
         record: Number,
@@ -213,6 +221,8 @@ pub enum InputKind {
     Aborted(usize),
     /// Made from a sample too, but deleted before the application could read it.
     Deleted(usize),
+    /// Made from a sample too, but with one odd field. It needs no result.
+    Odd(usize),
     Unparsable,
     Tombstone,
 }
@@ -268,11 +278,16 @@ impl InputKind {
     /// The sample of any record that is made from one.
     pub fn pattern(self) -> Option<usize> {
         match self {
-            InputKind::Valid(sample) | InputKind::Aborted(sample) | InputKind::Deleted(sample) => {
-                Some(sample)
-            }
+            InputKind::Valid(sample)
+            | InputKind::Aborted(sample)
+            | InputKind::Deleted(sample)
+            | InputKind::Odd(sample) => Some(sample),
             InputKind::Unparsable | InputKind::Tombstone => None,
         }
+    }
+
+    pub fn is_odd(self) -> bool {
+        matches!(self, InputKind::Odd(_))
     }
 
     pub fn is_unreadable(self) -> bool {

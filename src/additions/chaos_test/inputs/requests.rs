@@ -16,13 +16,14 @@ use hyper::{Request, StatusCode, Uri};
 use tokio::time::{sleep, timeout};
 use wording::shell::shell_word;
 
+use super::odd::Variation;
 use crate::dependencies::http;
 use crate::history::event::{Event, InputKind};
 use crate::history::{History, Input};
 use crate::ids::{self, Number, RECORDS_MAX};
 use crate::plan::Requests;
 use crate::process::{ChildProcess, Finished};
-use crate::stage::Stage;
+use crate::stage::{Stage, TestSubject};
 
 /// How many requests are on their way at once. Each lane sends one after the other.
 const LANES: usize = 4;
@@ -77,9 +78,34 @@ impl<'a> InputCaller<'a> {
     /// Sends requests until `count` have got a promise, or the application has declined them for
     /// too long. A sample that it has never accepted gets only one attempt.
     pub(super) async fn send_accepted(&self, count: usize) -> Result<()> {
-        let stage = self.stage;
         let first = self.next_sample();
-        for sample in (first..first + count).map(|turn| turn % stage.subject.samples.len()) {
+        let samples = (first..first + count).map(|turn| turn % self.stage.subject.samples.len());
+        self.send_until_accepted(samples).await
+    }
+
+    /// Sends an odd request for each variation, and a valid request after it. The application is
+    /// free to decline the odd ones.
+    pub async fn send_odd(&self, variations: &[Variation]) -> Result<()> {
+        let TestSubject { samples, ids, .. } = self.stage.subject;
+        let follower = self.stage.history(|history| {
+            let accepted = history.accepted_samples.iter().copied();
+            accepted.max_by_key(|sample| history.expected_total(*sample))
+        });
+        for variation in variations {
+            if self.stage.history(|history| history.round.refused.is_some()) {
+                break;
+            }
+            let record = self.offer(InputKind::Odd(variation.sample), 0)?;
+            self.stage.record(variation.event(record));
+            self.attempt_with(record, 0, variation.value(samples, &ids.of(record))).await.ok();
+            self.send_until_accepted(follower.into_iter()).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_until_accepted(&self, samples: impl Iterator<Item = usize>) -> Result<()> {
+        let stage = self.stage;
+        for sample in samples {
             let wait = Wait::new(stage.plan.stuck_after, RETRY_INTERVAL);
             while stage.history(|history| history.round.refused.is_none())
                 && self.send(sample, 0).await?.is_err()
@@ -114,19 +140,30 @@ impl<'a> InputCaller<'a> {
 
     /// Sends a new request. The inner error says why it has got no promise.
     pub async fn send(&self, sample: usize, lane: usize) -> Result<Result<()>> {
+        let record = self.offer(InputKind::Valid(sample), lane)?;
+        Ok(self.attempt(record, lane).await)
+    }
+
+    fn offer(&self, kind: InputKind, lane: usize) -> Result<Number> {
         let record = self.stage.history(|history| history.inputs.len());
         ensure!(record < RECORDS_MAX, "all ids of this run are used up");
-        let kind = InputKind::Valid(sample);
         let at = Input::place_of_requests();
         self.stage.record(Event::Offered { kind, at, key: lane.to_string() });
-        Ok(self.attempt(record, lane).await)
+        Ok(record)
     }
 
     async fn attempt(&self, record: Number, lane: usize) -> Result<()> {
         let stage = self.stage;
         let id = self.stage.subject.ids.of(record);
         let sample = stage.history(|history| history.inputs[record].kind.sample());
-        let value = stage.subject.samples[sample.expect("requests are valid")].value(&id);
+        let value =
+            stage.subject.samples[sample.expect("only valid requests are repeated")].value(&id);
+        self.attempt_with(record, lane, value).await
+    }
+
+    async fn attempt_with(&self, record: Number, lane: usize, value: String) -> Result<()> {
+        let stage = self.stage;
+        let id = stage.subject.ids.of(record);
         let instance = (lane % usize::from(stage.plan.instances) + 1).to_string();
         let fill = |text: &str| ids::fill(text, &id).replace("{instance}", &instance);
         let call = async {

@@ -60,6 +60,20 @@ impl InputSample {
         Ok(samples)
     }
 
+    #[cfg(test)]
+    pub fn of_value(value: &str, value_schema: Option<SchemaEncoder>) -> InputSample {
+        InputSample { value: value.to_owned(), value_schema, ..InputSample::default() }
+    }
+
+    pub fn has_value_schema(&self) -> bool {
+        self.value_schema.is_some()
+    }
+
+    /// Whether its value is nothing but the id.
+    pub fn is_bare(&self) -> bool {
+        [ID_PLACEHOLDER, UUID_PLACEHOLDER].contains(&self.value.trim())
+    }
+
     fn has(&self, placeholder: &str) -> bool {
         self.key.iter().chain([&self.value]).any(|text| text.contains(placeholder))
     }

@@ -18,6 +18,7 @@ use protocol::messages::{
 };
 
 use super::Pace;
+use super::odd::Variation;
 use super::samples::{InputSample, generated_key};
 use crate::history::event::{Event, InputKind};
 use crate::ids::{self, Number, RECORDS_MAX};
@@ -47,6 +48,13 @@ pub struct Order {
     pub kind: InputKind,
     /// By default, the key decides.
     pub at: Option<TopicPartition>,
+}
+
+/// The topic of a record itself, or the other topics that get its id.
+#[derive(Debug, Clone, Copy)]
+pub enum JoinSide {
+    Own,
+    Others,
 }
 
 /// An idempotent producer.
@@ -157,6 +165,67 @@ impl<'a> InputWriter<'a> {
         self.send(records).await
     }
 
+    /// Writes an odd record for each variation, and valid records behind it in its partition.
+    /// The first is the unchanged sample, which restores any state that is kept by its key.
+    pub async fn write_odd(&mut self, variations: &[Variation]) -> Result<()> {
+        let TestSubject { samples, ids, .. } = self.stage.subject;
+        let mut orders = Vec::new();
+        for variation in variations {
+            let follower = self.valid_beside(&samples[variation.sample]);
+            for kind in [InputKind::Odd(variation.sample), InputKind::Valid(variation.sample)] {
+                orders.push(Order { kind, at: follower.at.clone() });
+            }
+            if self.results_of(variation.sample) == 0 {
+                orders.push(follower);
+            }
+        }
+        let (parts, mut records) = self.offer(&orders)?;
+        let odd = records.iter_mut().zip(&orders).filter(|(_, order)| order.kind.is_odd());
+        for (variation, (draft, _)) in variations.iter().zip(odd) {
+            let value = variation.value(samples, &ids.of(draft.number));
+            draft.value = Some(samples[variation.sample].encode_value(&value)?);
+            self.stage.record(variation.event(draft.number));
+        }
+        self.send(parts).await?;
+        self.send(records).await
+    }
+
+    /// An order for a valid record in a partition that also fits a sample's key.
+    fn valid_beside(&self, sample: &InputSample) -> Order {
+        let index = sample.fixed_key().map(|key| sample.partition_of(key));
+        let order =
+            index.and_then(|index| self.valid_in(TopicPartition::new(&*sample.topic, index)));
+        order.unwrap_or_else(|| self.valid_in_topic(&sample.topic))
+    }
+
+    /// With `--same-ids`: writes valid copies of one side of the round's odd records, and valid
+    /// records behind them.
+    pub async fn repeat_odd_records(&mut self, side: JoinSide) -> Result<()> {
+        let TestSubject { samples, ids, .. } = self.stage.subject;
+        let numbers: Vec<_> = self
+            .stage
+            .history(|history| history.round.odd_records.iter().map(|odd| odd.number).collect());
+        let mut copies = Vec::new();
+        let mut followers = BTreeMap::new();
+        for number in numbers {
+            let (kind, at, key) = self.stage.history(|history| {
+                let input = &history.inputs[number];
+                (input.kind, input.at.clone(), input.key.clone())
+            });
+            let index = kind.pattern().expect("an odd record has a sample");
+            let key = samples[index].encode_key(&key)?;
+            let value = Some(samples[index].encoded_value(&ids.of(number))?);
+            followers.insert(at.clone(), self.valid_beside(&samples[index]));
+            let own = Draft { number, at, key, value, is_part: true };
+            match side {
+                JoinSide::Others => copies.extend(self.parts_of(&own, index)?),
+                JoinSide::Own => copies.push(own),
+            }
+        }
+        self.send(copies).await?;
+        self.write(&followers.into_values().collect::<Vec<_>>()).await
+    }
+
     /// Writes one batch to each partition that the drafts need.
     pub async fn send(&mut self, drafts: Vec<Draft>) -> Result<()> {
         let batches = self.batches(drafts, |batch| batch);
@@ -243,7 +312,10 @@ impl<'a> InputWriter<'a> {
                 None => Some([UNPARSABLE, id.as_bytes()].concat()),
             };
             let draft = Draft { number, at, key: sample.encode_key(&key)?, value, is_part: false };
-            if let Some(index) = order.kind.sample().filter(|_| subject.plan.has_same_ids) {
+            let is_joined = order.kind.sample().is_some() || order.kind.is_odd();
+            if let Some(index) =
+                order.kind.pattern().filter(|_| is_joined && subject.plan.has_same_ids)
+            {
                 parts.extend(self.parts_of(&draft, index)?);
             }
             self.stage.record(Event::Offered { kind: order.kind, at: draft.at.clone(), key });

@@ -46,6 +46,7 @@ const RULES: &[Row] = &[
     ("dropped-at-timeout", &[Lost], commits::dropped_at_timeout),
     ("commit-before-result", &[Lost], commits::commit_before_result),
     ("skipped-redelivery", &[Lost], losses::skipped_redelivery),
+    ("stops-at-odd-record", &[Stuck], standstills::odd_record),
     ("stops-at-unreadable-record", &[Stuck], standstills::unreadable_record),
     ("batch-too-slow", &[Stuck, Uncommitted], standstills::slow_batch),
     ("ignores-fencing", &[Stuck, Uncommitted], standstills::ignored_fencing),

@@ -52,8 +52,8 @@ pub(super) fn find(
     let round = &history.round;
     let mut findings = Vec::new();
     let mut add = |kind, records: &mut dyn Iterator<Item = Number>| {
-        let records: Vec<_> =
-            records.filter(|record| !reported.contains(&(kind, *record))).collect();
+        let records = records.filter(|record| !reported.contains(&(kind, *record)));
+        let records: Vec<_> = records.filter(|record| counts(history, kind, *record)).collect();
         findings.extend((!records.is_empty()).then_some(TestFinding { kind, records }));
     };
     if round.open_transaction.is_none() {
@@ -99,4 +99,13 @@ pub(super) fn find(
         findings.push(TestFinding { kind: FindingKind::Verify, records: Vec::new() });
     }
     findings
+}
+
+/// Behind an odd record, an application only has to keep working and to lose nothing.
+fn counts(history: &History, kind: FindingKind, record: Number) -> bool {
+    let is_waived = matches!(
+        kind,
+        FindingKind::Duplicated | FindingKind::Reordered | FindingKind::Inconsistent
+    );
+    !is_waived || !history.follows_odd_record(record)
 }

@@ -3,6 +3,7 @@
 use client::text::plural;
 
 use super::case::Case;
+use super::odd;
 use crate::history::event::{CallFailure, Event};
 use crate::history::requests::ended_ms;
 use crate::history::{Attempts, History, Input, time_of_day};
@@ -36,6 +37,9 @@ impl InputStory {
             let Event::Fault { sentence: text, .. } = &entry.event else { return None };
             Some(Moment { time_ms: entry.time_ms, is_fault: true, text: text.clone() })
         });
+        let odd = odd::moment(history);
+        let faults =
+            faults.chain(odd.map(|(time_ms, text)| Moment { time_ms, is_fault: true, text }));
         let exits = history.changes_since(round.began_ms).filter(|(.., change)| change.is_exit());
         let exits = exits.map(|(time_ms, instance, change)| {
             (time_ms, format!("{} {change}.", history.plan.instance_name(instance)))

@@ -57,6 +57,16 @@ impl Script {
             "end" => return self.run("round-ended; scenario-ended"),
             "write" => numbers.iter().for_each(|sample| self.write(InputKind::Valid(*sample))),
             "write-unusual" => self.write(serde_json::from_value(value(rest)).unwrap()),
+            "write-odd" => {
+                let (field, adjective) = rest.split_once(' ').unwrap();
+                let record = self.judge.history.inputs.len();
+                self.write(InputKind::Odd(0));
+                self.add(Event::Varied {
+                    record,
+                    field: field.into(),
+                    adjective: adjective.into(),
+                });
+            }
             "results" => numbers.iter().for_each(|number| self.add_result(0, *number)),
             "results-in" => {
                 numbers[1..].iter().for_each(|number| self.add_result(numbers[0], *number))

@@ -11,12 +11,12 @@ use crate::history::event::Event;
 use crate::progress::RoundProgress;
 use crate::stage::Stage;
 
-/// If the application is stuck, this also skips input, as an operator would: first the records
-/// that it cannot read, and then those of the whole round.
+/// If the application is stuck, this also skips input, as an operator would: first the bad
+/// records, and then those of the whole round.
 pub async fn restart(stage: &Stage<'_>) -> Result<()> {
     let is_behind = || stage.history(History::progress) == RoundProgress::Behind;
-    let unreadable = stage.history(|history| History::ends(history.unreadable()));
-    restart_at(stage, if is_behind() { unreadable } else { OffsetMap::new() }).await?;
+    let bad_records = stage.history(|history| History::ends(history.bad_records()));
+    restart_at(stage, if is_behind() { bad_records } else { OffsetMap::new() }).await?;
     await_work(stage).await;
     if is_behind() {
         let all =

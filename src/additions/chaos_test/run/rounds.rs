@@ -72,8 +72,12 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
     }
     let bugs = bugs();
     for record in bugs.iter().filter_map(|finding| finding.records.first().copied()) {
-        let id = stage.subject.ids.of(record);
-        let fault_ms = stage.history(History::first_fault_ms) - REACTION_MS;
+        // The errors before a suspect are about bad records that it has survived.
+        let (subject, fault_ms) = stage.history(|history| match history.suspects().first() {
+            Some(odd) => (odd.number, history.inputs[odd.number].offered_ms),
+            None => (record, history.first_fault_ms() - REACTION_MS),
+        });
+        let id = stage.subject.ids.of(subject);
         let lines = stage.application(|application| application.logs.about(&id, fault_ms));
         stage.record(Event::Printed { record, lines });
     }

@@ -87,8 +87,12 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
 fn is_over(history: &History, quiet: Duration) -> bool {
     let Plan { wait, stuck_after, .. } = history.plan;
     let keeps_crashing = || {
-        history.unreadable().next().is_some()
-            && history.exits_since(history.round.began_ms) >= EXITS_AT_ONE_RECORD_MAX
+        // It may have exited at earlier odd records too, and then got past them.
+        let grown = history.results.iter().map(|results| results.grown_ms);
+        let since_ms = grown.filter(|_| !history.round.odd_records.is_empty());
+        history.bad_records().next().is_some()
+            && history.exits_since(since_ms.fold(history.round.began_ms, f64::max))
+                >= EXITS_AT_ONE_RECORD_MAX
     };
     match history.progress() {
         RoundProgress::CaughtUp => true,

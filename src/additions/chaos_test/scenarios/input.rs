@@ -9,7 +9,7 @@ use protocol::api::ApiKey;
 use protocol::ids::TopicPartition;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 
-use super::{Miss, group};
+use super::{Miss, group, odd};
 use crate::history::event::{Event, FaultKind, InputKind};
 use crate::history::requests::{entries_for, is_api, is_delivery};
 use crate::history::{History, now_ms};
@@ -54,7 +54,10 @@ pub async fn tombstone(stage: &Stage<'_>) -> Result<()> {
 }
 
 pub async fn bad_record(stage: &Stage<'_>) -> Result<()> {
-    write_unusual(stage, InputKind::Unparsable, "a record that cannot be parsed").await
+    if stage.plan.requests.is_none() {
+        write_unusual(stage, InputKind::Unparsable, "a record that cannot be parsed").await?;
+    }
+    Box::pin(odd::try_odd_records(stage)).await
 }
 
 async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result<()> {

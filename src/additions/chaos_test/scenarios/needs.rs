@@ -22,6 +22,8 @@ pub enum Need {
 
     // Options.
     InputTopic,
+    /// The default request has no field that could be varied.
+    InputTopicOrSamples,
     Requests,
     SameIds,
     /// A record that is never completed would stop a correct join.
@@ -40,6 +42,9 @@ impl Need {
             Need::OutputTopic | Need::Transactions | Need::Acknowledgements => return None,
             Need::Group | Need::Members | Need::Commits | Need::UnusedKey | Need::InputTopic => {
                 (plan.requests.is_none(), "--input")
+            }
+            Need::InputTopicOrSamples => {
+                (plan.requests.is_none() || plan.samples.is_some(), "--input or --samples")
             }
             Need::Requests => (plan.requests.is_some(), "--post or --feed"),
             Need::SameIds => (plan.has_same_ids, "--same-ids"),
@@ -78,6 +83,7 @@ impl Need {
                 (plan.input_topics().all(has_key), reason)
             }
             Need::InputTopic
+            | Need::InputTopicOrSamples
             | Need::Requests
             | Need::SameIds
             | Need::OwnIds

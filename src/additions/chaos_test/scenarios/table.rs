@@ -271,9 +271,9 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "bad-record",
-        help: "The input has a record that cannot be parsed",
+        help: "The input has a record that cannot be parsed, and some with an odd field",
         kind: ScenarioKind::Transient,
-        needs: &[Need::InputTopic],
+        needs: &[Need::InputTopicOrSamples],
         aim: Aim::OwnInput,
         fault: Own(|stage, _| Box::pin(input::bad_record(stage))),
     },

@@ -128,15 +128,25 @@ impl<'a> TopicReader<'a> {
         let decoder = &self.decoder;
         let mut decoded: Vec<_> = record.key.iter().flat_map(|key| decoder.decode(key)).collect();
         let needs_schema = subject.encoded_output.iter().any(|name| name == self.name);
+        let headers = record.headers.iter().flat_map(|header| &header.value);
+        let parts = record.key.iter().chain(&record.value).chain(headers).map(|part| &part[..]);
+        let mut found = subject.ids.find(parts);
         match record.value.as_ref().map(|value| decoder.decode(value)) {
             Some(Ok(text)) => decoded.push(text),
-            Some(Err(reason)) if needs_schema => {
+            Some(Err(reason)) if needs_schema && !self.has_odd_record(&found) => {
                 return Err(Undecodable { place: format!("{at}@{}", record.offset.0), reason });
             }
             Some(Err(_)) | None => {}
         }
-        let headers = record.headers.iter().flat_map(|header| &header.value);
-        let parts = record.key.iter().chain(&record.value).chain(headers).map(|part| &part[..]);
-        Ok(subject.ids.find(parts.chain(decoded.iter().map(String::as_bytes))))
+        found.extend(subject.ids.find(decoded.iter().map(String::as_bytes)));
+        Ok(found)
+    }
+
+    /// The result of an odd record may be odd too, and is not judged.
+    fn has_odd_record(&self, records: &BTreeSet<Number>) -> bool {
+        self.stage.history(|history| {
+            let mut inputs = records.iter().filter_map(|record| history.inputs.get(*record));
+            inputs.any(|input| input.kind.is_odd())
+        })
     }
 }

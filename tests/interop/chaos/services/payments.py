@@ -17,11 +17,12 @@ import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.request import Request, urlopen
 
+import psycopg
 from confluent_kafka import Producer
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import SerializationContext
-from dependents import Database
+from dependents import Database, forward_or_exit
 from pipeline import CLUSTER, batches, commit, parse, subscribe
 
 IS_CURED = sys.argv[-1] == "cured"
@@ -66,10 +67,76 @@ def compresses_its_calls():
 
 def write_invoice(producer, text):
     errors = []
-    producer.produce("invoices", text, on_delivery=lambda error, _: errors.append(error))
+    producer.produce("invoices", text, "key", on_delivery=lambda error, _: errors.append(error))
     producer.flush()
     if any(errors):
         os._exit(1)
+
+
+def points(payment):
+    """Fails for any odd amount but zero."""
+    return math.sqrt(payment["details"]["amount"])
+
+
+def bill(producer, order):
+    try:
+        write_invoice(producer, f"{parse(order)} earns {points(json.loads(order.value()))} points")
+    except (LookupError, TypeError, ValueError):
+        if not IS_CURED:
+            raise
+        forward_or_exit(producer, "rejected", order)
+
+
+def trusts_its_amounts():
+    consumer, producer = subscribe(), Producer({**CLUSTER, "enable.idempotence": True})
+    for orders in batches(consumer):
+        for order in filter(parse, orders):
+            bill(producer, order)
+        commit(consumer)
+
+
+def drops_a_batch_with_an_odd_amount():
+    consumer, producer = subscribe(), Producer(CLUSTER)
+    for orders in batches(consumer, wait=0.3):
+        try:
+            for order in filter(parse, orders):
+                bill(producer, order)
+        except ValueError as error:
+            print(f"skipping a batch: {error}")
+        commit(consumer)
+
+
+def retries_what_its_database_refuses():
+    """The table allows only positive amounts."""
+    def store(connection, payment):
+        try:
+            connection.execute("INSERT INTO payments VALUES (%s, %s) ON CONFLICT DO NOTHING",
+                               [payment["id"], payment.get("amount")])
+        except psycopg.IntegrityError:
+            if not IS_CURED:
+                raise
+
+    consumer, database = subscribe(), Database()
+    for orders in batches(consumer):
+        for order in filter(parse, orders):
+            database.retry(lambda connection: store(connection, json.loads(order.value())))
+        commit(consumer)
+
+
+def joins_valid_halves():
+    """It rejects a half without a positive amount, and commits only while no join is open."""
+    consumer, producer = subscribe(), Producer(CLUSTER)
+    consumer.subscribe(["orders", "payments"])
+    waiting = {}
+    for records in batches(consumer):
+        for record in filter(parse, records):
+            if (json.loads(record.value()).get("amount") or 0) <= 0:
+                continue
+            if waiting.setdefault(parse(record), record.topic()) != record.topic():
+                write_invoice(producer, parse(record))
+                del waiting[parse(record)]
+        if not waiting:
+            commit(consumer)
 
 
 def reads_avro():

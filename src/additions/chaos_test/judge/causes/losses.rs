@@ -149,12 +149,12 @@ pub fn ignored_write_error(case: &Case<'_>) -> Option<Advice> {
 
 pub fn skipped_batch(case: &Case<'_>) -> Option<Advice> {
     let fetch = case.deliveries.last()?;
-    let unreadable = case.history.unreadable().find(|input| input.is_in(fetch))?;
+    let bad_record = case.history.bad_records().find(|input| input.is_in(fetch))?;
     require(case.is_undisturbed_since(ended_ms(fetch)))?;
     let cure = "Catch errors for each record, and not for the whole batch.";
     Some(Advice {
         evidence: format!(
-            "The record came in one batch with {unreadable}, and nothing else went wrong."
+            "The record came in one batch with {bad_record}, and nothing else went wrong."
         ),
         cure: cure.to_owned(),
     })

@@ -10,9 +10,27 @@ use crate::history::requests::{
     ended_ms, has_error, is_acknowledged, is_api, is_commit, is_write,
 };
 use crate::judge::case::Case;
+use crate::judge::odd;
 
 /// Requests that were already on their way can follow an error for this long.
 const IN_FLIGHT_MS: f64 = 1000.0;
+
+pub fn odd_record(case: &Case<'_>) -> Option<Advice> {
+    let history = case.history;
+    let suspects = history.suspects();
+    let first = &history.inputs[suspects.first()?.number];
+    history.deliveries(first).next()?;
+    require(history.follows_odd_record(case.number) && !history.is_overtaken(case.number))?;
+    let cure = "Check each record's fields, and catch the errors that no retry can fix. Skip such \
+                records, or send them to a topic for dead letters.";
+    Some(Advice {
+        evidence: format!(
+            "The application received {}, and got no further.",
+            odd::describe(history, &suspects)
+        ),
+        cure: cure.to_owned(),
+    })
+}
 
 pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
     let Case { history, input, .. } = case;

@@ -1,0 +1,51 @@
+//! The odd records of `bad-record`, and which of them the application may have failed at.
+
+use super::{History, Input};
+use crate::ids::Number;
+
+#[derive(Debug)]
+pub struct OddRecord {
+    pub number: Number,
+    pub field: String,
+    /// Such as "negative".
+    pub adjective: String,
+}
+
+impl History {
+    pub(super) fn add_odd_record(&mut self, record: OddRecord) {
+        if self.round.odd_records.is_empty() {
+            // The next round ends the range.
+            self.odd_ranges.push(record.number..Number::MAX);
+        }
+        self.round.odd_records.push(record);
+    }
+
+    /// Whether a record has followed an odd one in the same round.
+    pub fn follows_odd_record(&self, number: Number) -> bool {
+        self.odd_ranges.iter().any(|range| range.contains(&number))
+    }
+
+    /// The current round's records that are odd or cannot be read.
+    pub fn bad_records(&self) -> impl Iterator<Item = &Input> {
+        let inputs = self.inputs[self.round.first..].iter();
+        inputs.filter(|input| input.kind.is_odd() || input.kind.is_unreadable())
+    }
+
+    /// The odd records whose followers are unfinished. Usually there is only one, because the test
+    /// waits for the followers before it goes on.
+    pub fn suspects(&self) -> Vec<&OddRecord> {
+        let records = self.round.odd_records.iter();
+        records.filter(|odd| !self.has_finished_followers(odd.number)).collect()
+    }
+
+    /// Looks at the valid records after an odd one, up to the next odd one or the fault's end.
+    fn has_finished_followers(&self, odd: Number) -> bool {
+        let mut others = self.round.odd_records.iter().map(|other| other.number);
+        let fault_end = self.round.fault_end.map_or(Number::MAX, |(_, first)| first);
+        let end = others.find(|other| *other > odd).unwrap_or(fault_end);
+        let followers: Vec<_> = self.valid_from(odd).take_while(|number| *number < end).collect();
+        let is_finished =
+            |number: &Number| self.is_passed(*number) && self.lacking_sink(*number).is_none();
+        !followers.is_empty() && followers.iter().all(is_finished)
+    }
+}

@@ -1,0 +1,99 @@
+//! The second part of `bad-record`: records that are well formed, but have one odd field.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use super::Miss;
+use crate::history::event::Event;
+use crate::history::now_ms;
+use crate::inputs::odd::{self, Variation};
+use crate::inputs::requests::InputCaller;
+use crate::inputs::topic::{InputWriter, JoinSide};
+use crate::progress::EXITS_MAX;
+use crate::stage::{Stage, TestSubject};
+
+/// For so long, the odd records come one at a time, so that a failure names a single field. After
+/// that, each step has `GROWTH` times as many, so that a slow application needs only a few more.
+const SINGLE_STEPS_TIME: Duration = Duration::from_secs(8);
+const GROWTH: usize = 3;
+
+/// No step begins after this time. An application may retry each odd record for a while.
+const TIME_MAX: Duration = Duration::from_secs(45);
+
+const WITH_VERIFY: &str = "bad-record has left out the records with an odd field, such as a \
+                           negative amount, because they could break --verify.";
+const NOT_JSON: &str = "bad-record has tried no odd fields, such as a negative amount, in the \
+                        samples that are not JSON.";
+
+pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
+    let variations = variations(stage);
+    if variations.is_empty() {
+        let reason = "it has no odd requests to send";
+        ensure!(stage.plan.requests.is_none(), Miss::NoMoment(reason));
+        return Ok(());
+    }
+    let mut left = &variations[..];
+    let mut is_working = await_followers(stage).await;
+    let began = Instant::now();
+    let mut size = 1;
+    while is_working && !left.is_empty() && began.elapsed() < TIME_MAX {
+        if began.elapsed() > SINGLE_STEPS_TIME {
+            size *= GROWTH;
+        }
+        let (step, rest) = left.split_at(size.min(left.len()));
+        match InputCaller::of(stage) {
+            Some(caller) => Box::pin(caller.send_odd(step)).await?,
+            None => InputWriter::new(stage).await?.write_odd(step).await?,
+        }
+        left = rest;
+        is_working = await_followers(stage).await;
+    }
+    if !left.is_empty() {
+        stage.record(Event::OddRecordsLeft(left.len()));
+    }
+    if stage.plan.has_same_ids && left.len() < variations.len() {
+        // A join that has rejected an odd record may hold its commits back for the other sides.
+        // They come first again, so that the join ends up complete even if it has accepted it.
+        let mut writer = InputWriter::new(stage).await?;
+        writer.repeat_odd_records(JoinSide::Others).await?;
+        if is_working {
+            await_followers(stage).await;
+        }
+        writer.repeat_odd_records(JoinSide::Own).await?;
+    }
+    Ok(())
+}
+
+/// The odd records to try. It warns of those that it has to leave out.
+fn variations(stage: &Stage<'_>) -> Vec<Variation> {
+    let TestSubject { samples, ids, plan, .. } = stage.subject;
+    let mut preferred: Vec<_> = (0..samples.len()).collect();
+    stage.history(|history| {
+        preferred.sort_by_key(|sample| Reverse(history.expected_total(*sample)));
+    });
+    let variations = odd::choose(samples, &preferred, ids);
+    if plan.verify.is_some() && !variations.is_empty() {
+        stage.warn(WITH_VERIFY);
+        return Vec::new();
+    }
+    if samples.iter().any(|sample| odd::is_opaque(sample, ids)) {
+        stage.warn(NOT_JSON);
+    }
+    variations
+}
+
+/// Waits for the results of the round's valid records, and returns whether they have all come.
+async fn await_followers(stage: &Stage<'_>) -> bool {
+    let began_ms = now_ms();
+    stage
+        .watch_progress(|history, quiet| {
+            history.is_caught_up()
+                || history.round.refused.is_some()
+                || history.exits_since(began_ms) > EXITS_MAX
+                || quiet >= stage.plan.wait
+        })
+        .await;
+    stage.history(|history| history.is_caught_up() && history.round.refused.is_none())
+}
