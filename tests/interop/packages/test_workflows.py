@@ -1,19 +1,22 @@
-"""The recipes of "Run chaos test in CI", and the release workflow's own scripts.
+"""The action and the recipes of "Run chaos test in CI", and the release workflow's own scripts.
 
-GitHub is not involved: `Runner` imitates the few actions and conditions that the workflows use.
-The long tests need `scripts/setup.sh long`.
+GitHub is not involved: `Runner` imitates it. The long tests need `scripts/setup.sh long`.
 """
 
-import functools
+import contextlib
 import hashlib
 import http.server
+import io
 import os
 import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
+import tarfile
 import threading
+from pathlib import Path
 
 import harness
 import pytest
@@ -21,16 +24,15 @@ import yaml
 from harness.clusters import servers
 from harness.commands.guides import blocks, page
 from harness.packages import java_packages
+from harness.packages.github import ACTION, Runner
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1800)]
 
 GUIDE = page("chaos-in-ci")
-CLUSTER_FILE, WORKFLOW = blocks("yaml", GUIDE)
+STEP, CLUSTER_FILE, WORKFLOW, STEP_WITH_INPUTS = blocks("yaml", GUIDE)
 WORKFLOWS = harness.ROOT / ".github" / "workflows"
 RELEASE = yaml.safe_load((WORKFLOWS / "release.yml").read_text())
 PIPELINE = harness.ROOT / "tests/interop/chaos/services/pipeline.py"
-# How GitHub runs a script, by the workflow's `shell`.
-SHELLS = {None: ["bash", "-ec"], "bash": ["bash", "-eo", "pipefail", "-c"]}
 
 
 def run(*command, **options):
@@ -59,146 +61,226 @@ def write_service(project, variant, needs="kafka.yaml"):
     (project / "kafka.yaml").write_text(f"{CLUSTER_FILE}    only: kill-at-commit\n{wait}")
 
 
-class Runner:
-    """One run of a job on a fresh machine. Only the directory `cache` outlives it."""
-
-    def __init__(self, directory, cache=None):
-        self.workspace, self.temp = directory / "workspace", directory / "temp"
-        self.programs, self.artifacts = directory / "programs", directory / "artifacts"
-        self.summary, self.cache = directory / "summary", cache or directory / "cache"
-        self.workspace.mkdir(parents=True)
-        self.temp.mkdir()
-        self.summary.touch()
-        self.failed, self.code, self.output, self.key, self.is_hit = None, 0, "", None, False
-
-    def run(self, workflow, job, **variables):
-        """Runs the steps. `failed` then has the name of the one that has failed, if any."""
-        self.variables = {**workflow.get("env", {}), **variables}
-        self.shell = SHELLS[workflow.get("defaults", {}).get("run", {}).get("shell")]
-        for step in workflow["jobs"][job]["steps"]:
-            conditions = {None: not self.failed, "always()": True,
-                          "steps.cache.outputs.cache-hit != 'true'":
-                          not self.failed and not self.is_hit}
-            if not conditions[step.get("if")]:
-                continue
-            if "run" in step:
-                self.run_script(step)
-            else:
-                inputs = {name: self.expand(str(text)) for name, text in step["with"].items()}
-                self.run_action(step["uses"].split("@")[0], inputs)
-
-    def expand(self, text):
-        values = {"runner.temp": str(self.temp), "steps.cache.outputs.cache-primary-key": self.key,
-                  **{f"env.{name}": value for name, value in self.variables.items()}}
-        return re.sub(r"\$\{\{ (\S+) }}", lambda found: values[found[1]], text)
-
-    def run_script(self, step):
-        done = run(*self.shell, step["run"], cwd=self.workspace, env=servers.environment_with({
-            **self.variables, "RUNNER_TEMP": str(self.temp), "no_proxy": "127.0.0.1",
-            "GITHUB_STEP_SUMMARY": str(self.summary),
-            "PATH": f"{self.programs}:{os.environ['PATH']}"}))
-        self.output += done.stdout
-        if done.returncode != 0:
-            self.failed, self.code = step["name"], done.returncode
-
-    def run_action(self, name, inputs):
-        copy = functools.partial(shutil.copytree, symlinks=True)
-        if name == "actions/cache/restore":
-            self.key = inputs["key"]
-            self.is_hit = (self.cache / self.key).exists()
-            if self.is_hit:
-                copy(self.cache / self.key, inputs["path"])
-        elif name == "actions/cache/save":
-            copy(inputs["path"], self.cache / inputs["key"])
-        elif name == "actions/upload-artifact":
-            if (self.workspace / inputs["path"]).exists():
-                copy(self.workspace / inputs["path"], self.artifacts / inputs["name"])
-        elif name == "actions/download-artifact":
-            for artifact in self.artifacts.glob(inputs["pattern"]):
-                copy(artifact, self.workspace / inputs["path"] / artifact.name)
-        else:
-            assert name == "actions/checkout"
-
-
-def run_guide(runner, **variables):
+def use_action(runner, inputs=None):
+    """Runs the guide's workflow, with these inputs for the action."""
     workflow = yaml.safe_load(WORKFLOW)
-    assert variables.keys() <= workflow["env"].keys()
-    runner.run(workflow, "chaos", **variables)
+    workflow["jobs"]["chaos"]["steps"][-1]["with"] = inputs or {}
+    runner.run(workflow, "chaos")
 
 
-@pytest.fixture(scope="module")
-def archive(tmp_path_factory):
-    """Serves the release's archive on loopback, and yields the workflow's variables for it."""
-    dist = tmp_path_factory.mktemp("dist")
-    output_of(harness.ROOT / "scripts" / "release.sh", "--output", dist, "archive",
-              env={**os.environ, "HELIOGRAPH_BIN": str(harness.heliograph_binary())})
-    digest, name = next(dist.glob("*.sha256")).read_text().split()
-    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=dist)
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
+def write_source(runner, program="echo built"):
+    """Gives the action's repository a script as its source. The stand-in for rustup installs that
+    script, and notes in `builds` how it was called."""
+    write_program(runner.repository / "program", f'test "$1" != --version || exit 0\n{program}')
+    shutil.copy(harness.ROOT / "rust-toolchain.toml", runner.repository)
+    write_program(runner.programs / "rustup", f"""
+        test "$1" = run || exit 0
+        {{ echo "$*"; pwd; env; }} >>{runner.temp}/builds
+        for root; do :; done
+        mkdir -p "$root/bin"
+        cp program "$root/bin/heliograph"
+        ! grep -q 'does not compile' program""")
+
+
+def builds(runner):
+    file = runner.temp / "builds"
+    return file.read_text().count(" cargo install ") if file.exists() else 0
+
+
+def pack(program):
+    """An archive in which that shell script is Heliograph."""
+    packed, script = io.BytesIO(), f"#!/bin/sh\n{program}\n".encode()
+    entry = tarfile.TarInfo("heliograph-1/bin/heliograph")
+    entry.size, entry.mode = len(script), 0o755
+    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+        archive.addfile(entry, io.BytesIO(script))
+    return packed.getvalue()
+
+
+@contextlib.contextmanager
+def serve(body=b"", redirect=None, tls=None):
+    """Yields a server on loopback. Its `requests` are the headers that it has received."""
+    class Handler(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            server.requests.append(self.headers)
+            self.send_response(302 if redirect else 200)
+            if redirect:
+                self.send_header("Location", redirect)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.requests = []
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}/archive"
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        yield {"ARCHIVE_URL": f"http://127.0.0.1:{server.server_port}/{name}",
-               "ARCHIVE_SHA256": digest}
-        server.shutdown()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+def archive_inputs(server, body):
+    return {"archive-url": server.url, "archive-sha256": hashlib.sha256(body).hexdigest()}
 
 
 @pytest.mark.long
-def test_guides_workflow_passes_actionlint():
-    output_of(harness.ROOT / "target/tools/bin/actionlint", "-", input=WORKFLOW)
+def test_action_and_guide_pass_actionlint(tmp_path):
+    """actionlint checks how a local action is used, but its steps only as part of a workflow."""
+    shutil.copytree(harness.ROOT / ACTION, tmp_path / ACTION)
+    output_of("git", "init", tmp_path)
+    guide = yaml.safe_load(WORKFLOW)
+    guide["on"] = guide.pop(True)  # YAML 1.1 reads `on` as a bool.
+    guide["jobs"]["chaos"]["steps"] += yaml.safe_load(STEP + STEP_WITH_INPUTS)
+    action = yaml.safe_load((tmp_path / ACTION / "action.yml").read_text())
+    inputs = {name: {"type": "string"} for name in action["inputs"]}
+    job = {"runs-on": "ubuntu-24.04", "steps": action["runs"]["steps"],
+           "outputs": {name: output["value"] for name, output in action["outputs"].items()}}
+    steps = {"on": {"workflow_call": {"inputs": inputs}}, "jobs": {"action": job}}
+    (tmp_path / ".github/workflows").mkdir()
+    for name, workflow in ("guide", guide), ("steps", steps):
+        text = yaml.safe_dump(workflow).replace(f"OWNER/heliograph/{ACTION}@COMMIT", f"./{ACTION}")
+        (tmp_path / f".github/workflows/{name}.yml").write_text(text)
+    output_of(harness.ROOT / "target/tools/bin/actionlint", cwd=tmp_path)
 
 
 @pytest.mark.long
-def test_bug_fails_the_job_which_keeps_its_story_its_report_and_the_binary(archive, tmp_path):
-    first = Runner(tmp_path / "first")
-    write_service(first.workspace, "commits_first")
-    run_guide(first, **archive)
-    assert (first.failed, first.code) == ("Run the chaos tests", 2), first.output
-    summary = first.summary.read_text()
-    assert "FAILED" in summary and "Cure: " in summary and summary in first.output
-    # Markdown shows indented lines as they are.
-    assert all(line.startswith("    ") for line in summary.splitlines()) and "\x1b" not in summary
-    kept = {file.name for file in (first.artifacts / "chaos-report").iterdir()}
-    assert {"report.html", "junit.xml", "instance-1.log"} <= kept
-
-    cured = Runner(tmp_path / "cured", first.cache)
+def test_bug_fails_the_job_which_keeps_its_story_and_its_report(tmp_path):
+    output_of(harness.ROOT / "scripts" / "release.sh", "--output", tmp_path / "dist", "archive",
+              env={**os.environ, "HELIOGRAPH_BIN": str(harness.heliograph_binary())})
+    body = next((tmp_path / "dist").glob("*.tar.gz")).read_bytes()
+    faulty, cured = Runner(tmp_path / "faulty"), Runner(tmp_path / "cured")
+    write_service(faulty.workspace, "commits_first")
     write_service(cured.workspace, "correct")
-    run_guide(cured, **{**archive, "ARCHIVE_URL": archive["ARCHIVE_URL"] + ".gone"})
+    with serve(body) as server:
+        use_action(faulty, archive_inputs(server, body))
+        use_action(cured, {**archive_inputs(server, body), "arguments": "billing"})
+    assert (faulty.failed, faulty.code) == ("Run the chaos tests", 2), faulty.output
+    (artifact,) = faulty.artifacts.iterdir()
+    heading, story = faulty.summary.read_text().split("\n\n", 1)
+    assert artifact.name in heading
+    assert "FAILED" in story and "Cure: " in story and story in faulty.output
+    # Markdown shows indented lines as they are.
+    assert all(line.startswith("    ") for line in story.splitlines()) and "\x1b" not in story
+    kept = {file.name for file in artifact.iterdir()}
+    assert {"report.html", "junit.xml", "instance-1.log"} <= kept
     assert not cured.failed and "PASSED" in cured.summary.read_text(), cured.output
 
 
-@pytest.mark.long
-def test_archive_with_another_checksum_is_neither_unpacked_nor_cached(archive, tmp_path):
+def test_build_is_cached_despite_a_failed_test_until_the_source_changes(tmp_path):
+    """The action's path stays the same, as it does if a workflow names a branch."""
+    for version, expected_builds in ("old", 1), ("old", 0), ("new", 1):
+        runner = Runner(tmp_path / "runner", cache=tmp_path / "cache")
+        write_source(runner, f"echo {version}; exit 2")
+        use_action(runner)
+        assert (runner.code, builds(runner)) == (2, expected_builds), runner.output
+        assert runner.summary.read_text().endswith(f"\n    {version}\n")
+        shutil.rmtree(tmp_path / "runner")
+
+
+def test_build_is_not_shared_with_another_c_library(tmp_path):
+    for version in "2.39", "2.35":
+        runner = Runner(tmp_path / "runner", cache=tmp_path / "cache")
+        write_source(runner)
+        write_program(runner.programs / "getconf", f"echo glibc {version}")
+        use_action(runner)
+        assert (runner.failed, builds(runner)) == (None, 1), runner.output
+        shutil.rmtree(tmp_path / "runner")
+
+
+def test_failed_build_is_neither_cached_nor_used_by_a_later_step(tmp_path):
     runner = Runner(tmp_path)
-    run_guide(runner, **{**archive, "ARCHIVE_SHA256": "0" * 64})
-    assert runner.failed == "Get Heliograph" and "did NOT match" in runner.output
-    assert not list((runner.temp / "heliograph").iterdir()) and not runner.cache.exists()
+    write_source(runner, "echo does not compile")
+    for _ in range(2):
+        use_action(runner)
+        assert runner.failed == "Build Heliograph" and not runner.cache.exists()
 
 
-@pytest.mark.parametrize("variables", [
-    {}, {"ARCHIVE_URL": "http://127.0.0.1:1/a"}, {"SOURCE_URL": "/a", "SOURCE_COMMIT": "main"}])
-def test_binary_that_is_not_pinned_is_refused(tmp_path, variables):
+def test_build_ignores_the_jobs_own_rust_settings(tmp_path):
+    """The action is checked out inside the workspace, below the team's own .cargo."""
+    runner = Runner(tmp_path, repository=tmp_path / "workspace" / "heliograph")
+    write_source(runner)
+    names = ["RUSTFLAGS", "RUSTC_WRAPPER", "CARGO_BUILD_TARGET", "CARGO_TARGET_DIR",
+             "CARGO_PROFILE_RELEASE_PANIC"]
+    runner.environment.update(dict.fromkeys(names, "of-the-team"))
+    before = set(runner.workspace.rglob("*"))
+    use_action(runner)
+    command, directory, *variables = (runner.temp / "builds").read_text().splitlines()
+    assert not runner.failed and "of-the-team" not in "".join(variables), runner.output
+    toolchain = re.search(r'channel = "(.*)"', (harness.ROOT / "rust-toolchain.toml").read_text())
+    assert command.startswith(f"run {toolchain[1]} cargo install --path . --locked --target-dir ")
+    assert str(runner.workspace) not in directory and set(runner.workspace.rglob("*")) == before
+
+
+def test_each_use_in_a_job_or_a_matrix_keeps_its_own_report(tmp_path):
+    jobs = [Runner(tmp_path / name) for name in ("first", "second")]
+    for runner in jobs:
+        runner.artifacts = tmp_path / "artifacts"
+        write_source(runner, 'mkdir "$4"; echo "$5" >"$4/junit.xml"; test "$5" = passes')
+        for test in "passes", "fails":
+            use_action(runner, {"arguments": test})
+            assert bool(runner.failed) == (test == "fails"), runner.output
+            assert Path(runner.outputs["report"], "junit.xml").read_text() == f"{test}\n"
+        assert builds(runner) == 1
+    reports = sorted(file.read_text() for file in tmp_path.glob("artifacts/*/junit.xml"))
+    assert reports == ["fails\n", "fails\n", "passes\n", "passes\n"]
+
+
+@pytest.mark.parametrize("arguments, words", [
+    ("", []),
+    ("a --file 'b c'\n-- ./d \"\" *", ["a", "--file", "b c", "--", "./d", "", "*"]),
+    ("$(false); `false` $HOME", ["$(false);", "`false`", "$HOME"])])
+def test_arguments_are_split_but_not_expanded(tmp_path, arguments, words):
     runner = Runner(tmp_path)
-    run_guide(runner, **variables)
-    assert runner.failed == "Get Heliograph" and runner.output.startswith("::error::Fill in")
+    write_source(runner, 'shift 4; for word; do echo "<$word>"; done')
+    use_action(runner, {"arguments": arguments})
+    assert not runner.failed and re.findall("<(.*)>", runner.output) == words, runner.output
 
 
-def test_pinned_commit_is_built_instead_of_the_newest(tmp_path):
-    """The stand-in for cargo installs a script from the source, which prints its version."""
-    source, commits = tmp_path / "source", []
-    git = ["git", "-C", source, "-c", "user.name=a", "-c", "user.email=a@example.com",
-           "-c", "commit.gpgSign=false"]
-    output_of("git", "init", source)
-    for version in "pinned", "newest":
-        write_program(source / "program", f"echo {version}")
-        output_of(*git, "add", ".")
-        output_of(*git, "commit", "-m", version)
-        commits.append(output_of(*git, "rev-parse", "HEAD"))
-    runner = Runner(tmp_path / "runner")
-    write_program(runner.programs / "rustup", "")
-    write_program(runner.programs / "cargo", 'test "$*" = "install --path . --locked --root $6"\n'
-                  'mkdir "$6/bin"\ncp program "$6/bin/heliograph"')
-    run_guide(runner, SOURCE_URL=source.as_uri(), SOURCE_COMMIT=commits[0])
-    assert not runner.failed and runner.summary.read_text() == "    pinned\n", runner.output
-    assert [entry.name for entry in runner.cache.iterdir()] == [f"heliograph-{commits[0]}"]
+@pytest.mark.parametrize("inputs, advice", [
+    ({"archive-url": "https://127.0.0.1:1"}, "Set archive-sha256"),
+    ({"archive-url": "https://127.0.0.1:1", "archive-sha256": "main"}, "Set archive-sha256"),
+    ({"archive-sha256": "0" * 64}, "Set archive-url"),
+    ({"token": "secret"}, "Set archive-url"),
+    ({"archive-url": "http://127.0.0.1:1", "archive-sha256": "0" * 64, "token": "a"}, "https://"),
+    ({"arguments": "'billing"}, "Close each quote")])
+def test_wrong_inputs_are_refused_with_advice(tmp_path, inputs, advice):
+    runner = Runner(tmp_path)
+    write_source(runner)
+    use_action(runner, inputs)
+    assert runner.failed and re.search(f"(?m)^::error::.*{advice}", runner.output), runner.output
+    assert "built" not in runner.output
+
+
+def test_archive_with_another_checksum_is_not_run(tmp_path):
+    runner = Runner(tmp_path)
+    with serve(pack("echo tampered")) as server:
+        use_action(runner, archive_inputs(server, pack("echo original")))
+    assert runner.failed == "Download Heliograph" and "is not the archive" in runner.output
+    assert "tampered" not in runner.output and not list(runner.temp.glob("heliograph-*"))
+
+
+def test_token_reaches_only_the_host_of_the_url(tmp_path):
+    """Nor does it reach the log, curl's command line, the application or the cache."""
+    runner, body, token = Runner(tmp_path), pack("env"), "token-of-the-team"
+    key, certificate = tmp_path / "key.pem", tmp_path / "certificate.pem"
+    output_of("openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=test",
+              "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost", "-keyout", key,
+              "-out", certificate)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(certificate, key)
+    (tmp_path / ".curlrc").write_text("location-trusted\nverbose\n")
+    runner.environment.update(CURL_CA_BUNDLE=str(certificate), CURL_HOME=str(tmp_path))
+    write_program(runner.programs / "curl", f'echo "$*"; exec {shutil.which("curl")} "$@"')
+    with (serve(body, tls=tls) as storage,
+          serve(redirect=storage.url.replace("127.0.0.1", "localhost"), tls=tls) as api):
+        use_action(runner, {**archive_inputs(api, body), "token": token})
+    assert not runner.failed and "GITHUB_JOB=chaos" in runner.output, runner.output
+    assert [request["Authorization"] for request in api.requests] == [f"Bearer {token}"]
+    assert [request["Authorization"] for request in storage.requests] == [None]
+    assert token not in runner.output and not runner.cache.exists()
 
 
 def gradle(project):
@@ -259,7 +341,8 @@ def test_draft_gets_the_files_of_all_platforms_unless_one_is_damaged(tmp_path, i
             (directory / f"{name}.sha256").write_text(line)
             (directory / "SHA256SUMS").write_text(line)
     write_program(runner.programs / "gh", 'echo gh "$@"')
-    runner.run(RELEASE, "draft", GITHUB_REF_NAME="v0.1.0")
+    runner.environment["GITHUB_REF_NAME"] = "v0.1.0"
+    runner.run(RELEASE, "draft")
     if is_damaged:
         assert runner.failed and "gh release" not in runner.output
         return
