@@ -208,9 +208,15 @@ impl Application {
 
     /// Wakes the frozen instances, and starts those that are down.
     pub fn resume(&mut self) -> Result<()> {
+        // This is recorded first, because an instance can commit before its signal has returned.
+        for index in self.targeted() {
+            if let Instance { number, state: State::Frozen(_) } = self.instances[index] {
+                self.record_change(number, Change::Woken);
+            }
+        }
         self.change(usize::MAX, |state| match state {
             State::Frozen(mut process) => {
-                let change = process.wake().map(|()| Some(Change::Woken));
+                let change = process.wake().map(|()| None);
                 (State::Running(process), change)
             }
             State::Down => (State::Due(Instant::now()), Ok(None)),
