@@ -60,26 +60,29 @@ ROWS = [
     Row("FastStream", "faststream", "kill-before-output", "lost", "commit-before-result"),
     Row("FastStream", "faststream", "write-fails", "lost", "ignored-write-error"),
     Row("FastStream", "faststream", "leader-crash", "lost", "weak-acks"),
-    Row("FastStream", "faststream", "new-partition", "lost", "starts-at-end"),
     Row("Quix Streams", "quix", "kill-before-commit", "duplicated", "not-idempotent"),
-    Row("Quix Streams", "quix", "new-partition", "lost", "starts-at-end"),
     Row("Bytewax", "bytewax", "write-fails", "lost", "ignored-write-error"),
     Row("aiokafka", "aiokafka", "leader-crash", "lost", "weak-acks", 'acks="all"'),
-    Row("aiokafka", "aiokafka_transactions", "write-fails", "lost",
-        "commit-despite-refused-write"),
-    Row("aiokafka", "aiokafka_transactions", "freeze", "duplicated", "not-fenced"),
+    Row("aiokafka", "aiokafka_transactions", "freeze", "duplicated", "not-fenced",
+        "one transactional id for each input partition"),
     Row("confluent-kafka", "confluent", "kill-before-output", "lost", "commit-before-result"),
     Row("confluent-kafka", "confluent", "write-fails", "lost", "ignored-write-error"),
     Row("sarama", "sarama", "leader-crash", "lost", "weak-acks",
         "Producer.RequiredAcks = sarama.WaitForAll"),
-    Row("sarama", "sarama", "new-partition", "lost", "starts-at-end",
-        "Consumer.Offsets.Initial = sarama.OffsetOldest"),
     Row("kafka-go", "kafka_go", "write-fails", "lost", "weak-acks"),
     Row("kafka-go", "kafka_go", "leader-crash", "lost", "weak-acks"),
     Row("NestJS", "nestjs", "kill-before-output", "lost", "commit-before-result"),
     Row("NestJS", "nestjs", "write-fails", "lost", "ignored-write-error"),
-    Row("NestJS", "nestjs", "new-partition", "lost", "starts-at-end", "fromBeginning: true"),
 ]
+# The services that have the form "latest", and how the cure must spell their setting.
+STARTS_AT_END = {
+    "faststream": "",  # It hides its client library, so the cure names no setting.
+    "quix": "earliest",
+    "aiokafka": "earliest",
+    "confluent": "earliest",
+    "sarama": "Consumer.Offsets.Initial = sarama.OffsetOldest",
+    "nestjs": "fromBeginning: true",
+}
 
 
 class Services:
@@ -89,7 +92,7 @@ class Services:
         self.directory = directory
 
     def command(self, service, form):
-        """`form` is "default" or "cured"."""
+        """`form` is "default", "cured" or "latest"."""
         is_cured = form == "cured"
         match service:
             case "spring":
@@ -160,8 +163,35 @@ def test_default_fails(run, row):
 @pytest.mark.parametrize("service", dict.fromkeys(row.service for row in ROWS))
 def test_cure_passes(run, service):
     rows = [row for row in ROWS if row.service == service]
-    cured = run(service, "cured", ",".join(row.scenario for row in rows), *guarantee_for(rows))
-    assert (cured.code, cured.verdict["passed"]) == (0, len(rows)), str(cured)
+    scenarios = [row.scenario for row in rows] + ["new-partition"] * (service in STARTS_AT_END)
+    cured = run(service, "cured", ",".join(scenarios), *guarantee_for(rows))
+    assert (cured.code, cured.verdict["passed"]) == (0, len(scenarios)), str(cured)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("service", STARTS_AT_END)
+def test_service_without_earliest_skips_records_of_a_new_partition(run, service):
+    found = run(service, "latest", "new-partition", "--wait", "3s")
+    chaos_services.assert_outcome(found, False, "new-partition:lost", "starts-at-end")
+    assert STARTS_AT_END[service] in found.verdict["failures"][0]["cure"], str(found)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("form, code, findings",
+                         [("default", 2, ["freeze:duplicated"]), ("cured", 0, [])])
+def test_aiokafka_with_two_instances_needs_an_id_for_each_partition(run, form, code, findings):
+    done = run("aiokafka_transactions", form, "freeze", "--instances", "2", *EXACTLY_ONCE)
+    assert (done.code, done.findings) == (code, findings), str(done)
+    # The instance that is not frozen loses its partitions too. Its duplicates get no cause.
+    assert done.causes <= {"not-fenced"}, str(done)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("form", ["default", "cured"])
+def test_aiokafka_commits_a_refused_write_unless_it_is_awaited(run, form):
+    done = run("aiokafka_without_waiting", form, "write-fails")
+    chaos_services.assert_outcome(done, form == "cured", "write-fails:lost",
+                                  "commit-despite-refused-write")
 
 
 @pytest.mark.long
@@ -188,6 +218,8 @@ def test_page_has_the_rows_and_versions_that_are_tested():
     assert table == [(row.framework, version_of(row.framework), row.scenario, row.finding)
                      for row in ROWS]
     sections = dict(re.findall(r"(?ms)^## (.*?)\n(.*?)(?=^## |\Z)", page))
+    note = sections.pop("Where a consumer begins")
+    assert all(setting in note for setting in STARTS_AT_END.values())
     assert list(sections) == list(PINS)
     for row in ROWS:
         assert f"`{row.scenario}`" in sections[row.framework], row

@@ -1,5 +1,5 @@
 // Turns each order into an invoice with sarama, and marks it once the write has returned.
-// The argument is "default" or "cured".
+// The argument is "default", "cured", or "latest", which keeps the default for a new partition.
 package main
 
 import (
@@ -39,6 +39,8 @@ func main() {
 	config.Producer.Return.Successes = true
 	if os.Args[1] == "cured" {
 		config.Producer.RequiredAcks = sarama.WaitForAll
+	}
+	if os.Args[1] != "latest" {
 		config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	}
 	invoices, err := sarama.NewSyncProducer(brokers, config)

@@ -1,7 +1,8 @@
 """Turns each order into an invoice with confluent-kafka, or with one of the libraries of
 frameworks-requirements.txt.
 
-Usage: frameworks.py SERVICE INSTANCE default|cured.
+Usage: frameworks.py SERVICE INSTANCE default|cured|latest. The form `latest` is `default` without
+the setting `earliest`.
 """
 
 import asyncio
@@ -10,6 +11,9 @@ import sys
 
 BOOTSTRAP = os.environ["KAFKA_BOOTSTRAP_SERVERS"]
 INSTANCE, IS_CURED = sys.argv[2], sys.argv[-1] == "cured"
+EARLIEST = {} if sys.argv[-1] == "latest" else {"auto_offset_reset": "earliest"}
+# How long aiokafka's services work on a batch, before they begin its transactions.
+WORK_SECONDS = 0.5
 
 
 def cures(**settings):
@@ -23,34 +27,80 @@ def exit_on_error(error, _invoice):
         os._exit(1)
 
 
-async def bill_in_transactions():
-    from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+def transactional_consumer():
+    from aiokafka import AIOKafkaConsumer
 
-    consumer = AIOKafkaConsumer("orders", bootstrap_servers=BOOTSTRAP, group_id="billing",
-                                enable_auto_commit=False, auto_offset_reset="earliest",
-                                isolation_level="read_committed")
-    producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP,
-                                transactional_id="billing" if IS_CURED else f"billing-{INSTANCE}")
+    return AIOKafkaConsumer(bootstrap_servers=BOOTSTRAP, group_id="billing", **EARLIEST,
+                            enable_auto_commit=False, isolation_level="read_committed")
+
+
+async def start_producer(transactional_id):
+    from aiokafka import AIOKafkaProducer
+
+    producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=transactional_id)
     await producer.start()
+    return producer
+
+
+async def bill_in_transaction(producer, write, partition, orders):
+    """`write` is the producer's `send` or `send_and_wait`."""
+    async with producer.transaction():
+        for order in orders:
+            await write("invoices", order.value, order.key)
+        await producer.send_offsets_to_transaction({partition: orders[-1].offset + 1}, "billing")
+
+
+async def bill_with_id_for_instance(method):
+    consumer, producer = transactional_consumer(), await start_producer(f"billing-{INSTANCE}")
+    consumer.subscribe(["orders"])
     await consumer.start()
     while True:
         if batches := await consumer.getmany(timeout_ms=100):
-            await asyncio.sleep(0.5)  # the work, during which no transaction is open
-            await producer.begin_transaction()
-            writes = [await producer.send("invoices", order.value, order.key)
-                      for orders in batches.values() for order in orders]
-            if IS_CURED:
-                await asyncio.gather(*writes)
-            ends = {partition: orders[-1].offset + 1 for partition, orders in batches.items()}
-            await producer.send_offsets_to_transaction(ends, "billing")
-            await producer.commit_transaction()
+            await asyncio.sleep(WORK_SECONDS)
+            for partition, orders in batches.items():
+                await bill_in_transaction(producer, getattr(producer, method), partition, orders)
+
+
+async def bill_with_id_for_partition():
+    from aiokafka import ConsumerRebalanceListener
+
+    consumer, producers, working = transactional_consumer(), {}, asyncio.Lock()
+
+    class Listener(ConsumerRebalanceListener):
+        async def on_partitions_revoked(self, _partitions):
+            async with working:
+                while producers:
+                    await producers.popitem()[1].stop()
+
+        async def on_partitions_assigned(self, partitions):
+            # aiokafka would hand out records while this method is still running.
+            consumer.pause(*partitions)
+            try:
+                for partition in partitions:
+                    # The previous owner can commit until it is fenced, so this comes first.
+                    producers[partition] = await start_producer(f"billing-{partition.partition}")
+                    if (offset := await consumer.committed(partition)) is not None:
+                        consumer.seek(partition, offset)
+                consumer.resume(*partitions)
+            except Exception as error:  # aiokafka would only log it.
+                exit_on_error(error, None)
+
+    consumer.subscribe(["orders"], listener=Listener())
+    await consumer.start()
+    while True:
+        if batches := await consumer.getmany(timeout_ms=100):
+            async with working:
+                await asyncio.sleep(WORK_SECONDS)
+                for partition, orders in batches.items():
+                    producer = producers[partition]
+                    await bill_in_transaction(producer, producer.send_and_wait, partition, orders)
 
 
 async def bill_one_at_a_time():
     from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 
     consumer = AIOKafkaConsumer("orders", bootstrap_servers=BOOTSTRAP, group_id="billing",
-                                enable_auto_commit=False, auto_offset_reset="earliest")
+                                enable_auto_commit=False, **EARLIEST)
     producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, **cures(acks="all"))
     await producer.start()
     await consumer.start()
@@ -72,14 +122,19 @@ def aiokafka():
 
 
 def aiokafka_transactions():
-    run_until_error(bill_in_transactions())
+    run_until_error(bill_with_id_for_partition() if IS_CURED
+                    else bill_with_id_for_instance("send_and_wait"))
+
+
+def aiokafka_without_waiting():
+    run_until_error(bill_with_id_for_instance("send_and_wait" if IS_CURED else "send"))
 
 
 def confluent():
     from confluent_kafka import Consumer, Producer
 
     consumer = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "billing",
-                         "auto.offset.reset": "earliest",
+                         **({"auto.offset.reset": "earliest"} if EARLIEST else {}),
                          "enable.auto.offset.store": not IS_CURED})
     producer = Producer({"bootstrap.servers": BOOTSTRAP})
     consumer.subscribe(["orders"])
@@ -101,8 +156,8 @@ def faststream():
 
     broker = KafkaBroker(BOOTSTRAP.split(","), **cures(acks="all"))
 
-    @broker.subscriber("orders", group_id="billing",
-                       **cures(ack_policy=AckPolicy.NACK_ON_ERROR, auto_offset_reset="earliest"))
+    @broker.subscriber("orders", group_id="billing", **EARLIEST,
+                       **cures(ack_policy=AckPolicy.NACK_ON_ERROR))
     async def bill(order: dict):
         await broker.publish(order, "invoices")
 
@@ -141,8 +196,8 @@ def bytewax():
 def quix():
     from quixstreams import Application
 
-    app = Application(BOOTSTRAP, consumer_group="billing",
-                      **cures(auto_offset_reset="earliest", processing_guarantee="exactly-once"))
+    app = Application(BOOTSTRAP, consumer_group="billing", **EARLIEST,
+                      **cures(processing_guarantee="exactly-once"))
     app.dataframe(app.topic("orders")).to_topic(app.topic("invoices"))
     app.run()
 

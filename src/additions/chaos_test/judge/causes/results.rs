@@ -29,8 +29,9 @@ pub fn not_fenced(case: &Case<'_>) -> Option<Advice> {
     let old = stale.transactional_id.as_ref()?;
     let new = successor.transactional_id.as_ref()?;
     let cure = "Add the offsets to the transaction with the group metadata from the time of the \
-                poll. If your library takes only the group's name, give a replacement the \
-                transactional id of the instance that it replaces.";
+                poll. If your library takes only the group's name, use one transactional id \
+                for each input partition. When a partition is assigned, start its producer, and \
+                only then read its committed offset.";
     Some(Advice {
         evidence: format!(
             "The producer {new} had committed the record. The frozen instance was not fenced, and \

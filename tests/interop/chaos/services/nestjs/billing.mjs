@@ -1,4 +1,5 @@
-// Turns each order into an invoice with NestJS. The argument is "default" or "cured".
+// Turns each order into an invoice with NestJS.
+// The argument is "default", "cured", or "latest", which keeps the default for a new partition.
 import "reflect-metadata";
 import { Controller, Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
@@ -32,7 +33,7 @@ const service = await NestFactory.createMicroservice(Billing, {
   options: {
     client,
     consumer: { groupId: "billing" },
-    subscribe: isCured ? { fromBeginning: true } : {},
+    subscribe: process.argv[2] === "latest" ? {} : { fromBeginning: true },
   },
 });
 await service.listen();
