@@ -1,5 +1,6 @@
 //! Connects the command line, the runs and their reports.
 
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use crate::judge::outcome::Status;
 use crate::options::Options;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
-use crate::report::{self, Format};
+use crate::report::{self, Format, Printer};
 use crate::run::Interrupted;
 
 const EVENTS_FILE: &str = "events.jsonl";
@@ -23,7 +24,13 @@ const EXIT_BUG: u8 = 2;
 /// Runs the chosen tests, prints what they find as text or as lines of JSON, and returns the worst
 /// exit code.
 pub fn run(options: &Options, is_json: bool) -> ExitCode {
-    let format = if is_json { Format::Json } else { Format::Text };
+    let format = if is_json {
+        Format::Json
+    } else if options.wants_details() {
+        Format::DetailedText
+    } else {
+        Format::Text
+    };
     // The tests of a file run in its directory.
     let report = options.report().map(|path| std::path::absolute(path).unwrap_or(path.into()));
     if let Some(path) = options.replay() {
@@ -66,8 +73,10 @@ fn judge(
     report: Option<PathBuf>,
     work: impl FnOnce(&Rc<Recorder>, &mut Option<PathBuf>) -> Result<()>,
 ) -> (u8, String) {
+    let printer = Rc::new(RefCell::new(Printer::new(format)));
+    let listener = Rc::clone(&printer);
     let recorder = Rc::new(Recorder::new(Box::new(move |event, judge| {
-        if let Some(text) = &format.progress(event, judge) {
+        if let Some(text) = &listener.borrow_mut().progress(event, judge) {
             tools::say(text);
         }
     })));
@@ -83,7 +92,8 @@ fn judge(
         recorder.close().with_context(|| format!("cannot write {EVENTS_FILE}"))
     });
     let what = if report.is_some() { "report" } else { "application's output" };
-    tools::say(&format.ending(&judge, directory.as_deref().map(|path| (what, path))));
+    let files = directory.as_deref().map(|path| (what, path));
+    tools::say(&printer.borrow_mut().ending(&judge, files));
     if let Err(error) = &written {
         eprintln!("heliograph chaos: {error:#}");
     }

@@ -101,6 +101,8 @@ pub struct Round {
     pub fault_end: Option<(f64, Number)>,
     /// The records that had no results when `--wait` was over.
     pub overdue: BTreeSet<Number>,
+    /// The results that are missing have not had their time.
+    pub is_wait_skipped: bool,
     pub is_commit_due: bool,
     pub is_cut_short: bool,
     /// The last request of an application that no longer accepts any.
@@ -210,6 +212,7 @@ impl History {
             Event::WaitEnded => {
                 self.round.overdue = &self.round.overdue | &self.missing().collect()
             }
+            Event::WaitSkipped => self.round.is_wait_skipped = true,
             Event::CommitAwaited => self.round.is_commit_due = true,
             Event::CutShort => self.round.is_cut_short = true,
             Event::Refusing(record) => self.round.refused = Some(record),
@@ -295,6 +298,10 @@ impl History {
     }
 
     fn sight(&mut self, topic: String, records: Vec<Number>, places: &[ResultPlace]) {
+        // A round can search a topic more than once.
+        for hops in self.round.hops.values_mut() {
+            hops.retain(|hop| hop.at.topic.as_str() != topic);
+        }
         if self.passages().any(|passage| *passage == topic) {
             for (record, (partition, offset)) in records.iter().zip(places) {
                 let destination = TopicPartition::new(&*topic, *partition);

@@ -9,6 +9,7 @@ mod libraries;
 mod odd;
 mod order;
 pub mod outcome;
+mod repeats;
 pub mod story;
 
 use std::collections::BTreeSet;
@@ -143,6 +144,11 @@ impl Judge {
                 result.tolerated.push(finding.summary() + known);
                 continue;
             }
+            let is_awaited = !history.round.is_wait_skipped || !finding.kind.lacks_results();
+            if !is_awaited && !repeats::is_repeat(history, &self.outcome, &finding) {
+                result.unchecked = Some(repeats::NOT_AWAITED.to_owned());
+                continue;
+            }
             let case = Case::of(history, &finding);
             let cause = case.as_ref().and_then(causes::find);
             let mut story = InputStory::tell(history, case.as_ref());
@@ -153,6 +159,9 @@ impl Judge {
             if finding.kind.lacks_results() && cause.is_none() {
                 story.ending += " If it may still come, raise --wait.";
             }
+            if !is_awaited {
+                story.ending += repeats::ENDING;
+            }
             if self.without_faults.iter().any(|bug| bug.kind == finding.kind) {
                 story.ending += " That also happens without faults.";
             }
@@ -160,6 +169,7 @@ impl Judge {
             result.failures.push(Violation {
                 finding,
                 is_accepted,
+                is_awaited,
                 is_final: false,
                 story,
                 cause,
@@ -174,6 +184,7 @@ impl Judge {
 
     /// Withdraws the losses whose results have all come before any restart.
     fn withdraw_late(&mut self) {
+        repeats::withdraw_refuted(&self.history, &mut self.outcome);
         let is_late = |Violation { finding, is_final, .. }: &mut Violation| {
             !std::mem::replace(is_final, true)
                 && finding.kind.lacks_results()

@@ -67,6 +67,9 @@ struct Invocation {
     /// Write report.html, junit.xml, events.jsonl and the application's output to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
+    /// Also print a line for each scenario, including those that pass
+    #[arg(long)]
+    details: bool,
     /// Run nothing, but judge the events.jsonl of an earlier report again
     #[arg(long, value_name = "FILE", conflicts_with_all = ["tests", "check_setup", "test"])]
     replay: Option<PathBuf>,
@@ -278,6 +281,10 @@ impl FromArgMatches for Options {
 impl Options {
     pub(crate) fn report(&self) -> Option<&Path> {
         self.invocation.report.as_deref()
+    }
+
+    pub(crate) fn wants_details(&self) -> bool {
+        self.invocation.details
     }
 
     pub(crate) fn replay(&self) -> Option<&Path> {

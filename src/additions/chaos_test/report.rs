@@ -1,9 +1,9 @@
-//! Words an outcome: each scenario as it ends, and then the failures and the verdict.
+//! Words an outcome: each failure as soon as it is known, and at the end the verdict.
 
 mod html;
 mod junit;
+mod stories;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,35 +17,75 @@ use wording::text::printable;
 use crate::history::event::Event;
 use crate::judge::Judge;
 use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status, Violation};
-use crate::plan::{FindingKind, Plan};
+use crate::plan::{FindingKind, Plan, PlannedScenario};
+use stories::PrintedStories;
 
 /// The width of the text where no terminal gives one.
 const COLUMNS: usize = 80;
 const NAME_COLUMNS: usize = 19;
 
-#[derive(Debug, Clone, Copy)]
+const TIMED_SCENARIOS_MIN: usize = 3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Text,
+    /// With a line for each scenario.
+    DetailedText,
     /// One value on each line.
     Json,
 }
 
-impl Format {
+/// Words the events of one test, and remembers what it has said.
+#[derive(Debug)]
+pub struct Printer {
+    format: Format,
+    stories: PrintedStories,
+    /// The last text was a paragraph, so an empty line comes before the next.
+    is_after_paragraph: bool,
+}
+
+impl Printer {
+    pub fn new(format: Format) -> Printer {
+        Printer { format, stories: PrintedStories::default(), is_after_paragraph: false }
+    }
+
     /// What to print after an event.
+    pub fn progress(&mut self, event: &Event, judge: &Judge) -> Option<String> {
+        let (value, line) = self.line(event, judge)?;
+        if self.format == Format::Json {
+            return Some(format!("{value}\n"));
+        }
+        let mut text = String::new();
+        let ends_scenario = matches!(event, Event::ScenarioEnded);
+        if !ends_scenario || self.format == Format::DetailedText {
+            if std::mem::take(&mut self.is_after_paragraph) {
+                text.push('\n');
+            }
+            text += &wrapped(&line);
+        }
+        // Only now is there no spinner on the screen.
+        if ends_scenario {
+            for paragraph in self.stories.update(judge.outcome()) {
+                text += &format!("\n{paragraph}");
+                self.is_after_paragraph = true;
+            }
+        }
+        Some(text)
+    }
+
+    /// An event as JSON, and as a line of text.
     #[expect(clippy::wildcard_enum_match_arm, reason = "few events are shown")]
-    pub fn progress(self, event: &Event, judge: &Judge) -> Option<String> {
+    fn line(&self, event: &Event, judge: &Judge) -> Option<(Value, String)> {
         let outcome = judge.outcome();
-        let row = |name: &str, (status, summary): (Status, String)| {
-            let names = judge.history().plan.scenarios.iter().map(|scenario| scenario.name.len());
-            let width = names.fold(NAME_COLUMNS, usize::max);
-            format!("{name:width$} {:13} {summary}", status.label())
-        };
-        let (value, text) = match event {
+        Some(match event {
             Event::Ready => {
                 let status = Status::Passed;
-                let summary = outcome.baseline.summary.clone();
+                let summary = &outcome.baseline.summary;
                 let value = json!({"scenario": "no-faults", "status": status, "summary": summary});
-                (value, row("no faults", (status, summary)))
+                match self.format {
+                    Format::DetailedText => (value, row(judge, "no faults", status, summary)),
+                    Format::Text | Format::Json => (value, format!("Without faults, {summary}.")),
+                }
             }
             Event::Waiting(note) => (json!({"waiting": note}), format!("({note})")),
             Event::MixBegan { seed } => {
@@ -53,25 +93,60 @@ impl Format {
             }
             Event::Forecast { scenarios, time } => (
                 json!({"scenarios_left": scenarios, "seconds_left": time.as_secs()}),
-                format!("({} left, about {})", plural(scenarios, "scenario"), minutes(*time)),
+                forecast(outcome, *scenarios, *time),
             ),
             Event::ScenarioEnded => {
                 let result = outcome.scenarios.last()?;
-                (scenario_value(result), row(&result.scenario.name, result.summary()))
+                let (status, summary) = result.summary();
+                (scenario_value(result), row(judge, &result.scenario.name, status, &summary))
             }
             _ => return None,
-        };
-        Some(match self {
-            Format::Text => wrapped(&text),
-            Format::Json => format!("{value}\n"),
         })
     }
 
+    /// What to print at the end. `files` says what is in which directory.
+    pub fn ending(&mut self, judge: &Judge, files: Option<(&str, &Path)>) -> String {
+        match self.format {
+            Format::Text | Format::DetailedText => self.ending_text(judge.outcome(), files),
+            Format::Json => ending_json(judge, files),
+        }
+    }
+
+    /// Failures come first. The verdict comes last, where a reader looks first.
+    fn ending_text(&mut self, outcome: &ScenarioOutcome, files: Option<(&str, &Path)>) -> String {
+        let mut parts = self.stories.update(outcome);
+        let mut lines = Vec::new();
+        for bug in stories::bugs(outcome) {
+            let also_found = bug.also_found();
+            if bug.is_accepted() {
+                parts.push(bug.first.story() + &wrapped(&also_found.join(" ")));
+            } else {
+                let summary = bug.first.violation.finding.summary();
+                let sentence = format!("Failed: In {}, {summary}.", bug.first.scenario());
+                lines.push([vec![sentence], also_found].concat().join(" "));
+            }
+        }
+        lines.extend(notes(outcome));
+        lines.extend(omissions(outcome));
+        let passed = outcome.count(Status::Passed);
+        // Otherwise the verdict has that count.
+        if passed > 0 && outcome.verdict().0 != Status::Passed {
+            lines.push(format!("Passed: {}, which --details lists.", plural(passed, "scenario")));
+        }
+        lines.extend(limits(outcome));
+        let place = files.map(|(what, path)| format!("The {what} is in {}\n", path.display()));
+        let verdict = wrapped(&outcome.verdict().1);
+        parts.push(wrapped(&lines.join("\n")) + &place.unwrap_or_default() + &verdict);
+        format!("{}{}", if outcome.scenarios.is_empty() { "" } else { "\n" }, parts.join("\n"))
+    }
+}
+
+impl Format {
     /// What to print before one of so many tests.
     pub fn heading(self, name: &str, tests: usize) -> String {
         match self {
-            Format::Text if tests > 1 => format!("== {name}\n"),
-            Format::Text | Format::Json => String::new(),
+            Format::Text | Format::DetailedText if tests > 1 => format!("== {name}\n"),
+            Format::Text | Format::DetailedText | Format::Json => String::new(),
         }
     }
 
@@ -82,7 +157,7 @@ impl Format {
         tests: usize,
     ) -> String {
         match self {
-            Format::Text if tests > 1 => {
+            Format::Text | Format::DetailedText if tests > 1 => {
                 let lines: String = verdicts
                     .map(|(name, verdict)| {
                         let first_line = verdict.lines().next().unwrap_or_default();
@@ -91,32 +166,67 @@ impl Format {
                     .collect();
                 format!("== All tests\n{lines}")
             }
-            Format::Text | Format::Json => String::new(),
+            Format::Text | Format::DetailedText | Format::Json => String::new(),
         }
     }
+}
 
-    /// What to print at the end. `files` says what is in which directory.
-    pub fn ending(self, judge: &Judge, files: Option<(&str, &Path)>) -> String {
-        let outcome = judge.outcome();
-        if let Format::Text = self {
-            return ending_text(outcome, files);
-        }
-        let (status, verdict) = outcome.verdict();
-        // A result that came late can have changed a failure since its scenario was printed.
-        let failures: Vec<_> =
-            failures(outcome).map(|(result, failure)| failure_value(result, failure)).collect();
-        let value = json!({
-            "test": judge.history().plan.name,
-            "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
-            "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
-            "outage_seconds": outcome.outage.map(|outage| outage.as_secs_f64()),
-            "never_broken": outcome.never_broken, "passed": outcome.count(Status::Passed),
-            "failed": outcome.count(Status::Failed), "accepted": outcome.count(Status::Accepted),
-            "not_exercised": outcome.count(Status::NotExercised),
-            "directory": files.map(|(_, path)| path.to_string_lossy()),
-        });
-        format!("{value}\n")
+fn row(judge: &Judge, name: &str, status: Status, summary: &str) -> String {
+    let names = judge.history().plan.scenarios.iter().map(|scenario| scenario.name.len());
+    let width = names.fold(NAME_COLUMNS, usize::max);
+    format!("{name:width$} {:13} {summary}", status.label())
+}
+
+/// `left` is the number of scenarios that have not ended.
+fn forecast(outcome: &ScenarioOutcome, left: usize, time: Duration) -> String {
+    if outcome.scenarios.is_empty() {
+        return format!("({} to run; {})", plural(left, "scenario"), time_left(outcome, time));
     }
+    format!("({}, {left} to run; {})", tally(outcome), time_left(outcome, time))
+}
+
+/// What a terminal shows while a scenario runs.
+pub fn spinner_label(outcome: &ScenarioOutcome, next: &PlannedScenario, time: Duration) -> String {
+    format!("{}: {}; {}", next.name, tally(outcome), time_left(outcome, time))
+}
+
+/// Such as "12 done, 2 failed".
+fn tally(outcome: &ScenarioOutcome) -> String {
+    let done = outcome.scenarios.len();
+    match outcome.count(Status::Failed) {
+        0 => format!("{done} done"),
+        failed => format!("{done} done, {failed} failed"),
+    }
+}
+
+/// Until some scenarios have been timed, a forecast is only a guess.
+fn time_left(outcome: &ScenarioOutcome, time: Duration) -> String {
+    let minutes = time.as_secs() / 60 + 1;
+    if outcome.scenarios.len() < TIMED_SCENARIOS_MIN {
+        format!("a first guess is {minutes} min")
+    } else {
+        format!("{minutes} min left at this pace")
+    }
+}
+
+fn ending_json(judge: &Judge, files: Option<(&str, &Path)>) -> String {
+    let outcome = judge.outcome();
+    let (status, verdict) = outcome.verdict();
+    // A result that came late can have changed a failure since its scenario was printed.
+    let failures: Vec<_> = stories::failures(outcome)
+        .map(|failure| failure_value(failure.result, failure.violation))
+        .collect();
+    let value = json!({
+        "test": judge.history().plan.name,
+        "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
+        "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
+        "outage_seconds": outcome.outage.map(|outage| outage.as_secs_f64()),
+        "never_broken": outcome.never_broken, "passed": outcome.count(Status::Passed),
+        "failed": outcome.count(Status::Failed), "accepted": outcome.count(Status::Accepted),
+        "not_exercised": outcome.count(Status::NotExercised),
+        "directory": files.map(|(_, path)| path.to_string_lossy()),
+    });
+    format!("{value}\n")
 }
 
 fn scenario_value(result: &ScenarioResult) -> Value {
@@ -137,50 +247,37 @@ fn failure_value(result: &ScenarioResult, failure: &Violation) -> Value {
         "summary": failure.finding.summary(), "accepted": failure.is_accepted,
         "story": failure.story.lines(), "cause": cause.map(|cause| cause.name),
         "evidence": cause.map(|cause| &cause.evidence), "cure": cause.map(|cause| &cause.cure),
-        "repeat": result.scenario.repeat,
+        "repeat": result.scenario.repeat, "awaited": failure.is_awaited,
     })
 }
 
-fn failures(outcome: &ScenarioOutcome) -> impl Iterator<Item = (&ScenarioResult, &Violation)> {
-    outcome
-        .scenarios
-        .iter()
-        .flat_map(|result| result.failures.iter().map(move |failure| (result, failure)))
-}
-
-/// Explains each cause once. The verdict comes last, where a reader looks first.
-fn ending_text(outcome: &ScenarioOutcome, files: Option<(&str, &Path)>) -> String {
-    let mut parts = vec![wrapped(&notes(outcome).join("\n"))];
-    let mut explained = BTreeSet::new();
-    let key = |result: &ScenarioResult, failure: &Violation| {
-        let name = failure.cause.as_ref().map_or(&*result.scenario.name, |cause| cause.name);
-        let kind = failure.cause.is_none().then_some(failure.finding.kind);
-        (name.to_owned(), kind, failure.is_accepted)
-    };
-    for (result, failure) in failures(outcome) {
-        let own = key(result, failure);
-        if !explained.insert(own.clone()) {
-            continue;
+/// The scenarios that have neither passed nor failed, grouped by their reasons.
+fn omissions(outcome: &ScenarioOutcome) -> Vec<String> {
+    let mut lines = Vec::new();
+    for status in [Status::NotChecked, Status::NotExercised] {
+        let mut reasons: Vec<(String, Vec<&str>)> = Vec::new();
+        for result in outcome.scenarios.iter().filter(|result| result.summary().0 == status) {
+            let reason = result.summary().1;
+            let name = result.scenario.name.as_str();
+            match reasons.iter_mut().find(|(known, _)| *known == reason) {
+                Some((_, names)) if names.contains(&name) => {}
+                Some((_, names)) => names.push(name),
+                None => reasons.push((reason, vec![name])),
+            }
         }
-        let same = failures(outcome).filter(|(result, failure)| key(result, failure) == own);
-        let mut others: BTreeSet<_> = same.map(|(result, _)| &*result.scenario.name).collect();
-        others.remove(&*result.scenario.name);
-        let mut lines = details(result, failure);
-        if !others.is_empty() {
+        let groups: Vec<_> = reasons
+            .iter()
+            .map(|(reason, names)| format!("{} ({reason})", names.join(", ")))
+            .collect();
+        if !groups.is_empty() {
             lines.push(format!(
-                "Also found by: {}",
-                others.into_iter().collect::<Vec<_>>().join(", ")
+                "{}: {}.",
+                status.label().replacen('n', "N", 1),
+                groups.join("; ")
             ));
         }
-        // A command that is wrapped cannot be copied.
-        let repeat = printable(&result.scenario.repeat);
-        parts.push(format!("{}Repeat: {repeat}\n", wrapped(&lines.join("\n"))));
     }
-    let place = files.map(|(what, path)| format!("The {what} is in {}\n", path.display()));
-    let verdict = [limits(outcome), vec![outcome.verdict().1]].concat();
-    parts.push(place.unwrap_or_default() + &wrapped(&verdict.join("\n")));
-    parts.retain(|part| !part.is_empty());
-    format!("{}{}", if outcome.scenarios.is_empty() { "" } else { "\n" }, parts.join("\n"))
+    lines
 }
 
 /// The lines that explain a failure.
@@ -244,11 +341,6 @@ pub fn write_files(directory: &Path, plan: &Plan, outcome: &ScenarioOutcome) -> 
         written.with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
-}
-
-/// Rounded up, such as "3 min".
-pub fn minutes(time: Duration) -> String {
-    format!("{} min", time.as_secs() / 60 + 1)
 }
 
 /// Wraps the lines that are too wide, except those that quote a program's output.

@@ -16,7 +16,7 @@ use std::cell::RefCell;
 use std::hash::{BuildHasher, DefaultHasher, Hash, Hasher, RandomState};
 use std::path::Path;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use chaos_api::Command;
@@ -38,9 +38,7 @@ use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::scenarios::{self, Choice, ScenarioKind};
 use crate::stage::{self, Stage, TestSubject};
-
-/// How long the screen can go without a new forecast.
-const FORECAST_INTERVAL: Duration = Duration::from_secs(120);
+use forecast::Forecast;
 
 #[derive(Debug, thiserror::Error)]
 #[error("interrupted")]
@@ -183,27 +181,12 @@ async fn all_rounds(
         let choices =
             scenarios::planned(plan).filter(|choice| choice.row.kind != ScenarioKind::Failover);
         let choices: Vec<_> = choices.collect();
-        let mut shown = None::<Instant>;
-        // The mix comes before the scenarios that leave the application far behind.
-        let mix_index = choices.partition_point(|choice| choice.row.kind != ScenarioKind::Last);
-        for index in 0..=choices.len() {
-            if let Some(duration) = plan.duration.filter(|_| index == mix_index) {
-                Box::pin(mix(&stage, choices.clone(), began + duration)).await?;
-            }
-            let Some(choice) = choices.get(index) else { break };
-            let scenarios = choices.len() - index;
-            let time = forecast::time_for(&stage, &choices[index..], start);
-            let time = time.max(
-                (began + plan.duration.unwrap_or_default())
-                    .saturating_duration_since(Instant::now()),
-            );
-            if time > FORECAST_INTERVAL / 2
-                && shown.is_none_or(|shown| shown.elapsed() > FORECAST_INTERVAL)
-            {
-                stage.record(Event::Forecast { scenarios, time });
-                shown = Some(Instant::now());
-            }
-            Box::pin(rounds::run(&stage, *choice, time)).await?;
+        let end = began + plan.duration.unwrap_or_default();
+        let forecast = Forecast::new(&stage, &choices, start, end);
+        tokio::select! {
+            biased;
+            never = forecast.report() => match never {},
+            outcome = Box::pin(all_scenarios(&stage, &forecast, &choices, end)) => outcome?,
         }
         stage.refresh().await
     };
@@ -212,8 +195,34 @@ async fn all_rounds(
     Box::pin(failover::rehearse(&stage, choice, standby)).await
 }
 
+/// Runs the planned scenarios, and with `--duration` a random mix until the `end`.
+async fn all_scenarios(
+    stage: &Stage<'_>,
+    forecast: &Forecast<'_>,
+    choices: &[Choice<'_>],
+    end: Instant,
+) -> Result<()> {
+    // The mix comes before the scenarios that leave the application far behind.
+    let mix_index = choices.partition_point(|choice| choice.row.kind != ScenarioKind::Last);
+    for _ in 0..mix_index {
+        forecast.run_next().await?;
+    }
+    if stage.plan.duration.is_some() {
+        Box::pin(mix(stage, forecast, choices.to_vec(), end)).await?;
+    }
+    for _ in mix_index..choices.len() {
+        forecast.run_next().await?;
+    }
+    Ok(())
+}
+
 /// Runs scenarios in a random order until the `end`.
-async fn mix(stage: &Stage<'_>, mut choices: Vec<Choice<'_>>, end: Instant) -> Result<()> {
+async fn mix(
+    stage: &Stage<'_>,
+    forecast: &Forecast<'_>,
+    mut choices: Vec<Choice<'_>>,
+    end: Instant,
+) -> Result<()> {
     let seed = stage.plan.seed.unwrap_or_else(|| RandomState::new().hash_one(0) % 1_000_000);
     stage.record(Event::MixBegan { seed });
     // What has had no moment will have none.
@@ -226,8 +235,7 @@ async fn mix(stage: &Stage<'_>, mut choices: Vec<Choice<'_>>, end: Instant) -> R
             break;
         }
         let choice = choices[choose(choices.len(), seed, turn)];
-        let left = end - Instant::now();
-        Box::pin(rounds::run(stage, choice, left)).await?;
+        forecast.run(choice).await?;
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ def test_loss_is_explained_by_the_story_of_one_record(run, tmp_path):
     [case] = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert "Cure: " in case.find("failure").text
     html = (tmp_path / "report.html").read_text()
-    assert re.search(r'FAILED.*<table.*<svg.*was killed.*href="instance-1.log"', html, re.S)
+    assert re.search(r'FAILED.*<svg.*was killed.*href="instance-1.log".*<table', html, re.S)
     assert not re.search('src=|href="http', html)
     chaos_test.assert_same_replay(found, tmp_path)
     assert "was killed" in (tmp_path / "instance-1.log").read_text()

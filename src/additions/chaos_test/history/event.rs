@@ -56,6 +56,8 @@ pub enum Event {
     FaultEnded,
     /// `--wait` is over, so the results that are missing now are at best late.
     WaitEnded,
+    /// The test does not wait for late results, because their cause has already failed the run.
+    WaitSkipped,
     /// The application has had enough time and input to commit.
     CommitAwaited,
     /// The test does not wait until the application has caught up.

@@ -60,6 +60,8 @@ pub struct ScenarioResult {
 pub struct Violation {
     pub finding: TestFinding,
     pub is_accepted: bool,
+    /// False if the test has not waited for late results, because the cause was already known.
+    pub is_awaited: bool,
     /// The application has been restarted since, so no late result withdraws it.
     pub is_final: bool,
     pub story: InputStory,

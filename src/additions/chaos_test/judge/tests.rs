@@ -16,6 +16,7 @@ use crate::history::event::InputKind;
 use crate::ids::Ids;
 use crate::options::TestOptions;
 use crate::recorder::Recorder;
+use crate::report::{Format, Printer};
 
 pub(super) const GOLDEN: Golden = Golden::of(env!("CARGO_MANIFEST_DIR"));
 
@@ -129,6 +130,9 @@ impl Script {
             }
             "event" => self.add_json(value(rest)),
             "failing" => return format!("{}\n", self.judge.is_failing()),
+            "repeats" => return format!("{}\n", self.judge.only_repeats_losses()),
+            "screen" => return self.screen(Format::Text),
+            "screen-with-details" => return self.screen(Format::DetailedText),
             "sleep" => self.time_ms += numbers[0] as f64,
             "progress" => return format!("{:?}\n", self.judge.history.progress()),
             "verdict" => {
@@ -158,6 +162,22 @@ impl Script {
         *self = Script::default();
         self.add(Event::Began { plan, ids: Ids::default(), samples });
         self.add(Event::Members(1));
+    }
+
+    /// What has been printed so far. An empty line would end the script's output, so it is a dot.
+    fn screen(&self, format: Format) -> String {
+        let mut judge = Judge::default();
+        let mut printer = Printer::new(format);
+        let mut text = String::new();
+        for line in self.saved.lines() {
+            let entry: Entry = serde_json::from_str(line).unwrap();
+            judge.append(&entry);
+            text.extend(printer.progress(&entry.event, &judge));
+            if matches!(entry.event, Event::Ended { .. }) {
+                text += &printer.ending(&judge, None);
+            }
+        }
+        text.trim_start().replace("\n\n", "\n.\n").replace(" \n", "\n")
     }
 
     fn add(&mut self, event: Event) {

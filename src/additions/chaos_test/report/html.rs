@@ -1,8 +1,11 @@
-//! The results as one page: the verdict, the scenarios, and each failure with its timeline.
+//! The results as one page: the verdict, each bug with its timeline, and then the scenarios.
 
+use client::text::plural;
+
+use super::stories::{self, Bug, Failure};
 use super::{details, escaped, limits, notes};
 use crate::history::time_of_day;
-use crate::judge::outcome::{ScenarioOutcome, ScenarioResult};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status};
 use crate::judge::story::Moment;
 use crate::plan::Plan;
 
@@ -20,46 +23,73 @@ const INTERVALS: u8 = 4;
 /// `logs` has the names of the files with the application's output.
 pub(super) fn page(plan: &Plan, outcome: &ScenarioOutcome, logs: &[String]) -> String {
     let links: Vec<_> = logs.iter().map(|name| format!("<a href=\"{name}\">{name}</a>")).collect();
-    let scenarios = || outcome.scenarios.iter().enumerate();
-    let failed = scenarios().filter(|(_, result)| !result.failures.is_empty());
+    let links = links.join(", ");
+    let bugs = stories::bugs(outcome);
+    let sections: String = bugs.iter().map(|bug| section(bug, &links)).collect();
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\">\n\
          <title>heliograph chaos test</title>\n<style>\n{STYLE}</style>\n<h1>{}</h1>\n\
-         <p><code>{}</code></p>\n<table>\n{}</table>\n{}{}</html>\n",
+         <p><code>{}</code></p>\n{sections}{}{}</html>\n",
         escaped(&outcome.verdict().1),
         escaped(&[&plan.command[..], &plan.services].concat().join(" ")),
-        scenarios().map(row).collect::<String>(),
-        paragraphs(&[limits(outcome), notes(outcome)].concat()),
-        failed
-            .map(|(index, result)| section(index, result, &links.join(", ")))
-            .collect::<String>(),
+        scenarios(outcome),
+        paragraphs(&[notes(outcome), limits(outcome)].concat()),
     )
 }
 
-fn row((index, result): (usize, &ScenarioResult)) -> String {
+/// A table of the scenarios that have not passed, and one of the others that opens on request.
+fn scenarios(outcome: &ScenarioOutcome) -> String {
+    if outcome.scenarios.is_empty() {
+        return String::new();
+    }
+    let rows = |status: Status| -> String {
+        let results = outcome.scenarios.iter().filter(|result| result.summary().0 == status);
+        results.map(row).collect()
+    };
+    let others = [Status::Failed, Status::NotChecked, Status::Accepted, Status::NotExercised];
+    let mut html = format!("<h2>Scenarios</h2>\n<table>\n{}</table>\n", others.map(rows).concat());
+    let passed = outcome.count(Status::Passed);
+    if passed > 0 {
+        html += &format!(
+            "<details><summary>{} passed</summary>\n<table>\n{}</table></details>\n",
+            plural(passed, "scenario"),
+            rows(Status::Passed),
+        );
+    }
+    html
+}
+
+fn row(result: &ScenarioResult) -> String {
     let (status, summary) = result.summary();
     let name = escaped(&result.scenario.name);
-    let name = if result.failures.is_empty() {
-        name
-    } else {
-        format!("<a href=\"#scenario-{index}\">{name}</a>")
-    };
     let label = status.label();
     let summary = escaped(&summary);
     let seconds = result.seconds();
     format!("<tr><td>{name}<td class=\"{status:?}\">{label}<td>{summary}<td>{seconds:.1} s\n")
 }
 
-fn section(index: usize, result: &ScenarioResult, links: &str) -> String {
-    let failures = result.failures.iter().map(|failure| {
-        let text = escaped(&details(result, failure).join("\n"));
-        format!("<pre>{text}</pre>\n{}", timeline(&failure.story.moments))
-    });
+/// The story of a bug. Those of the other scenarios that have found it open on request.
+fn section(bug: &Bug<'_>, links: &str) -> String {
+    let name = escaped(bug.first.scenario());
+    let mut html = format!("<h2>{name}</h2>\n{}<p>{links}</p>\n", story(bug.first));
+    if !bug.repeats.is_empty() {
+        let mut summary = bug.also_found().join(" ");
+        if summary.is_empty() {
+            summary = "This scenario found it again.".to_owned();
+        }
+        let stories: String = bug.repeats.iter().copied().map(story).collect();
+        html +=
+            &format!("<details><summary>{}</summary>\n{stories}</details>\n", escaped(&summary));
+    }
+    html
+}
+
+fn story(failure: Failure<'_>) -> String {
     format!(
-        "<h2 id=\"scenario-{index}\">{}</h2>\n{}<p>{links}</p>\n<p>Repeat: <code>{}</code></p>\n",
-        escaped(&result.scenario.name),
-        failures.collect::<String>(),
-        escaped(&result.scenario.repeat),
+        "<pre>{}</pre>\n{}<p>Repeat: <code>{}</code></p>\n",
+        escaped(&details(failure.result, failure.violation).join("\n")),
+        timeline(&failure.violation.story.moments),
+        escaped(&failure.result.scenario.repeat),
     )
 }
 

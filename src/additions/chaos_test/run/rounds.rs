@@ -9,7 +9,7 @@ use super::{recovery, settling, verification};
 use crate::history::History;
 use crate::history::event::Event;
 use crate::progress::RoundProgress;
-use crate::report::minutes;
+use crate::report::spinner_label;
 use crate::scenarios::Choice;
 use crate::sinks;
 use crate::stage::Stage;
@@ -31,7 +31,7 @@ pub async fn run(stage: &Stage<'_>, choice: Choice<'_>, left: Duration) -> Resul
         }
         anyhow::Ok(())
     };
-    let label = format!("{}, with about {} left in all", choice.planned.name, minutes(left));
+    let label = spinner_label(stage.subject.recorder.judge().outcome(), choice.planned, left);
     let outcome = with_spinner(&label, round).await;
     outcome.with_context(|| format!("in the scenario {}", choice.planned.name))?;
     stage.record(Event::ScenarioEnded);
@@ -88,7 +88,7 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
 }
 
 /// A record may have gone through a topic for retries, or have ended in one for dead letters.
-async fn search_other_topics(stage: &Stage<'_>) {
+pub async fn search_other_topics(stage: &Stage<'_>) {
     for topic in stage.history(|history| history.habits.written_topics.clone()) {
         let mut found = Vec::new();
         let add = |record, place| found.push((record, place));

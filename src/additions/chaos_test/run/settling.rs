@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use client::wait::Wait;
 
+use super::rounds;
 use crate::history::History;
 use crate::history::event::Event;
 use crate::inputs::Pace;
@@ -17,6 +18,9 @@ use crate::stage::Stage;
 /// An application can count its attempts at a record before it gives up, but hardly this far.
 pub(super) const EXITS_AT_ONE_RECORD_MAX: usize = 12;
 
+/// A result that is missing for a known cause gets this fraction of `--wait`.
+const SHORT_WAIT_DIVISOR: u32 = 5;
+
 const TRANSACTIONS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Gives the application new input, and then time for its results and for a commit.
@@ -25,6 +29,9 @@ pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
     stage.write_probes().await?;
     if let Some(caller) = InputCaller::of(stage) {
         Box::pin(caller.resend_some()).await?;
+    }
+    if Box::pin(skip_repeated_wait(stage)).await? {
+        return Ok(());
     }
     settle(stage).await?;
     if stage.history(|history| history.after_fault().any(|record| history.is_given_up(record))) {
@@ -152,10 +159,46 @@ async fn await_late_results(stage: &Stage<'_>) -> Result<()> {
     if !matches!(stage.history(History::progress), RoundProgress::Missing { .. }) {
         return Ok(());
     }
+    if stage.subject.recorder.judge().only_repeats_losses() && skip_if_repeated(stage).await? {
+        return Ok(());
+    }
     stage.record(Event::WaitEnded);
     let timeout = stage.plan.wait.saturating_mul(2);
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= timeout).await;
     stage.refresh().await
+}
+
+/// Once a loss has failed the run, this gives the missing results only a short time, and returns
+/// true if they are missing for the same cause.
+async fn skip_repeated_wait(stage: &Stage<'_>) -> Result<bool> {
+    if !stage.subject.recorder.judge().can_repeat_loss() {
+        return Ok(false);
+    }
+    let wait = stage.plan.wait;
+    let short_wait = stage.history(History::usual_latency).max(wait / SHORT_WAIT_DIVISOR);
+    stage
+        .watch_progress(|history, quiet| {
+            history.is_caught_up()
+                || quiet >= wait
+                || quiet >= short_wait && history.works_despite_loss()
+        })
+        .await;
+    skip_if_repeated(stage).await
+}
+
+/// Gathers all the evidence that a cause can depend on, and then lets the judge decide.
+async fn skip_if_repeated(stage: &Stage<'_>) -> Result<bool> {
+    if !stage.history(History::works_despite_loss) || !stage.open_transactions().await?.is_empty()
+    {
+        return Ok(false);
+    }
+    rounds::search_other_topics(stage).await;
+    stage.refresh().await?;
+    let is_repeated = stage.subject.recorder.judge().only_repeats_losses();
+    if is_repeated {
+        stage.record(Event::WaitSkipped);
+    }
+    Ok(is_repeated)
 }
 
 /// Without commits, only a later result shows that it has left some records behind.

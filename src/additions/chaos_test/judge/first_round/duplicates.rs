@@ -40,7 +40,14 @@ pub(super) fn find(history: &History) -> Option<Violation> {
     }
     sentences.extend(hints_for(history, case.number));
     story.ending = sentences.join(" ");
-    Some(Violation { finding, is_accepted: false, is_final: true, story, cause: None })
+    Some(Violation {
+        finding,
+        is_accepted: false,
+        is_awaited: true,
+        is_final: true,
+        story,
+        cause: None,
+    })
 }
 
 /// The records with too many results, also among those that only warmed the application up.

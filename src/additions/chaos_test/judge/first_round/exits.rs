@@ -39,7 +39,14 @@ pub(super) fn stuck_at_sample(history: &History) -> Option<Violation> {
         other + 1,
         sample + 1
     );
-    Some(Violation { finding, is_accepted: false, is_final: true, story, cause: None })
+    Some(Violation {
+        finding,
+        is_accepted: false,
+        is_awaited: true,
+        is_final: true,
+        story,
+        cause: None,
+    })
 }
 
 /// Whether the application has processed a record, and has not exited during that record's round.
