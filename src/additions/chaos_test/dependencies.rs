@@ -121,6 +121,15 @@ impl Dependency {
         self.gate.hold_all();
     }
 
+    /// Fails every call for a record, but accepts connections.
+    pub fn reject_work(&self, recorder: &Recorder) {
+        self.down_since_ms.set(Some(now_ms()));
+        let name = &self.planned.name;
+        note_fault(recorder, format!("{name} began to fail every call, but took connections."));
+        let is_http = self.planned.kind.is_http();
+        self.gate.reject_work(if is_http { Fate::Status(503) } else { Fate::Reset });
+    }
+
     /// Ends all its faults, and lets the calls go on that are held.
     pub async fn restore(&self, recorder: &Recorder) -> Result<()> {
         self.gate.reopen(Fate::Pass);

@@ -3,6 +3,7 @@
 pub mod event;
 pub mod habits;
 pub mod odd;
+mod overtaking;
 pub mod readers;
 pub mod requests;
 pub mod results;
@@ -252,6 +253,7 @@ impl History {
             | Event::Warning(_)
             | Event::Ended { .. }
             | Event::Commanded(_)
+            | Event::CallsSpared(_)
             | Event::CallFailed { .. }
             | Event::Instance { .. }
             | Event::TransactionEnded { .. }

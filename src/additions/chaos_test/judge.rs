@@ -76,6 +76,7 @@ impl Judge {
             }
             (Event::Warning(warning), Some(result)) => result.warnings.push(warning.clone()),
             (Event::Warning(warning), None) => self.outcome.warnings.push(warning.clone()),
+            (Event::CallsSpared(name), _) => _ = self.outcome.spared_calls.insert(name.clone()),
             (Event::RoundEnded, _) => self.end_round(),
             (Event::ScenarioEnded, _) => self.end_scenario(entry.time_ms),
             (Event::Ended { error }, current) => {

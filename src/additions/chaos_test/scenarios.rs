@@ -3,6 +3,7 @@
 mod absences;
 mod brokers;
 mod calls;
+mod gaps;
 mod groups;
 mod input;
 pub mod kills;
@@ -96,6 +97,8 @@ enum Aim {
     /// Only writes to Kafka can be seen. An application with other results is kept busy instead,
     /// and hit this often.
     Busy { blind_times: usize },
+    /// Like `Busy`. After that, the application is watched for a commit that comes too early.
+    Commits { blind_times: usize },
     /// The fault writes its own.
     OwnInput,
 }
@@ -187,21 +190,30 @@ impl Choice<'_> {
         match self.row.aim {
             Aim::OwnInput => self.hit(stage, &[]).await,
             Aim::EachOutput => stage.feeding(Pace::Steady, self.hit_each_output(stage)).await,
-            Aim::Busy { blind_times } if stage.plan.has_hidden_writes() => {
-                // Each time costs a restart, and a relay lets another scenario aim instead.
-                let relays = || stage.subject.dependencies.iter().filter(|own| own.has_relayed());
-                let can_aim =
-                    relays().any(|relay| relay.gate.kinds().iter().any(|kind| kind.is_work));
-                let blind_times = if can_aim { 1 } else { blind_times };
-                if blind_times > 1 && relays().next().is_none() {
-                    stage.warn(BLIND_KILLS);
+            Aim::Stream => stage.feeding(Pace::Steady, self.hit(stage, &[])).await,
+            Aim::Busy { blind_times } => self.hit_busy(stage, blind_times).await,
+            Aim::Commits { blind_times } => {
+                let miss = self.hit_busy(stage, blind_times).await?;
+                if miss.is_none() {
+                    Box::pin(gaps::watch_and_kill(stage)).await?;
                 }
-                stage.feeding(Pace::Saturating, self.hit_often(stage, blind_times)).await
-            }
-            Aim::Stream | Aim::Busy { .. } => {
-                stage.feeding(Pace::Steady, self.hit(stage, &[])).await
+                Ok(miss)
             }
         }
+    }
+
+    async fn hit_busy(&self, stage: &Stage<'_>, blind_times: usize) -> Result<Option<Miss>> {
+        if !stage.plan.has_hidden_writes() {
+            return stage.feeding(Pace::Steady, self.hit(stage, &[])).await;
+        }
+        // Each time costs a restart, and a relay lets another scenario aim instead.
+        let relays = || stage.subject.dependencies.iter().filter(|own| own.has_relayed());
+        let can_aim = relays().any(|relay| relay.gate.kinds().iter().any(|kind| kind.is_work));
+        let blind_times = if can_aim { 1 } else { blind_times };
+        if blind_times > 1 && relays().next().is_none() {
+            stage.warn(BLIND_KILLS);
+        }
+        stage.feeding(Pace::Saturating, self.hit_often(stage, blind_times)).await
     }
 
     /// Causes its fault once, and leaves that in place.
@@ -272,13 +284,17 @@ async fn await_commit(stage: &Stage<'_>, first: Number) {
 
 /// Waits until the application has finished a record that is written from now on.
 async fn await_work(stage: &Stage<'_>) -> bool {
+    await_work_within(stage, stage.plan.stuck_after).await
+}
+
+async fn await_work_within(stage: &Stage<'_>, timeout: Duration) -> bool {
     let first = stage.history(|history| history.inputs.len());
     let is_finished = |history: &History, number| {
         history.is_passed(number) && history.lacking_sink(number).is_none()
     };
     let has_worked =
         |history: &History| history.valid_from(first).any(|number| is_finished(history, number));
-    stage.until_history(stage.plan.stuck_after, has_worked).await
+    stage.until_history(timeout, has_worked).await
 }
 
 /// Waits for a request on which one of some rules has had its effect. Stories get the sentence

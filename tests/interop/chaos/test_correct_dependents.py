@@ -7,7 +7,6 @@ import harness
 import pytest
 from harness.commands import chaos_services, chaos_test
 from harness.commands.chaos_services import DATABASE, EXACTLY_ONCE, MAILER, psql, python, rows
-from harness.security.certificates import Issuer
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]
 
@@ -62,15 +61,7 @@ def dead_letters():
 
 @pytest.fixture
 def pool_over_tls(database, tmp_path):
-    issuer = Issuer(tmp_path)
-    identity = issuer.identity("localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1")
-    identity.chmod(0o600)
-    for name, value in [("ssl_cert_file", identity), ("ssl_key_file", identity), ("ssl", "on")]:
-        database.query(f"ALTER SYSTEM SET {name} = '{value}'")
-    database.query("SELECT pg_reload_conf()")
-    is_encrypted = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
-    harness.eventually(lambda: database.query(is_encrypted) == ["t"], what="TLS")
-    url = f"{DATABASE}?sslmode=verify-full&sslrootcert={issuer.file}"
+    url = chaos_services.encrypt(database, tmp_path)
     return ([*INPUT, *rows(database, "invoices")],
             python("dependents.py", "correct_with_a_pool", variables=[url]))
 

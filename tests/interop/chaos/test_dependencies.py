@@ -171,6 +171,36 @@ def test_stub_does_not_silence_the_warning_about_a_database_without_a_relay(run,
 
 @pytest.mark.long
 @with_and_without_the_cure
+def test_pool_does_not_hide_that_a_service_gives_up(run, database, cured):
+    finding = "dependency-down:lost"
+    command = python("dependents.py", "gives_up_behind_a_pool", variables=[DATABASE], cured=cured)
+    done = run(*rows(database, "invoices"), *options_for(finding, cured), command=command)
+    assert_outcome(done, cured, finding, "ignored-call-error")
+    assert "--break" not in done.verdict["summary"], str(done)
+
+
+@pytest.mark.long
+def test_verdict_names_break_if_tls_hides_the_calls(run, database, tmp_path):
+    url = chaos_services.encrypt(database, tmp_path)
+    done = run(*rows(database, "invoices"), "--only", "dependency-down",
+               command=python("dependents.py", "gives_up_behind_a_pool", variables=[url]))
+    assert re.match(r"PASSED.*calls to db.*TLS.*--break", done.verdict["summary"]), str(done)
+
+
+@pytest.mark.long
+@with_and_without_the_cure
+def test_default_error_handler_of_spring_loses_records_behind_its_pool(
+        run, database, tmp_path, cured):
+    finding = "dependency-down:lost"
+    command = [*chaos_services.java("SpringLedger", "jdbc", tmp_path),
+               "jdbc:postgresql://{db}/postgres?user=postgres", "cured" if cured else "default"]
+    done = run(*rows(database, "invoices"), *options_for(finding, cured), command=command)
+    assert_outcome(done, cured, finding, "ignored-call-error")
+    assert "--break" not in done.verdict["summary"], str(done)
+
+
+@pytest.mark.long
+@with_and_without_the_cure
 def test_default_error_handler_of_spring_skips_refused_rows(run, database, tmp_path, cured):
     def direct(statement):
         return psql(statement).replace("{db}", address)

@@ -18,6 +18,9 @@ const BODIES_BYTES_MAX: usize = 128 << 20;
 /// A client can connect in a tight loop, so only one refusal is reported in this time.
 const REFUSALS_INTERVAL_MS: f64 = 100.0;
 
+/// So many rejected calls of one outage are all reported, and the others like refusals.
+const REJECTIONS_REPORTED: usize = 1000;
+
 /// How many calls after an id are told apart, and how many are tried if no call shows one.
 const TURNS_MAX: usize = 7;
 const BLIND_TURNS: usize = 5;
@@ -39,7 +42,13 @@ struct State {
     trap: Option<Trap>,
     /// How many traps have been set.
     traps: u64,
+    /// The ids in the call that the last trap has caught.
+    caught: BTreeSet<Number>,
     is_holding_all: bool,
+    /// Every request with one of these ids is held.
+    held_records: BTreeSet<Number>,
+    /// The fate of every call for a record, and how many calls have had it.
+    rejection: Option<(Fate, usize)>,
     held: Vec<oneshot::Sender<Fate>>,
     /// The kinds of calls that have been seen.
     kinds: BTreeSet<CallKind>,
@@ -49,6 +58,13 @@ struct State {
     /// For a stub: how many requests it has accepted, and the hashes of their keys.
     accepted: i64,
     keys: HashSet<u64>,
+}
+
+/// A request or a response that does not simply pass.
+struct Interception {
+    fate: oneshot::Receiver<Fate>,
+    /// Whether the history learns of its failure.
+    is_reported: bool,
 }
 
 /// Whether bytes from the application begin a call, or belong to the current one.
@@ -142,6 +158,78 @@ impl CallExchange {
     }
 }
 
+impl State {
+    fn end_faults(&mut self, fate: Fate) {
+        self.trap = None;
+        self.is_holding_all = false;
+        self.held_records.clear();
+        self.rejection = None;
+        for caller in self.held.drain(..) {
+            _ = caller.send(fate);
+        }
+    }
+
+    /// Whether a call is for a record. If no HTTP request shows an id, any of them can be.
+    fn is_for_record(&self, exchange: &CallExchange) -> bool {
+        !exchange.records.is_empty()
+            || exchange.route.is_some() && !self.kinds.iter().any(|kind| kind.is_work)
+    }
+
+    /// Whether the trap catches this request or response, which uses the trap up.
+    fn springs_trap(&mut self, exchange: &CallExchange, side: GateSide) -> bool {
+        let (trap, calls) = exchange.since_trap;
+        let is_current = trap == self.traps;
+        let sprung = self.trap.take_if(|Trap { side: own, kind }| {
+            let is_blind = !kind.is_work && kind.route.is_none();
+            *own == side
+                && is_current
+                && if is_blind { calls >= kind.turn } else { *kind == exchange.kind() }
+        });
+        if sprung.is_some() {
+            self.caught.clone_from(&exchange.records);
+        }
+        sprung.is_some()
+    }
+
+    /// Returns `None` for a request or a response that passes at once.
+    fn intercept(&mut self, exchange: &CallExchange, side: GateSide) -> Option<Interception> {
+        let is_request = side == GateSide::Request;
+        if let Some((fate, count)) = self.rejection
+            && is_request
+            && self.is_for_record(exchange)
+        {
+            self.rejection = Some((fate, count + 1));
+            let (sender, receiver) = oneshot::channel();
+            _ = sender.send(fate);
+            let is_reported = count < REJECTIONS_REPORTED || self.is_refusal_due();
+            return Some(Interception { fate: receiver, is_reported });
+        }
+        let is_held = self.springs_trap(exchange, side)
+            || self.is_holding_all
+            || is_request && !self.held_records.is_disjoint(&exchange.records);
+        if !is_held {
+            return None;
+        }
+        let (sender, fate) = oneshot::channel();
+        self.held.retain(|caller| !caller.is_closed());
+        if self.held.len() == HELD_MAX {
+            // Its client has most likely given up, but its connection would count as open.
+            drop(self.held.remove(0));
+        }
+        self.held.push(sender);
+        Some(Interception { fate, is_reported: true })
+    }
+
+    /// Whether it is time to report another refusal. If so, the next interval begins.
+    fn is_refusal_due(&mut self) -> bool {
+        let is_due = now_ms() - self.refused_ms >= REFUSALS_INTERVAL_MS;
+        if is_due {
+            self.refused_ms = now_ms();
+        }
+        is_due
+    }
+}
+
 impl Gate {
     pub fn new(ids: Ids, notices: mpsc::Sender<(f64, Notice)>) -> Gate {
         let body_budget = Semaphore::new(BODIES_BYTES_MAX);
@@ -191,6 +279,22 @@ impl Gate {
         self.state.lock().is_holding_all = true;
     }
 
+    /// From now on, also holds the other requests for the records of the call that is caught, such
+    /// as its retries. Returns those records, of which there are none if it has shown no id.
+    pub fn hold_caught_records(&self) -> BTreeSet<Number> {
+        let mut state = self.state.lock();
+        state.held_records = state.caught.clone();
+        state.caught.clone()
+    }
+
+    /// Gives this fate to what is held, and from now on to every call for a record. Connections
+    /// can still be opened and checked.
+    pub fn reject_work(&self, fate: Fate) {
+        let mut state = self.state.lock();
+        state.end_faults(fate);
+        state.rejection = Some((fate, 0));
+    }
+
     pub fn is_holding(&self) -> bool {
         self.state.lock().held.iter().any(|caller| !caller.is_closed())
     }
@@ -203,12 +307,7 @@ impl Gate {
 
     /// Ends all faults. What is held gets this fate.
     pub fn reopen(&self, fate: Fate) {
-        let mut state = self.state.lock();
-        state.trap = None;
-        state.is_holding_all = false;
-        for caller in state.held.drain(..) {
-            _ = caller.send(fate);
-        }
+        self.state.lock().end_faults(fate);
         self.is_down.send_replace(false);
     }
 
@@ -223,11 +322,8 @@ impl Gate {
                 () = down => {}
             }
         }
-        let is_due = {
-            let refused_ms = &mut self.state.lock().refused_ms;
-            (now_ms() - *refused_ms >= REFUSALS_INTERVAL_MS).then(|| *refused_ms = now_ms())
-        };
-        if is_due.is_some() {
+        let is_due = self.state.lock().is_refusal_due();
+        if is_due {
             let request = None;
             let records = Vec::new();
             let failure = CallFailure::Disconnected;
@@ -277,34 +373,21 @@ impl Gate {
             // A subscriber only receives.
             state.kinds.insert(CallKind::default());
         }
-        let (trap, calls) = exchange.since_trap;
-        let is_current = trap == state.traps;
-        let sprung = state.trap.take_if(|Trap { side: own, kind }| {
-            let is_blind = !kind.is_work && kind.route.is_none();
-            *own == side
-                && is_current
-                && if is_blind { calls >= kind.turn } else { *kind == exchange.kind() }
-        });
-        let held = (sprung.is_some() || state.is_holding_all).then(|| {
-            let (sender, fate) = oneshot::channel();
-            state.held.retain(|caller| !caller.is_closed());
-            if state.held.len() == HELD_MAX {
-                // Its client has most likely given up, but its connection would count as open.
-                drop(state.held.remove(0));
-            }
-            state.held.push(sender);
-            (fate, exchange.route.clone(), exchange.records.iter().copied().collect::<Vec<_>>())
+        let intercepted = state.intercept(exchange, side).map(|interception| {
+            (interception, exchange.route.clone(), exchange.records.iter().copied().collect())
         });
         async move {
-            let Some((fate, request, records)) = held else { return Fate::Pass };
-            let fate = fate.await.unwrap_or(Fate::Reset);
+            let Some((interception, request, records)) = intercepted else { return Fate::Pass };
+            let fate = interception.fate.await.unwrap_or(Fate::Reset);
             let failure = match (fate, side) {
                 (Fate::Pass, _) => return fate,
                 (Fate::Status(status), _) => CallFailure::Status(status),
                 (Fate::Reset, GateSide::Request) => CallFailure::NotExecuted,
                 (Fate::Reset, GateSide::Response) => CallFailure::ResponseLost,
             };
-            self.notify(Notice::Failed(Call { request, records, failure })).await;
+            if interception.is_reported {
+                self.notify(Notice::Failed(Call { request, records, failure })).await;
+            }
             fate
         }
     }

@@ -5,7 +5,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::gate::{CallKind, GateSide, Trap};
+use super::gate::{CallExchange, CallKind, GateSide, Trap};
 use super::*;
 use crate::history::event::CallFailure;
 
@@ -174,4 +174,55 @@ async fn unreadable_body_is_a_warning_in_a_relay_and_ends_the_test_in_a_stub() {
     let text = bodies::UnreadableBody::UnknownEncoding.text();
     assert_eq!(notices(&relay), [Notice::Warning(text)]);
     assert_eq!(notices(&stub), [Notice::Overload(text)]);
+}
+
+#[tokio::test]
+async fn rejection_fails_each_call_for_a_record_and_lets_connections_succeed() {
+    let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (relay, address) =
+        start(DependencyKind::Tcp(server.local_addr().unwrap().to_string())).await;
+    relay.gate.reject_work(Fate::Reset);
+    for record in [1, 1, 2] {
+        let mut client = connect(&address).await.unwrap();
+        let (mut accepted, _) = server.accept().await.unwrap();
+        deliver(&mut client, &mut accepted, "log in").await;
+        deliver(&mut accepted, &mut client, "ok").await;
+        client.write_all(Ids::default().of(record).as_bytes()).await.unwrap();
+        assert!(client.read(&mut [0]).await.is_err());
+        assert_eq!(accepted.read(&mut [0]).await.unwrap(), 0);
+    }
+    assert_eq!(notices(&relay).len(), 3);
+}
+
+#[tokio::test]
+async fn stub_rejects_calls_until_it_is_reopened() {
+    let (stub, address) = start(DependencyKind::Stub).await;
+    stub.gate.reject_work(Fate::Status(503));
+    for record in [1, 2] {
+        assert_eq!(post(&address, record, "a").await.unwrap(), 503);
+    }
+    stub.gate.reopen(Fate::Pass);
+    assert_eq!(post(&address, 1, "a").await.unwrap(), 200);
+}
+
+#[tokio::test]
+async fn hold_of_one_record_includes_its_retry_and_spares_other_records() {
+    let (stub, address) = start(DependencyKind::Stub).await;
+    post(&address, 0, "a").await.unwrap();
+    stub.gate.set_trap(Trap { side: GateSide::Request, kind: stub.gate.kinds().remove(0) });
+    let others = async {
+        while !stub.gate.is_holding() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        assert_eq!(stub.gate.hold_caught_records(), [1].into());
+        let mut exchange = CallExchange::default();
+        exchange.records.insert(1);
+        let retry = stub.gate.pass(&exchange, GateSide::Request);
+        assert_eq!(post(&address, 2, "c").await.unwrap(), 200);
+        stub.gate.reopen(Fate::Reset);
+        retry.await
+    };
+    let (first, retry) = tokio::join!(post(&address, 1, "b"), others);
+    assert!(first.is_err());
+    assert_eq!(retry, Fate::Reset);
 }

@@ -109,6 +109,8 @@ pub enum Event {
         dependency: Option<String>,
         began_ms: f64,
     },
+    /// The test could not make this dependency's calls fail while it accepted connections.
+    CallsSpared(String),
     CallFailed {
         dependency: String,
         call: Call,

@@ -20,6 +20,7 @@ use protocol::messages::{
 use super::Pace;
 use super::odd::Variation;
 use super::samples::{InputSample, generated_key};
+use crate::history::History;
 use crate::history::event::{Event, InputKind};
 use crate::ids::{self, Number, RECORDS_MAX};
 use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage, TestSubject};
@@ -131,13 +132,15 @@ impl<'a> InputWriter<'a> {
     /// Keeps at most a few seconds of work waiting for the application.
     pub(super) async fn stream(&mut self, pace: Pace, is_over: &Cell<bool>) -> Result<()> {
         let began = Instant::now();
+        let count_passed = |history: &History| {
+            history.round_inputs().filter(|input| history.is_passed(*input)).count()
+        };
+        // What an earlier stream of the round has written says nothing about the speed.
+        let passed_before = self.stage.history(count_passed);
         while !is_over.get() {
-            let (written, passed) = self.stage.history(|history| {
-                (
-                    history.round_inputs().count(),
-                    history.round_inputs().filter(|input| history.is_passed(*input)).count(),
-                )
-            });
+            let written = self.stage.history(|history| history.round_inputs().count());
+            let waiting = written - self.stage.history(count_passed);
+            let passed = (written - waiting).saturating_sub(passed_before);
             let millis = usize::try_from(began.elapsed().as_millis()).unwrap_or(usize::MAX);
             let (step, backlog) = match pace {
                 Pace::Steady => (6, BACKLOG_MIN + passed * 1500 / millis.max(500)),
@@ -153,7 +156,7 @@ impl<'a> InputWriter<'a> {
                 Some(history.deliveries(&history.inputs[oldest]).skip(1).take(RETRIES_MAX).count())
             });
             let backlog = backlog + 6 * retries.unwrap_or(0);
-            self.write(&self.valid(step.min(backlog.saturating_sub(written - passed)))).await?;
+            self.write(&self.valid(step.min(backlog.saturating_sub(waiting)))).await?;
             tokio::time::sleep(INTERVAL).await;
         }
         Ok(())

@@ -75,10 +75,7 @@ impl<'a> Case<'a> {
 
     /// When a later record of the same partition has first had a result in the same sink.
     pub fn overtaken_ms(&self) -> Option<f64> {
-        let later = self.results?.by_record.range(self.number + 1..);
-        let beside =
-            later.filter(|(number, _)| self.history.inputs[**number].at == self.origin.at);
-        beside.map(|(_, found)| found.seen_ms).reduce(f64::min)
+        self.history.overtaken_ms(self.results?, self.number)
     }
 
     /// When a dependency can first have failed the record since a time, and a clause that says so.

@@ -27,6 +27,8 @@ pub struct ScenarioOutcome {
     pub gap: Option<String>,
     /// What no scenario has touched.
     pub never_broken: Option<String>,
+    /// The dependencies whose calls have never kept failing while they accepted connections.
+    pub spared_calls: BTreeSet<String>,
     /// How long the cluster or a dependency was away, if any was.
     pub outage: Option<Duration>,
     pub checks_only_setup: bool,
@@ -153,6 +155,13 @@ impl ScenarioOutcome {
             self.never_broken = Some(self.never_broken(history));
         }
         self.outage = history.has_had_outage.then_some(history.plan.outage);
+        let mut dependencies = history.plan.dependencies.iter();
+        if let Some(index) = dependencies.position(|dependency| !dependency.kind.sees_calls())
+            && scenarios_of(&history.plan, index).any(|scenario| self.has_hit(&scenario.name))
+        {
+            // The user has followed the advice.
+            self.spared_calls.clear();
+        }
     }
 
     /// A warning for each finding that is accepted, but that its scenario has not found.
@@ -268,8 +277,23 @@ impl ScenarioOutcome {
                 "SET-UP WORKS, but no fault was caused. Now run it without --check-setup."
                     .to_owned(),
             ),
-            None => (Status::Passed, format!("PASSED: {passed} of {all}{others}.")),
+            None => {
+                (Status::Passed, format!("PASSED: {passed} of {all}{others}.{}", self.caveat()))
+            }
         }
+    }
+
+    /// What follows a passing verdict on its line, if anything.
+    fn caveat(&self) -> String {
+        if self.spared_calls.is_empty() {
+            return String::new();
+        }
+        let names: Vec<_> = self.spared_calls.iter().map(String::as_str).collect();
+        format!(
+            " The test could not aim at the calls to {}, as happens over TLS, so a pool of \
+             connections may have hidden the outage. Make those calls fail with --break.",
+            names.join(" and ")
+        )
     }
 }
 

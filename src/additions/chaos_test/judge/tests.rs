@@ -121,6 +121,7 @@ impl Script {
                 self.add_json(json!({"fault": {"kind": kind, "sentence": sentence}}));
             }
             "never-broken" => return self.judge.outcome.never_broken.clone().unwrap() + "\n",
+            "gaps" => return format!("{:?}\n", self.judge.history.gaps(numbers[0] as f64)),
             "in-batch" => return format!("{}\n", self.judge.history.is_in_batch()),
             "redelivered-across" => {
                 return format!(

@@ -1,17 +1,19 @@
 //! The scenarios in which a dependency fails.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use chaos_api::Command;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Miss, await_work, group, kills, request_timeout};
+use super::{Miss, await_work, await_work_within, group, kills, request_timeout};
 use crate::application::Application;
 use crate::dependencies::Dependency;
 use crate::dependencies::gate::{Fate, GateSide, Trap};
-use crate::history::event::FaultKind;
+use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
+use crate::ids::Number;
 use crate::stage::Stage;
 
 /// How much longer than the work usually takes a call without an id is held, to see whether the
@@ -20,6 +22,12 @@ const TRIAL_MARGIN: Duration = Duration::from_secs(1);
 
 /// How long a scenario waits for a call that need not come.
 const OPTIONAL_CALL: Duration = Duration::from_millis(1500);
+
+/// How long a scenario waits for a call once the application has recovered from an outage.
+const CALL_AFTER_OUTAGE: Duration = Duration::from_secs(5);
+
+/// How many calls for records that need no result a scenario lets go, before it takes any.
+const FILTERED_CALLS_MAX: usize = 20;
 
 /// How long a dependency is down before a second fault comes on top.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -80,7 +88,8 @@ async fn catch_work(
     }
     if !is_work {
         let held_ms = now_ms();
-        let is_held_up = stage.until(latency + TRIAL_MARGIN, || has_held_up(stage, held_ms)).await;
+        let is_waiting = || has_held_up(stage, held_ms) || has_left_behind(stage, held_ms);
+        let is_held_up = stage.until(latency + TRIAL_MARGIN, is_waiting).await;
         ensure!(is_held_up, Miss::WrongMoment("its work has not waited for the call"));
     }
     Ok(())
@@ -88,6 +97,17 @@ async fn catch_work(
 
 fn has_held_up(stage: &Stage<'_>, began_ms: f64) -> bool {
     stage.history(|history| history.is_held_up(began_ms, now_ms()))
+}
+
+/// Whether one record has been waiting since a time, while the application works on later ones.
+fn has_left_behind(stage: &Stage<'_>, began_ms: f64) -> bool {
+    stage.history(|history| {
+        let waited_ms = now_ms() - began_ms;
+        let mut earlier =
+            history.missing().filter(|own| history.inputs[*own].offered_ms < began_ms);
+        waited_ms > history.usual_latency().as_secs_f64() * 1000.0
+            && earlier.any(|number| history.is_overtaken(number))
+    })
 }
 
 /// Gives one call of each kind this fate, and lets the application recover between them.
@@ -142,8 +162,33 @@ async fn while_down(
     overlapped
 }
 
+/// A pool of connections outlasts the first outage by waiting, so that the application sees hardly
+/// any error. In the second, it gets its connections, and the calls themselves fail.
 pub async fn go_down(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
-    while_down(stage, dependency, async |_| Ok(())).await
+    while_down(stage, dependency, async |_| Ok(())).await?;
+    if !dependency.planned.kind.sees_calls() {
+        return Ok(());
+    }
+    if !catch_after_outage(stage, dependency).await {
+        stage.record(Event::CallsSpared(dependency.planned.name.clone()));
+        return Ok(());
+    }
+    dependency.reject_work(&stage.subject.recorder);
+    sleep(stage.plan.outage).await;
+    Ok(())
+}
+
+/// Holds a call for a record, and returns whether one has come. The application must work again
+/// first, because two outages in a row would be longer than `--outage`.
+async fn catch_after_outage(stage: &Stage<'_>, dependency: &Dependency) -> bool {
+    let kind = dependency.gate.kinds().into_iter().next();
+    let Some(kind) = kind.filter(|kind| kind.is_work || kind.route.is_some()) else {
+        return false;
+    };
+    let recovery = (request_timeout(stage) + stage.plan.outage).min(stage.plan.stuck_after);
+    let timeout = CALL_AFTER_OUTAGE + stage.history(History::usual_latency);
+    await_work_within(stage, recovery).await
+        && catch(stage, dependency, Trap { side: GateSide::Request, kind }, timeout).await
 }
 
 pub async fn go_down_and_rebalance(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
@@ -192,15 +237,60 @@ pub async fn hang(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     Ok(())
 }
 
-/// A correct application does not get past a record while its call is held.
-pub async fn kill_before_call(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
+/// Holds the calls for one record or batch, and returns the records whose ids they show.
+async fn hold_one_record(stage: &Stage<'_>, dependency: &Dependency) -> Result<BTreeSet<Number>> {
     let kind = dependency.gate.kinds().into_iter().next().unwrap_or_default();
-    catch_work(stage, dependency, Trap { side: GateSide::Request, kind }, CallExpectation::Due)
-        .await?;
-    dependency.gate.hold_all();
-    let sentence = format!("The test began to hold the calls to {}.", dependency.planned.name);
+    let trap = Trap { side: GateSide::Request, kind };
+    let mut filtered_calls = 0;
+    loop {
+        catch_work(stage, dependency, trap.clone(), CallExpectation::Due).await?;
+        let records = dependency.gate.hold_caught_records();
+        let is_filtered = stage.history(|history| {
+            let needs_results = known(history, &records).any(|own| history.needs_results(own));
+            history.has_ids() && !records.is_empty() && !needs_results
+        });
+        if !is_filtered || filtered_calls == FILTERED_CALLS_MAX {
+            return Ok(records);
+        }
+        filtered_calls += 1;
+        dependency.gate.reopen(Fate::Pass);
+    }
+}
+
+/// Leaves out the digits in a call that merely look like an id.
+fn known(history: &History, records: &BTreeSet<Number>) -> impl Iterator<Item = Number> {
+    records.range(..history.inputs.len()).copied()
+}
+
+/// Whether the held records have their results anyway, because their call was not needed, or was
+/// repeated without an id. If the call has shown no id, it can be for any record before `end`.
+fn is_hold_bypassed(history: &History, held: &BTreeSet<Number>, end: Number) -> bool {
+    if held.is_empty() {
+        return history.missing().all(|number| number >= end);
+    }
+    history.has_ids() && known(history, held).all(|number| history.lacking_sink(number).is_none())
+}
+
+/// A correct application does not get past a record while its call is held. The other calls go on,
+/// so that one which works on several records at once can finish later ones.
+pub async fn kill_before_call(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
+    let name = &dependency.planned.name;
+    let records = hold_one_record(stage, dependency).await?;
+    let sentence = format!("The test began to hold the calls to {name} for one record.");
     stage.note_fault(FaultKind::Dependency, sentence);
-    kills::await_early_commit(stage).await;
+    let end = stage.history(|history| history.inputs.len());
+    let is_bypassed = |history: &History| is_hold_bypassed(history, &records, end);
+    // Another group may have been past that record already.
+    let has_other_groups = stage.history(|history| history.habits.groups.len() > 1);
+    let needs_all_calls = tokio::select! {
+        is_early = kills::await_early_commit(stage) => !is_early && has_other_groups,
+        _ = stage.until_history(Duration::MAX, is_bypassed) => true,
+    };
+    if needs_all_calls {
+        dependency.gate.hold_all();
+        stage.note_fault(FaultKind::Dependency, format!("The test held all calls to {name}."));
+        kills::await_early_commit(stage).await;
+    }
     stage.application(Application::kill)?;
     let sentence = "The application was killed, and those calls never arrived.";
     stage.note_fault(FaultKind::Process, sentence);

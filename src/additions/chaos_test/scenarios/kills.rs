@@ -63,8 +63,8 @@ pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
 }
 
 /// A correct application does not commit while its results are held, however long that takes.
-/// This waits until it does, or has had the time to.
-pub async fn await_early_commit(stage: &Stage<'_>) {
+/// This waits until it does, or has had the time to, and returns whether it has.
+pub async fn await_early_commit(stage: &Stage<'_>) -> bool {
     // A result can be stored, but not yet read. Then it is there after a moment.
     let mut suspect = None;
     let mut is_too_far = |history: &History| {
@@ -75,7 +75,7 @@ pub async fn await_early_commit(stage: &Stage<'_>) {
         suspect = suspect.or_else(|| Some((history.round_inputs().find(is_early)?, now_ms())));
         suspect.is_some_and(|(_, since_ms)| now_ms() - since_ms > READING_MS)
     };
-    stage.until(commit_timeout(stage), || stage.history(&mut is_too_far)).await;
+    stage.until(commit_timeout(stage), || stage.history(&mut is_too_far)).await
 }
 
 pub async fn before_output(stage: &Stage<'_>, topics: &[String]) -> Result<()> {

@@ -11,7 +11,7 @@ use crate::history::requests::{REFUSAL, TOO_LARGE};
 pub const ALL: &[Scenario] = &[
     Scenario {
         name: "dependency-down",
-        help: "A dependency is down for a while",
+        help: "A dependency is down for a while, and then fails its calls",
         kind: ScenarioKind::Transient,
         needs: &[],
         aim: Aim::Stream,
@@ -79,7 +79,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "kill-before-call",
-        help: "It is killed while its calls are held back",
+        help: "It is killed while the calls for one record are held back",
         kind: ScenarioKind::Kill,
         needs: &[Need::Calls],
         aim: Aim::Stream,
@@ -103,10 +103,10 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "kill-at-commit",
-        help: "It is killed just as a commit is stored",
+        help: "It is killed at a commit, above all at one that is ahead of a result",
         kind: ScenarioKind::Kill,
         needs: &[Need::Commits],
-        aim: Aim::Busy { blind_times: 3 },
+        aim: Aim::Commits { blind_times: 3 },
         fault: Own(|stage, _| Box::pin(kills::at_commit(stage))),
     },
     Scenario {

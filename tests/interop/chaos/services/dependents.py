@@ -223,6 +223,26 @@ def bills():
     passes_on("priced", "invoices", checks=IS_CURED)
 
 
+def gives_up_behind_a_pool():
+    """Like Spring's default error handler, it skips an order after a few attempts. The pool waits
+    for a connection, so an outage costs only one of them."""
+    def store(order_id):
+        for _ in itertools.count() if IS_CURED else range(10):
+            try:
+                with pool.connection() as connection:
+                    return connection.execute(UPSERT, [order_id])
+            except psycopg.Error as error:
+                print(f"an attempt at {order_id} has failed: {error}")
+                time.sleep(0.05)
+
+    with ConnectionPool(os.environ["DATABASE_URL"], min_size=1) as pool:
+        consumer = subscribe()
+        for orders in batches(consumer):
+            for order_id in ids(orders):
+                store(order_id)
+            commit(consumer)
+
+
 def correct_with_an_inbox():
     """A row in `inbox` keeps an order from being charged twice."""
     def charge(connection, order_id):

@@ -8,6 +8,7 @@ import sys
 import harness
 from harness.clients import postgresql
 from harness.commands import chaos_test
+from harness.security.certificates import Issuer
 
 SERVICES = harness.ROOT / "tests" / "interop" / "chaos" / "services"
 EXACTLY_ONCE = ["--guarantee", "exactly-once"]
@@ -42,6 +43,19 @@ def database(directory):
     with postgresql.PostgreSQL(directory / "database") as server:
         server.query(TABLES)
         yield server
+
+
+def encrypt(server, directory):
+    """Turns TLS on, and returns a form of `DATABASE` that demands it."""
+    issuer = Issuer(directory)
+    identity = issuer.identity("localhost", "subjectAltName=DNS:localhost,IP:127.0.0.1")
+    identity.chmod(0o600)
+    for name, value in [("ssl_cert_file", identity), ("ssl_key_file", identity), ("ssl", "on")]:
+        server.query(f"ALTER SYSTEM SET {name} = '{value}'")
+    server.query("SELECT pg_reload_conf()")
+    is_encrypted = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
+    harness.eventually(lambda: server.query(is_encrypted) == ["t"], what="TLS")
+    return f"{DATABASE}?sslmode=verify-full&sslrootcert={issuer.file}"
 
 
 def psql(statement):

@@ -90,7 +90,8 @@ fn early_commit<'a>(case: &Case<'a>) -> Option<&'a RequestEntry> {
     // If it had got further without trouble, it had dropped the record before its end.
     let was_in_work = case.has_failed_write_since(delivered_ms)
         || case.failed_dependency_since(delivered_ms).is_some()
-        || !is_overtaken_before(case, end_ms);
+        || !is_overtaken_before(case, end_ms)
+        || case.results.is_some_and(|results| history.finishes_records_behind_commits(results));
     let is_handed_on = case.input.at == case.origin.at
         && case.other_topics(case.number).any(|topic| case.reads(topic));
     let is_early =
