@@ -8,7 +8,7 @@ use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 
 use super::readers::Readers;
-use super::requests::{api_of, error_name, is_commit, is_write};
+use super::requests::{error_name, is_api, is_commit, is_write};
 use crate::plan::Plan;
 
 #[derive(Debug, Default)]
@@ -69,22 +69,22 @@ impl Habits {
         let timeout_ms = request.rebalance_timeout_ms.and_then(|millis| millis.try_into().ok());
         let intervals = timeout_ms.map(Duration::from_millis).into_iter();
         self.poll_interval = intervals.chain(self.poll_interval).min();
-        match api_of(request) {
-            Some(ApiKey::Metadata) => {
-                let unknown_topic = error_name(ErrorCode::UnknownTopicOrPartition);
-                let is_unknown = |entry: &&PartitionEntry| {
-                    entry.error.as_ref() == Some(&unknown_topic)
-                        && plan.topics().all(|name| name != entry.topic)
-                };
-                let unknown = request.partitions.iter().filter(is_unknown);
-                self.awaited_topics.extend(unknown.map(|entry| entry.topic.clone()));
-            }
-            Some(ApiKey::Produce) => self.written_topics.extend(unplanned().cloned()),
-            Some(ApiKey::CreateTopics) => self.created_topics.extend(unplanned().cloned()),
-            Some(ApiKey::InitProducerId) => self.has_producer_id = true,
-            Some(ApiKey::TxnOffsetCommit) => self.commits_in_transactions = true,
-            Some(ApiKey::EndTxn) => self.transactional_id.clone_from(&request.transactional_id),
-            _ => {}
+        if is_api(request, ApiKey::Metadata) {
+            let unknown_topic = error_name(ErrorCode::UnknownTopicOrPartition);
+            let is_unknown = |entry: &&PartitionEntry| {
+                entry.error.as_deref() == Some(unknown_topic)
+                    && plan.topics().all(|name| name != entry.topic)
+            };
+            let unknown = request.partitions.iter().filter(is_unknown);
+            self.awaited_topics.extend(unknown.map(|entry| entry.topic.clone()));
+        } else if is_write(request) {
+            self.written_topics.extend(unplanned().cloned());
+        } else if is_api(request, ApiKey::CreateTopics) {
+            self.created_topics.extend(unplanned().cloned());
+        } else if is_api(request, ApiKey::EndTxn) {
+            self.transactional_id.clone_from(&request.transactional_id);
         }
+        self.has_producer_id |= is_api(request, ApiKey::InitProducerId);
+        self.commits_in_transactions |= is_api(request, ApiKey::TxnOffsetCommit);
     }
 }

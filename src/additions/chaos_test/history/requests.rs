@@ -1,5 +1,8 @@
 //! Reads the requests of the journal.
 
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
 use chaos_api::{PartitionEntry, RequestEntry};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -14,17 +17,16 @@ pub fn is_refused(request: &RequestEntry) -> bool {
 }
 
 /// The name of an error code in the journal and in rules, such as `INVALID_RECORD`.
-pub fn error_name(code: ErrorCode) -> String {
-    client::upper_snake_case(&format!("{code:?}"))
+pub fn error_name(code: ErrorCode) -> &'static str {
+    static NAMES: LazyLock<BTreeMap<ErrorCode, String>> = LazyLock::new(|| {
+        let codes = ErrorCode::ALL.iter();
+        codes.map(|code| (*code, client::upper_snake_case(&format!("{code:?}")))).collect()
+    });
+    &NAMES[&code]
 }
 
 pub fn has_error(request: &RequestEntry, code: ErrorCode) -> bool {
-    request.error.as_ref().is_some_and(|name| *name == error_name(code))
-}
-
-/// The API of a request. The journal only keeps its name.
-pub fn api_of(request: &RequestEntry) -> Option<ApiKey> {
-    ApiKey::ALL.iter().copied().find(|api| is_api(request, *api))
+    request.error.as_deref() == Some(error_name(code))
 }
 
 pub fn is_api(request: &RequestEntry, api: ApiKey) -> bool {

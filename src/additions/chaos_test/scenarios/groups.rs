@@ -46,7 +46,8 @@ pub async fn rebalance(stage: &Stage<'_>) -> Result<()> {
 pub async fn fail_commit(stage: &Stage<'_>) -> Result<()> {
     let (_, api) = commit_apis(stage)?;
     let rules =
-        hit_commit(stage, api, Effect::Error(error_name(ErrorCode::UnknownMemberId))).await?;
+        hit_commit(stage, api, Effect::Error(error_name(ErrorCode::UnknownMemberId).to_owned()))
+            .await?;
     let sentence = "A commit failed, because its consumer was removed from the group.";
     prove(stage, &rules, |commit| commit.error.is_some(), FaultKind::Group, sentence.to_owned())
         .await

@@ -19,7 +19,7 @@ use crate::stage::Stage;
 const DEAD_LETTER_DELAY: Duration = Duration::from_secs(2);
 
 pub async fn fail(stage: &Stage<'_>, topics: &[String], code: ErrorCode) -> Result<()> {
-    let error = error_name(code);
+    let error = error_name(code).to_owned();
     let rules = hit_output(stage, topics, Effect::Error(error.clone())).await?;
     prove_refusal(stage, &rules, format!("Kafka refused a write to {} ({error}).", topics[0]))
         .await
@@ -39,7 +39,7 @@ pub async fn fail_dead_letter(stage: &Stage<'_>) -> Result<()> {
 }
 
 async fn refuse_dead_letter(stage: &Stage<'_>) -> Result<Vec<String>> {
-    let rule = Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL)));
+    let rule = Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL).to_owned()));
     stage.inject_into(&stage.plan.dead_letters, rule).await
 }
 
@@ -100,7 +100,8 @@ async fn with_failures(stage: &Stage<'_>) -> Result<bool> {
             dependency.take_down(&stage.subject.recorder, |text| stage.shell(text)).await?;
         }
         let outputs = stage.plan.output_topics();
-        let refusal = Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL)));
+        let refusal =
+            Rule::new(ApiKey::Produce.name(), Effect::Error(error_name(REFUSAL).to_owned()));
         if !stage.inject_into(&outputs, Rule { share: Some(1.0), ..refusal }).await?.is_empty() {
             stage.note_fault(FaultKind::Write, "Kafka began to refuse all writes of results.");
         }
