@@ -168,9 +168,9 @@ fn advice(history: &History, why: &Unlearnable, results: &Results) -> String {
             &format!("The application writes to {}: is --output right?", others.join(", "))
         }
         Unlearnable::NoIds => {
-            "If its name is right, put {id} into a field that reaches the result, with --input \
-             TOPIC=FILE. If the results come late, raise --wait. If the application aggregates, \
-             add --verify COMMAND"
+            "If its name is right, put {id} or {uuid} into a field that reaches the result, with \
+             --input TOPIC=FILE. If the results come late, raise --wait. If the application \
+             aggregates, add --verify COMMAND"
         }
         Unlearnable::Varies(..) => {
             "If the application aggregates, add --verify COMMAND. If some results come late, \

@@ -159,7 +159,7 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
         if keeps_exiting(stage, began_ms) {
             let sentence = format!(
                 "the application keeps exiting on its input. If it cannot read these records, \
-                 give it samples with {}",
+                 give it samples with {}. In those, {{id}} is a number and {{uuid}} a UUID",
                 stage.plan.samples_option()
             );
             // The trials would push the lines that matter out of the quotation.
