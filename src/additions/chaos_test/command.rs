@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use anyhow::{Context, Result};
 
+use crate::compose::forwarder;
 use crate::history::event::Event;
 use crate::judge::outcome::Status;
 use crate::options::Options;
@@ -24,6 +25,9 @@ const EXIT_BUG: u8 = 2;
 /// Runs the chosen tests, prints what they find as text or as lines of JSON, and returns the worst
 /// exit code.
 pub fn run(options: &Options, is_json: bool) -> ExitCode {
+    if let Some(task) = std::env::var_os(forwarder::TASK_VARIABLE) {
+        return forwarder::main(Path::new(&task));
+    }
     let format = if is_json {
         Format::Json
     } else if options.wants_details() {

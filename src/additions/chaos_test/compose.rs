@@ -1,7 +1,11 @@
 //! Runs the services of a Compose file, in a project that shares nothing with the team's own.
 
+pub mod forwarder;
 mod gateway;
+mod image;
+mod leftovers;
 mod model;
+mod network;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -15,10 +19,9 @@ use embedded::cluster::Cluster;
 use tools::progress::with_spinner;
 
 use crate::dependencies::Dependency;
-use crate::launcher::Addresses;
 use crate::plan::{DependencyKind, Plan, Requests};
 use crate::process::{ChildProcess, Cleanup, Finished};
-use gateway::Gateway;
+use crate::recorder::Recorder;
 use model::{Model, ServiceEndpoint};
 
 /// The name under which containers reach this process.
@@ -33,9 +36,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REMOVAL: &str = r#"
 if docker network inspect "$COMPOSE_PROJECT_NAME" >/dev/null 2>&1; then
     docker compose logs --no-color >"$1" 2>&1
+    own=$(docker ps --all --quiet --filter "name=$COMPOSE_PROJECT_NAME[.]")
+    [ -z "$own" ] || docker rm --force $own >/dev/null
     docker compose down --volumes --remove-orphans --timeout 0 &&
         docker network rm "$COMPOSE_PROJECT_NAME" || exit
-    images=$(docker images --format '{{.Repository}}' "$COMPOSE_PROJECT_NAME-*")
+    images=$(docker images --format '{{.Repository}}' "$COMPOSE_PROJECT_NAME*")
     [ -z "$images" ] || docker image rm $images || exit
 fi
 rm -rf "$2""#;
@@ -61,13 +66,13 @@ impl Project {
         reading.args(["config", "--format", "json"]);
         let text = run(&mut reading).await.with_context(|| format!("--compose {file}"))?;
         let private = Permissions::from_mode(0o700);
+        let name = leftovers::new_name();
         let directory =
-            tempfile::Builder::new().prefix("heliograph-").permissions(private).tempdir()?;
-        let name = directory.path().file_name().unwrap_or_default().to_string_lossy();
-        let name = name.to_lowercase();
+            tempfile::Builder::new().prefix(&name).rand_bytes(0).permissions(private).tempdir()?;
         let model = Model::isolate(serde_json::from_str(&text)?, &name, plan, directory.path());
         let mut model = model.with_context(|| format!("--compose {file}"))?;
         model.warnings.extend(unused_override(&plan.compose));
+        model.warnings.extend(leftovers::warnings().await?);
         std::fs::create_dir(directory.path().join("bin"))?;
         for program in ["docker", "docker-compose"] {
             let path = directory.path().join("bin").join(program);
@@ -98,7 +103,7 @@ impl Project {
     }
 
     pub fn has_registry(&self) -> bool {
-        self.model.registries.is_some()
+        self.model.registries.is_some() || self.model.registry_of_brokers().is_some()
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {
@@ -111,14 +116,11 @@ impl Project {
         plan: &Plan,
         cluster: &Cluster,
         dependencies: &[Dependency],
+        recorder: &Recorder,
     ) -> Result<()> {
         self.save()?;
-        self.docker(&["network", "create", &self.name]).await?;
-        let format = "{{range .IPAM.Config}}{{.Subnet}} {{.Gateway}} {{end}}";
-        let network = self.docker(&["network", "inspect", "--format", format, &self.name]).await?;
-        let gateway = Gateway::of(&network).await?;
-        let addresses = self.connect(&gateway, plan, cluster, dependencies).await?;
-        self.model.complete(plan, &addresses, &gateway.host());
+        let connecting = self.connect(plan, cluster, dependencies, recorder);
+        let watchers = with_spinner("creating the network", Box::pin(connecting)).await?;
         self.save()?;
         let build = async {
             self.docker(&["compose", "build"]).await?;
@@ -128,7 +130,8 @@ impl Project {
         for (source, target) in &self.model.copies {
             self.fill_volume(source, target).await?;
         }
-        with_spinner("starting the other services", self.start_others(plan)).await
+        with_spinner("starting the other services", self.start_others(plan)).await?;
+        self.start_watchers(watchers).await
     }
 
     /// A new volume belongs to root, so it is first opened to the container's own user.
@@ -140,56 +143,6 @@ impl Project {
         // It fails if the parent is read-only.
         self.docker(&["cp", &open.to_string_lossy(), &format!("{parent}/")]).await.ok();
         self.docker(&["cp", source, target]).await.map(drop)
-    }
-
-    /// Lets the containers reach the brokers, the registry, the relays and the stubs.
-    async fn connect(
-        &mut self,
-        gateway: &Gateway,
-        plan: &Plan,
-        cluster: &Cluster,
-        dependencies: &[Dependency],
-    ) -> Result<Addresses> {
-        let brokers = cluster.container_ports();
-        for port in &brokers {
-            gateway.expose_same(*port).await?;
-        }
-        let bootstrap: Vec<_> = brokers.iter().map(|port| format!("{HOST}:{port}")).collect();
-        let mut addresses = Addresses { bootstrap: bootstrap.join(","), ..Addresses::default() };
-        let kafkas = self.model.brokers.clone();
-        let registries = self.model.registries.clone();
-        let mut expose = async |ports: &[u16], replaced: Option<&ServiceEndpoint>, name: &str| {
-            let address = format!("{HOST}:{}", gateway.expose(0, ports).await?);
-            if let Some(endpoint) = replaced {
-                let mut has_ports = true;
-                for port in &endpoint.ports {
-                    has_ports &= gateway.expose(*port, ports).await.is_ok();
-                }
-                if has_ports {
-                    self.model.give_name(endpoint, &gateway.host(), plan);
-                } else {
-                    self.model.give_address(endpoint, &address, name, plan)?;
-                }
-            }
-            anyhow::Ok(address)
-        };
-        expose(&brokers, kafkas.as_ref(), "bootstrap").await?;
-        if let Some(url) = cluster.schema_registry() {
-            let (scheme, port) =
-                url.split_once(':').zip(url.rsplit_once(':')).context("no port")?;
-            let address =
-                expose(&[port.1.parse()?], registries.as_ref(), "schema_registry").await?;
-            addresses.schema_registry = Some(format!("{}://{address}", scheme.0));
-        }
-        for (dependency, replaced) in dependencies.iter().zip(&self.replaced) {
-            let name = &dependency.planned.name;
-            let Some(relay) = dependency.address else {
-                continue;
-            };
-            let address = expose(&[relay.port()], replaced.as_ref(), name).await?;
-            addresses.dependencies.push((name.clone(), address));
-        }
-        Ok(addresses)
     }
 
     /// Compose waits for what those services need, and this for what the application needs.
@@ -277,8 +230,9 @@ fn point_at_project(model: &mut Model, plan: &mut Plan) -> Result<Vec<Option<Ser
     for dependency in &mut plan.dependencies {
         replaced.push(match &mut dependency.kind {
             DependencyKind::Tcp(address) | DependencyKind::Http(address) => {
-                let (endpoint, published) = model.publish(address)?.unzip();
-                let is_outside = address.contains(['.', '[']) || address.starts_with("localhost:");
+                let (endpoint, published) =
+                    model.publish(address)?.or_else(|| model.on_host(address)).unzip();
+                let is_outside = address.contains(['.', '[']);
                 let services = model.others.join(", ");
                 ensure!(
                     published.is_some() || is_outside,

@@ -122,7 +122,8 @@ fn with_clusters(
     let standby = scenarios::failover(&subject.plan).map(|_| standby.start()).transpose()?;
     let outcome = driver.run(async {
         if let Some(project) = project {
-            Box::pin(project.start(&subject.plan, &cluster, &subject.dependencies)).await?;
+            let TestSubject { plan, dependencies, recorder, .. } = &subject;
+            Box::pin(project.start(plan, &cluster, dependencies, recorder)).await?;
         }
         try_join_all(subject.dependencies.iter().map(Dependency::check)).await?;
         Box::pin(all_rounds(&subject, &cluster, standby.as_ref())).await

@@ -4,6 +4,7 @@
 //! Where containers run in a virtual machine, as with Docker Desktop, they reach the loopback
 //! interface itself under the name `host-gateway`.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -13,14 +14,19 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::dependencies::{ACCEPT_PAUSE, connect};
 
+/// How often the kernel is asked for a port that the file does not publish.
+const ATTEMPTS: usize = 100;
+
 pub struct Gateway {
     /// The network, and this machine's address in it. `None` if it has none.
     bridge: Option<(IpNet, IpAddr)>,
+    /// The ports that the team's file publishes, which have to stay free.
+    published: BTreeSet<u16>,
 }
 
 impl Gateway {
     /// `network` has a subnet and then its gateway.
-    pub async fn of(network: &str) -> Result<Gateway> {
+    pub async fn of(network: &str, published: BTreeSet<u16>) -> Result<Gateway> {
         let subnet = network
             .split_whitespace()
             .find_map(|word| word.parse::<IpNet>().ok().filter(|subnet| subnet.addr().is_ipv4()));
@@ -29,7 +35,7 @@ impl Gateway {
         let address = named.chain(subnet.hosts()).find(|address| subnet.contains(address));
         let address = address.context("Docker's network has no gateway")?;
         let is_own = TcpListener::bind((address, 0)).await.is_ok();
-        Ok(Gateway { bridge: is_own.then_some((subnet, address)) })
+        Ok(Gateway { bridge: is_own.then_some((subnet, address)), published })
     }
 
     /// As `extra_hosts` takes it.
@@ -56,9 +62,14 @@ impl Gateway {
         if subnet.is_none() && port != 0 && TcpStream::connect((address, port)).await.is_ok() {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        let listener = TcpListener::bind((address, port)).await?;
+        let mut listener = TcpListener::bind((address, port)).await?;
+        for _ in 0..ATTEMPTS {
+            if port == 0 && self.published.contains(&listener.local_addr()?.port()) {
+                listener = TcpListener::bind((address, 0)).await?;
+            }
+        }
         let port = listener.local_addr()?.port();
-        let targets = targets.to_vec();
+        let targets: Vec<_> = targets.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {
@@ -74,10 +85,11 @@ impl Gateway {
     }
 }
 
-async fn forward(mut client: TcpStream, targets: Vec<u16>) {
+/// Passes a connection on to the first of some addresses that accepts it.
+pub async fn forward(mut client: TcpStream, targets: Vec<String>) {
     client.set_nodelay(true).ok();
-    for port in targets {
-        if let Ok(mut server) = connect(&format!("127.0.0.1:{port}")).await {
+    for target in targets {
+        if let Ok(mut server) = connect(&target).await {
             if tokio::io::copy_bidirectional(&mut client, &mut server).await.is_ok() {
                 return;
             }

@@ -3,6 +3,9 @@
 
 mod mounts;
 mod network;
+mod ports;
+mod rewriting;
+mod routes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,8 +16,9 @@ use serde_json::{Map, Value, json};
 use super::HOST;
 use crate::launcher::Addresses;
 use crate::plan::{Plan, Sink};
-pub use network::ServiceEndpoint;
-use network::{add_host, addresses_in, alias_links, names_of, number};
+pub use network::{Callers, ServiceEndpoint};
+use network::{addresses_in, alias_links, names_of};
+pub use routes::{Listener, Site, Target};
 
 /// The last parts of the names of images whose place the test's cluster takes.
 const BROKERS: [&str; 7] = [
@@ -48,8 +52,17 @@ const REFUSED: [&str; 9] = [
 ];
 
 /// What the test decides instead.
-const REPLACED: [&str; 8] =
-    ["ports", "profiles", "scale", "develop", "links", "tty", "stdin_open", "pull_policy"];
+const REPLACED: [&str; 9] = [
+    "restart",
+    "ports",
+    "profiles",
+    "scale",
+    "develop",
+    "links",
+    "tty",
+    "stdin_open",
+    "pull_policy",
+];
 
 #[derive(Debug, Default)]
 pub struct Model {
@@ -141,12 +154,7 @@ impl Model {
         let has_broker_setting = has_broker_setting(service, &names);
         let listens = service["ports"].is_array() || service.to_string().contains("LISTENERS");
         if plan.sinks.iter().any(|sink| matches!(sink, Sink::Stub(stub) if stub == name)) {
-            let exposed = items(&service["expose"])
-                .chain(items(&service["ports"]).map(|port| &port["target"]));
-            let mut ports: Vec<_> = exposed.filter_map(number).collect();
-            ports.extend(self.ports_named(&names));
-            ports.sort_unstable();
-            ports.dedup();
+            let mut ports: Vec<_> = self.ports_of(&names).into_iter().collect();
             ports.extend(ports.is_empty().then_some(80));
             self.stubbed.insert(name.to_owned(), ServiceEndpoint { names, ports });
         } else if image == REGISTRY {
@@ -175,6 +183,8 @@ impl Model {
         let container = format!("{}-{name}", self.project);
         service["networks"] = json!({"default": {"aliases": names_of(name, service)}});
         service["container_name"] = container.clone().into();
+        self.isolate_hosts(service);
+        self.check_shared_files(service)?;
         for (index, mount) in service["volumes"].as_array_mut().into_iter().flatten().enumerate() {
             let copy = directory.join(format!("{name}-{index}"));
             self.isolate_mount(mount, &container, &copy)?;
@@ -212,16 +222,12 @@ impl Model {
                 self.conditions.extend(std::mem::take(needs).into_iter().map(|(needed, need)| {
                     (needed, need["condition"].as_str().unwrap_or("service_started").to_owned())
                 }));
-                service["restart"] = "no".into();
             }
         }
     }
 
     /// Tells the application the addresses, and adds a service for each further instance.
-    pub fn complete(&mut self, plan: &Plan, addresses: &Addresses, host: &str) {
-        for service in self.services.values_mut() {
-            add_host(service, HOST, host);
-        }
+    pub fn complete(&mut self, plan: &Plan, addresses: &Addresses) {
         for name in &plan.services {
             let first = self.services[name].clone();
             // One more replaces a frozen instance.

@@ -1,17 +1,47 @@
 //! The names and addresses under which the containers reach each other and the test.
 
 use std::hash::{BuildHasher, RandomState};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::ops::Range;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::{Map, Value, json};
+use sysinfo::System;
 
-use super::{Model, entries, items};
+use super::ports::mappings;
+use super::{Model, items};
+use crate::compose::forwarder::Port;
 use crate::plan::Plan;
 use crate::secrets::for_each_text;
 
 /// Below the ports that the kernel gives to connections, so that one stays free during a restart.
 const PUBLISHED_PORTS: Range<u16> = 20_000..32_000;
+
+/// The names that Docker Desktop and its alternatives give to the host without being asked.
+pub(super) const HOST_ALIASES: [&str; 12] = [
+    "host.docker.internal",
+    "gateway.docker.internal",
+    "kubernetes.docker.internal",
+    "docker.for.mac.localhost",
+    "docker.for.mac.host.internal",
+    "docker.for.win.localhost",
+    "docker.for.win.host.internal",
+    "host.containers.internal",
+    "host.lima.internal",
+    "host.orb.internal",
+    "host.rancher-desktop.internal",
+    "docker.internal",
+];
+
+/// The host's address in Docker's default network.
+const DOCKER_BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
+
+/// A connection to this address fails at once. A name without any address would be passed on to
+/// the host's DNS, which may know one of the team's servers by that name.
+const NOWHERE: &str = "255.255.255.255";
+
+/// The keys of a service in which its program can be given an address.
+pub(super) const SETTINGS: [&str; 3] = ["environment", "command", "entrypoint"];
 
 /// How the other containers call a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,57 +50,47 @@ pub struct ServiceEndpoint {
     pub ports: Vec<u16>,
 }
 
+/// The services for which a name has some meaning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Callers {
+    All,
+    Application,
+    Others,
+}
+
+impl Callers {
+    pub(super) fn include(self, service: &String, plan: &Plan) -> bool {
+        match self {
+            Callers::All => true,
+            Callers::Application => plan.services.contains(service),
+            Callers::Others => !plan.services.contains(service),
+        }
+    }
+}
+
 impl Model {
-    /// The nodes of a cluster become one endpoint, because they often have the same port.
-    pub(super) fn joined(
-        &self,
-        known: Option<&ServiceEndpoint>,
-        mut names: Vec<String>,
-        usual: u16,
-    ) -> ServiceEndpoint {
-        names.splice(..0, known.iter().flat_map(|known| known.names.clone()));
-        let mut ports = self.ports_named(&names);
-        ports.extend(ports.is_empty().then_some(usual));
-        ServiceEndpoint { names, ports }
-    }
-
-    /// The ports that follow these names anywhere in the file, except those of controllers.
-    pub(super) fn ports_named(&self, names: &[String]) -> Vec<u16> {
-        let mut services = Value::from(self.originals.clone());
-        let mut ports = Vec::new();
-        for_each_text(&mut services, &mut |text| {
-            for part in text.split(',').filter(|part| !is_controller_address(part)) {
-                let addresses = names.iter().flat_map(|name| addresses_in(part, name));
-                ports.extend(addresses.map(|(_, port)| port));
-            }
-        });
-        ports.sort_unstable();
-        ports.dedup();
-        ports
-    }
-
     /// If an address means one of the services, publishes that port on the loopback interface.
     /// Returns how the containers call it, and its new address.
     pub fn publish(&mut self, address: &str) -> Result<Option<(ServiceEndpoint, String)>> {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "80"));
-        let port = port.parse().ok();
-        let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host);
+        let Ok(port) = port.parse() else { return Ok(None) };
+        let is_local = self.is_this_machine(host);
         let found = self.originals.iter().find_map(|(name, service)| {
             let names = names_of(name, service);
-            let published =
-                items(&service["ports"]).find(|own| is_local && number(&own["published"]) == port);
-            let target = published.and_then(|own| number(&own["target"]));
-            let target = target.or(port.filter(|_| names.iter().any(|own| own == host)))?;
-            Some((name, ServiceEndpoint { names, ports: vec![target] }))
+            let target = if is_local {
+                let mut mappings = mappings(service).into_iter();
+                mappings.find(|(published, _)| *published == Port::Tcp(port))?.1.number()
+            } else {
+                names.iter().any(|own| own == host).then_some(port)?
+            };
+            Some((name.clone(), ServiceEndpoint { names, ports: vec![target] }))
         });
         let Some((name, endpoint)) = found else { return Ok(None) };
+        let free = self.free_port()?;
         let service = self
             .services
-            .get_mut(name)
+            .get_mut(&name)
             .with_context(|| format!("the test takes the place of {name}"))?;
-        let skipped = usize::try_from(RandomState::new().hash_one(0) % 10_000)?;
-        let is_free = |port: &u16| std::net::TcpListener::bind(("127.0.0.1", *port)).is_ok();
-        let free = PUBLISHED_PORTS.skip(skipped).find(is_free).context("no port is free")?;
         let published = free.to_string();
         let target = endpoint.ports[0];
         let mapping = json!({"host_ip": "127.0.0.1", "published": published, "target": target});
@@ -78,104 +98,128 @@ impl Model {
         Ok(Some((endpoint, format!("127.0.0.1:{free}"))))
     }
 
-    /// The services that call a replaced service, or the application if that is still there.
-    fn callers(
-        &mut self,
-        endpoint: &ServiceEndpoint,
-        plan: &Plan,
-    ) -> impl Iterator<Item = &mut Value> {
-        let is_replaced = !self.services.contains_key(&endpoint.names[0]);
-        let is_caller = move |name: &String| is_replaced || plan.services.contains(name);
-        let callers: Vec<_> = self
-            .services
-            .iter_mut()
-            .filter(|(name, _)| is_caller(name))
-            .map(|(_, service)| service)
-            .collect();
-        callers.into_iter()
+    /// A port that is free, and that neither the team's file nor the test's publishes.
+    fn free_port(&self) -> Result<u16> {
+        let mut taken = self.published_ports();
+        let own = self.services.values().flat_map(mappings);
+        taken.extend(own.map(|(published, _)| published.number()));
+        let skipped = usize::try_from(RandomState::new().hash_one(0) % 10_000)?;
+        let mut ports = PUBLISHED_PORTS.skip(skipped).chain(PUBLISHED_PORTS);
+        let free = ports.find(|port| {
+            !taken.contains(port) && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
+        });
+        free.context("no port is free")
     }
 
-    /// Lets an endpoint's names lead to `host`.
-    pub fn give_name(&mut self, endpoint: &ServiceEndpoint, host: &str, plan: &Plan) {
-        for service in self.callers(endpoint, plan) {
-            for name in &endpoint.names {
-                add_host(service, name, host);
+    /// If an address means a server on this machine, returns how the containers call that server,
+    /// and how this process does.
+    pub fn on_host(&self, address: &str) -> Option<(ServiceEndpoint, String)> {
+        let (host, port) = address.rsplit_once(':')?;
+        let names = self.host_aliases();
+        let is_alias = names.iter().any(|alias| alias == host);
+        let own = if is_alias { format!("localhost:{port}") } else { address.to_owned() };
+        let endpoint = ServiceEndpoint { names, ports: vec![port.parse().ok()?] };
+        self.is_this_machine(host).then_some((endpoint, own))
+    }
+
+    fn is_this_machine(&self, host: &str) -> bool {
+        ["localhost", "127.0.0.1", "[::1]"].contains(&host)
+            || self.host_aliases().iter().any(|alias| alias == host)
+    }
+
+    /// The names under which the team's containers can reach this machine.
+    pub(super) fn host_aliases(&self) -> Vec<String> {
+        let mut aliases: Vec<_> = HOST_ALIASES.map(str::to_owned).into();
+        aliases.extend(System::host_name().ok().filter(|name| name != "localhost"));
+        for (name, address) in self.originals.values().flat_map(extra_hosts) {
+            if is_host_address(&address) && !aliases.contains(&name) {
+                aliases.push(name);
             }
         }
+        let services = self.service_names();
+        aliases.retain(|alias| !services.contains(alias));
+        aliases
     }
 
-    /// Replaces an endpoint whose port this machine already uses, usually for the team's own
-    /// container. Its names must then not lead to this machine.
-    pub fn give_address(
-        &mut self,
-        endpoint: &ServiceEndpoint,
-        address: &str,
-        placeholder: &str,
-        plan: &Plan,
-    ) -> Result<()> {
-        let mut is_told =
-            plan.environment.iter().any(|(_, value)| value.contains(&format!("{{{placeholder}")));
-        for service in self.callers(endpoint, plan) {
-            is_told |= replace_host_and_port(entries(service, "environment"), endpoint, address);
-        }
-        let mut replace = |text: &mut String| {
-            for name in &endpoint.names {
-                let found: Vec<_> = addresses_in(text, name)
-                    .filter(|(_, port)| endpoint.ports.contains(port))
-                    .collect();
-                is_told |= !found.is_empty();
-                for (range, _) in found.into_iter().rev() {
-                    text.replace_range(range, address);
+    fn service_names(&self) -> Vec<String> {
+        self.originals.iter().flat_map(|(name, service)| names_of(name, service)).collect()
+    }
+
+    /// Removes the entries of `extra_hosts` for the names that the test decides about. An entry
+    /// that leads back into the container itself stays.
+    pub(super) fn isolate_hosts(&self, service: &mut Value) {
+        let taken = [self.host_aliases(), self.service_names()].concat();
+        let mut hosts = extra_hosts(service);
+        hosts.retain(|(name, address)| {
+            !taken.contains(name) || address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        });
+        let hosts = hosts.iter().map(|(name, address)| format!("{name}:{address}"));
+        service["extra_hosts"] = hosts.collect();
+    }
+
+    /// Lets some names lead to an IP address.
+    pub fn give_names(&mut self, names: &[String], callers: Callers, address: &str, plan: &Plan) {
+        for (caller, service) in &mut self.services {
+            if !callers.include(caller, plan) {
+                continue;
+            }
+            // Only a service that has asked for it gets a second address for `localhost`.
+            let original = extra_hosts(&self.originals[caller]);
+            for name in names {
+                if name != "localhost" || original.iter().any(|(own, _)| own == name) {
+                    add_host(service, name, address);
                 }
             }
-        };
-        for service in self.callers(endpoint, plan) {
-            for key in ["environment", "command", "entrypoint"] {
-                if let Some(value) = service.get_mut(key) {
-                    for_each_text(value, &mut replace);
-                }
-            }
         }
-        let name = &endpoint.names[0];
-        let port = endpoint.ports[0];
-        ensure!(
-            is_told,
-            "the test cannot take the place of {name}:{port}, because that port of this machine \
-             is taken or needs root. Stop what uses it, or give your service another address with \
-             --env VARIABLE={{{placeholder}}}"
-        );
-        Ok(())
     }
-}
 
-/// Replaces an address that is in two variables, such as `DB_HOST` and `DB_PORT`. Returns whether
-/// there was one.
-fn replace_host_and_port(
-    variables: &mut Map<String, Value>,
-    endpoint: &ServiceEndpoint,
-    address: &str,
-) -> bool {
-    let port_variable = |(name, host): (&String, &Value)| {
-        let other = name.strip_suffix("HOST")?.to_owned() + "PORT";
-        let is_own = endpoint.names.iter().any(|own| host == own)
-            && endpoint.ports.contains(&number(variables.get(&other)?)?);
-        is_own.then(|| (name.clone(), other))
-    };
-    let pairs: Vec<_> = variables.iter().filter_map(port_variable).collect();
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    for (host_variable, port_variable) in &pairs {
-        variables
-            .extend([(host_variable.clone(), host.into()), (port_variable.clone(), port.into())]);
+    /// Lets the names lead nowhere that belong to no container of the test by now.
+    pub fn close_other_names(&mut self, plan: &Plan) {
+        let mut names = [self.host_aliases(), self.service_names()].concat();
+        for name in self.services.keys() {
+            let running = names_of(name, &self.originals[name]);
+            names.retain(|name| !running.contains(name));
+        }
+        names.retain(|name| name != "localhost");
+        self.give_names(&names, Callers::All, NOWHERE, plan);
     }
-    !pairs.is_empty()
 }
 
 /// Versions of Compose print `extra_hosts` as a list or as a map.
-pub(super) fn add_host(service: &mut Value, name: &str, host: &str) {
-    match service["extra_hosts"].as_array_mut() {
-        Some(hosts) => hosts.push(format!("{name}:{host}").into()),
-        None => service["extra_hosts"][name] = host.into(),
+fn extra_hosts(service: &Value) -> Vec<(String, String)> {
+    let listed = items(&service["extra_hosts"]).filter_map(Value::as_str);
+    let mut hosts: Vec<_> = listed.filter_map(|entry| entry.split_once(['=', ':'])).collect();
+    for (name, addresses) in service["extra_hosts"].as_object().into_iter().flatten() {
+        let addresses = items(addresses).chain([addresses]).filter_map(Value::as_str);
+        hosts.extend(addresses.map(|address| (name.as_str(), address)));
     }
+    hosts.into_iter().map(|(name, address)| (name.to_owned(), address.to_owned())).collect()
+}
+
+/// The first address that a name gets is the one that it keeps.
+fn add_host(service: &mut Value, name: &str, address: &str) {
+    if extra_hosts(service).iter().all(|(known, _)| known != name) {
+        let hosts = items(&service["extra_hosts"]).cloned();
+        service["extra_hosts"] = hosts.chain([format!("{name}:{address}").into()]).collect();
+    }
+}
+
+/// Whether an address in `extra_hosts` leads from a container to this machine.
+fn is_host_address(address: &str) -> bool {
+    let Ok(ip) = address.trim_matches(['[', ']']).parse::<IpAddr>() else {
+        return address == "host-gateway";
+    };
+    let is_own = !ip.is_loopback() && !ip.is_unspecified() && TcpListener::bind((ip, 0)).is_ok();
+    is_own || ip == DOCKER_BRIDGE
+}
+
+/// All texts in a service's settings.
+pub(super) fn settings_of(service: &Value) -> Vec<String> {
+    let mut texts = Vec::new();
+    for key in SETTINGS {
+        for_each_text(&mut service[key].clone(), &mut |text| texts.push(text.clone()));
+    }
+    texts
 }
 
 /// A link, as in `db:database`, is one more name of a service.
@@ -202,26 +246,27 @@ pub(super) fn names_of(name: &str, service: &Value) -> Vec<String> {
     names
 }
 
-/// Where a text has `NAME:PORT`, and with which port.
+/// Where a text has `NAME:PORT`, and with which port. The tag of an image, as in
+/// `apache/kafka:4.0.0`, is no port.
 pub(super) fn addresses_in<'a>(
     text: &'a str,
     name: &'a str,
 ) -> impl Iterator<Item = (Range<usize>, u16)> {
     text.match_indices(name).filter_map(move |(start, _)| {
-        let is_longer = text[..start]
-            .ends_with(|letter: char| letter.is_alphanumeric() || "-_.".contains(letter));
-        let rest = text[start + name.len()..].strip_prefix(':').filter(|_| !is_longer)?;
+        let before = &text[..start];
+        let is_longer =
+            before.ends_with(|letter: char| letter.is_alphanumeric() || "-_.".contains(letter));
+        let is_in_path = before.ends_with('/') && !before.ends_with("//");
+        let rest = text[start + name.len()..].strip_prefix(':')?;
         let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next()?;
+        let minor = rest[digits.len()..].strip_prefix('.').unwrap_or_default();
+        if is_longer || is_in_path || minor.starts_with(|letter: char| letter.is_ascii_digit()) {
+            return None;
+        }
         Some((start..start + name.len() + 1 + digits.len(), digits.parse().ok()?))
     })
 }
 
 pub(super) fn number(value: &Value) -> Option<u16> {
     value.as_str().map_or(value.to_string(), str::to_owned).trim_end_matches("/tcp").parse().ok()
-}
-
-/// Whether an entry of a list is a controller listener, or a voter such as `1@host:9093`.
-fn is_controller_address(part: &str) -> bool {
-    part.contains("CONTROLLER://")
-        || part.split_once('@').is_some_and(|(id, _)| id.parse::<u32>().is_ok())
 }

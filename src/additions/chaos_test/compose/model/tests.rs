@@ -57,7 +57,7 @@ fn project_keeps_no_name_port_volume_or_image_of_the_team() {
     assert_eq!(model.services["db"]["container_name"], "own-db");
     let names = &model.services["db"]["networks"]["default"]["aliases"];
     assert_eq!(*names, json!(["db", "rows", "team-db"]));
-    let kafka = ServiceEndpoint { names: vec!["kafka".to_owned()], ports: vec![29092] };
+    let kafka = ServiceEndpoint { names: vec!["kafka".to_owned()], ports: vec![9092, 29092] };
     assert_eq!(model.brokers, Some(kafka));
     assert_eq!(model.conditions, [("db".to_owned(), "service_healthy".to_owned())]);
     assert!(model.copies.is_empty() && model.warnings.len() == 1);
@@ -69,7 +69,7 @@ fn brokers_with_the_same_port_become_one_endpoint() {
     let panda = json!({"image": "redpandadata/redpanda", "command": command});
     let model = isolated(|file| file["services"]["panda"] = panda).unwrap();
     let names = ["kafka", "panda"].map(str::to_owned).into();
-    assert_eq!(model.brokers, Some(ServiceEndpoint { names, ports: vec![29092] }));
+    assert_eq!(model.brokers, Some(ServiceEndpoint { names, ports: vec![9092, 29092] }));
 }
 
 #[test]
@@ -82,29 +82,6 @@ fn what_cannot_be_isolated_is_refused() {
         let error = isolated(|file| file["services"]["db"][key] = value).unwrap_err();
         assert_eq!(error.to_string(), "the service db cannot be isolated");
     }
-}
-
-#[test]
-fn port_that_the_team_uses_is_replaced_in_the_environment_or_refused() {
-    let mut model = isolated(|_| {}).unwrap();
-    let (db, address) = model.publish("localhost:15432").unwrap().unwrap();
-    assert!(db.ports == [5432] && !address.ends_with("15432"));
-    model.give_address(&db, "heliograph:7", "db", &plan()).unwrap();
-    let expected = json!({"DATABASE": "postgres://u@heliograph:7/x", "OTHER": "my-db:5432"});
-    assert_eq!(model.services["shop"]["environment"], expected);
-    let error =
-        model.give_address(&model.brokers.clone().unwrap(), "heliograph:8", "bootstrap", &plan());
-    assert!(error.unwrap_err().to_string().ends_with("--env VARIABLE={bootstrap}"));
-}
-
-#[test]
-fn host_and_port_in_two_variables_are_replaced_together() {
-    let variables = json!({"DB_HOST": "db", "DB_PORT": "5432", "DB_NAME": "db"});
-    let mut model = isolated(|file| file["services"]["shop"]["environment"] = variables).unwrap();
-    let (db, _) = model.publish("db:5432").unwrap().unwrap();
-    model.give_address(&db, "heliograph:7", "db", &plan()).unwrap();
-    let expected = json!({"DB_HOST": "heliograph", "DB_PORT": "7", "DB_NAME": "db"});
-    assert_eq!(model.services["shop"]["environment"], expected);
 }
 
 #[test]
