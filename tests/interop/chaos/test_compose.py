@@ -13,7 +13,7 @@ import socket
 import subprocess
 import sys
 import threading
-from http.server import HTTPServer, SimpleHTTPRequestHandler
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import harness
 import pytest
@@ -232,14 +232,21 @@ def test_aliases_of_the_host_lead_to_the_services_of_the_test(team_servers, answ
 
 
 def test_alias_of_the_host_leads_to_a_dependency_that_the_user_has_named(answers):
-    server = HTTPServer(("127.0.0.1", 0), SimpleHTTPRequestHandler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    with server, contextlib.ExitStack() as stack:
+    stored = []
+
+    class Store(BaseHTTPRequestHandler):
+        def do_POST(self):
+            stored.append(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(200)
+            self.end_headers()
+
+    with HTTPServer(("127.0.0.1", 0), Store) as server, contextlib.ExitStack() as stack:
+        threading.Thread(target=server.serve_forever).start()
         stack.callback(server.shutdown)
         address = f"host.docker.internal:{server.server_port}"
-        url = f"http://{address}/exports/greeting"
-        got = answers([url], "--dependency", f"greeter={address}", brokers="kafka:9092")
-    assert got[url].startswith("Good morning")
+        answers([], "--dependency", f"own={address}", "--env", f"STORE=http://{address}/",
+                brokers="kafka:9092")
+    assert stored
 
 
 def test_kafka_and_its_registry_have_their_addresses_for_an_image(answers):

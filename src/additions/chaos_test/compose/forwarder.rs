@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -26,6 +26,9 @@ use crate::dependencies::{ACCEPT_PAUSE, connect};
 
 /// If this variable names a file with a [`Task`], `chaos test` does that task instead of a test.
 pub const TASK_VARIABLE: &str = "HELIOGRAPH_FORWARDER_TASK";
+
+/// The name under which a forwarder reaches the gateway.
+pub const GATEWAY: &str = "gateway.internal";
 
 /// The line that a task prints once it works.
 pub const READY: &str = "ready\n";
@@ -90,14 +93,16 @@ fn run(file: &Path) -> Result<()> {
 }
 
 async fn serve(routes: Vec<(Port, String)>, watched: Option<String>) -> Result<()> {
+    let address = own_address().await?;
     for (port, target) in routes {
-        open(port, target).await.with_context(|| format!("cannot listen on {}", port.number()))?;
+        let opened = open(address, port, target).await;
+        opened.with_context(|| format!("cannot listen on {}", port.number()))?;
     }
     let Some(host) = watched else {
         tools::say(READY);
         return std::future::pending().await;
     };
-    let reports = TcpListener::bind((Ipv4Addr::UNSPECIFIED, REPORT_PORT)).await?;
+    let reports = TcpListener::bind((address, REPORT_PORT)).await?;
     tools::say(READY);
     loop {
         match reports.accept().await {
@@ -107,8 +112,17 @@ async fn serve(routes: Vec<(Port, String)>, watched: Option<String>) -> Result<(
     }
 }
 
+/// The container's address in the network. A forwarder cannot listen on all addresses, because
+/// Docker's DNS server has a random port on the loopback interface. This sends no packet.
+async fn own_address() -> io::Result<IpAddr> {
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+    socket.connect((GATEWAY, REPORT_PORT)).await?;
+    Ok(socket.local_addr()?.ip())
+}
+
 /// A report has a letter for the protocol and the port's number. Each is confirmed with one byte.
 async fn open_reported(mut watcher: TcpStream, host: String) -> io::Result<()> {
+    let address = watcher.local_addr()?.ip();
     loop {
         let port = match watcher.read_u8().await? {
             b't' => Port::Tcp(watcher.read_u16().await?),
@@ -116,7 +130,7 @@ async fn open_reported(mut watcher: TcpStream, host: String) -> io::Result<()> {
             _ => return Ok(()),
         };
         // It fails for a port that already has a route, such as the one that leads to the relay.
-        open(port, format!("{host}:{}", port.number())).await.ok();
+        open(address, port, format!("{host}:{}", port.number())).await.ok();
         watcher.write_u8(0).await?;
     }
 }
@@ -159,8 +173,8 @@ fn listening_ports(table: &str) -> Vec<u16> {
     ports.collect()
 }
 
-async fn open(port: Port, target: String) -> io::Result<()> {
-    let address = (Ipv4Addr::UNSPECIFIED, port.number());
+async fn open(address: IpAddr, port: Port, target: String) -> io::Result<()> {
+    let address = (address, port.number());
     match port {
         Port::Tcp(_) => tokio::spawn(pass_connections(TcpListener::bind(address).await?, target)),
         Port::Udp(_) => tokio::spawn(pass_datagrams(UdpSocket::bind(address).await?, target)),

@@ -21,8 +21,8 @@ const EMPTY_ARCHIVE: [u8; 1024] = [0; 1024];
 /// Before version 2.34, glibc loads these to resolve a name, so `ldd` does not list them.
 const RESOLVER_LIBRARIES: [&str; 3] = ["libnss_dns.so.2", "libnss_files.so.2", "libresolv.so.2"];
 
-/// Root keeps only the rights to listen on any port and to read the user's files. With SELinux,
-/// it could otherwise not read a mount.
+/// Root may only listen on any port and read the user's files. SELinux's labels would forbid it to
+/// read the mounts.
 const OPTIONS: [&str; 6] = [
     "--read-only",
     "--cap-drop=ALL",

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use embedded::cluster::Cluster;
 use futures_util::future::try_join_all;
 
-use super::forwarder::{Port, Task};
+use super::forwarder::{GATEWAY, Port, Task};
 use super::gateway::Gateway;
 use super::image::Image;
 use super::model::{Callers, Listener, Site, Target};
@@ -21,9 +21,6 @@ use crate::history::event::Event;
 use crate::launcher::Addresses;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
-
-/// The name under which a forwarder reaches the gateway.
-const GATEWAY: &str = "gateway.internal";
 
 /// The forwarders that stand in front of real services, and still need their watchers.
 #[derive(Default)]

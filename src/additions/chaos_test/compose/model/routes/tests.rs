@@ -140,7 +140,8 @@ fn port_of_the_host_is_closed_with_a_warning_unless_it_is_a_dependency() {
 
 #[test]
 fn extra_hosts_cannot_send_the_name_of_a_service_elsewhere() {
-    let hosts = json!({"db": "host-gateway", "zookeeper": ["203.0.113.1"], "partner": "203.0.113.2"});
+    let hosts =
+        json!({"db": "host-gateway", "zookeeper": ["203.0.113.1"], "partner": "203.0.113.2"});
     let zookeeper = json!({"image": "zookeeper"});
     let services =
         json!({"db": database(), "zookeeper": zookeeper, "shop": {"extra_hosts": hosts}});

@@ -14,6 +14,8 @@ from urllib.request import urlopen
 
 from confluent_kafka import Consumer, Producer
 
+STORE = os.environ.get("STORE", "http://store:9000/")
+
 
 class Handler(BaseHTTPRequestHandler):
     def setup(self):
@@ -74,7 +76,7 @@ def archive():
     while True:
         if records := [record for record in consumer.consume(50, 0.1) if not record.error()]:
             for record in records:
-                urlopen("http://store:9000/", record.value(), timeout=30).close()
+                urlopen(STORE, record.value(), timeout=30).close()
                 producer.produce("archived", record.value())
             producer.flush()
             consumer.commit(asynchronous=False)
