@@ -1,6 +1,7 @@
 //! The events of a run, and the indexes that follow from them. Appending is the only change.
 
 pub mod event;
+pub mod foreign;
 pub mod habits;
 pub mod odd;
 mod overtaking;
@@ -20,6 +21,7 @@ use protocol::ids::TopicPartition;
 use crate::ids::{Ids, Number};
 use crate::plan::Plan;
 use event::{Call, Change, Entry, Event, FaultKind, InputKind, ResultPlace};
+use foreign::{ForeignRecords, is_foreign_write};
 use habits::Habits;
 use odd::OddRecord;
 use requests::{ended_ms, entries_for, is_commit, is_delivery};
@@ -56,6 +58,7 @@ pub struct History {
     /// When a group has last begun or ended a rebalance.
     pub rebalanced_ms: f64,
     pub habits: Habits,
+    pub foreign: ForeignRecords,
     pub round: Round,
     /// What the whole run has hit so far.
     pub faults: BTreeSet<FaultKind>,
@@ -201,6 +204,10 @@ impl History {
                 return self.set_results(sink, record, (count, first), time_ms);
             }
             Event::Request(request) => {
+                self.foreign.learn_from(&request, &self.plan);
+                if is_foreign_write(&request, &self.plan) {
+                    return;
+                }
                 self.habits.learn_from(&request, &self.plan);
                 return self.requests.push(*request);
             }
@@ -402,6 +409,7 @@ impl History {
         });
         self.habits.commits_everything = self.is_round_committed() && had_committed;
         self.habits.usual_topics.clone_from(&self.habits.written_topics);
+        self.foreign.are_usual = self.foreign.last_ms > began_ms;
     }
 
     fn skip(&mut self, offsets: &OffsetMap) {
@@ -421,6 +429,7 @@ impl History {
         }
         (self.commits, self.positions, self.furthest, self.requests) = Default::default();
         self.entries.retain(|entry| !matches!(entry.event, Event::Commits(_)));
+        self.foreign.ends.clear();
         self.is_invariant_void = true;
     }
 

@@ -5,6 +5,7 @@ mod case;
 pub mod causes;
 pub mod findings;
 pub mod first_round;
+mod foreign;
 mod libraries;
 mod odd;
 mod order;
@@ -85,6 +86,7 @@ impl Judge {
                 self.end_scenario(entry.time_ms);
                 self.withdraw_late();
                 self.look_again();
+                self.outcome.warnings.extend(foreign::warning(&self.history));
                 self.outcome.conclude(&self.history, error.clone());
             }
             _ => {}
@@ -150,6 +152,11 @@ impl Judge {
                 result.unchecked = Some(repeats::NOT_AWAITED.to_owned());
                 continue;
             }
+            let is_accepted = result.scenario.accepted.contains(&finding.kind);
+            if let Some(doubt) = foreign::doubt(history, &finding).filter(|_| !is_accepted) {
+                result.unchecked = Some(doubt);
+                continue;
+            }
             let case = Case::of(history, &finding);
             let cause = case.as_ref().and_then(causes::find);
             let mut story = InputStory::tell(history, case.as_ref());
@@ -166,7 +173,6 @@ impl Judge {
             if self.without_faults.iter().any(|bug| bug.kind == finding.kind) {
                 story.ending += " That also happens without faults.";
             }
-            let is_accepted = result.scenario.accepted.contains(&finding.kind);
             result.failures.push(Violation {
                 finding,
                 is_accepted,

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use crate::application::Application;
 use crate::dependencies::gate::Notice;
 use crate::history::event::{Event, FaultKind};
+use crate::history::foreign::is_foreign_write;
 use crate::history::now_ms;
 use crate::history::requests::{ended_ms, is_api, is_write_to, partition_of};
 use crate::plan::Sink;
@@ -51,6 +52,7 @@ async fn supervise(stage: &Stage<'_>) -> Result<Infallible> {
 async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
     let chaos = stage.cluster.nodes.chaos();
     let reader = stage.freshness.reader();
+    note_early_writes(stage)?;
     // What a cluster has seen before a failover is over.
     let after = Some(chaos.requests(&RequestFilter { last: Some(0), ..Default::default() })?.next);
     let kind = "rebalance,rebalance-end,commit,abort";
@@ -88,6 +90,22 @@ async fn follow_journal(stage: &Stage<'_>) -> Result<Infallible> {
         reader.attempt(reading).await?;
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Another service of a Compose file can have written to the input before the application starts.
+fn note_early_writes(stage: &Stage<'_>) -> Result<()> {
+    if stage.history(|history| !history.inputs.is_empty()) {
+        return Ok(());
+    }
+    let api = Some(ApiKey::Produce.name().to_owned());
+    let page =
+        stage.cluster.nodes.chaos().requests(&RequestFilter { api, ..Default::default() })?;
+    for request in page.entries {
+        if request.client_id != CLIENT_ID && is_foreign_write(&request, stage.plan) {
+            stage.record(Event::Request(Box::new(request)));
+        }
+    }
+    Ok(())
 }
 
 fn note_positions(stage: &Stage<'_>, request: &RequestEntry) {
