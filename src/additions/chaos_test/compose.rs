@@ -1,20 +1,23 @@
 //! Runs the services of a Compose file, in a project that shares nothing with the team's own.
 
+mod containers;
 pub mod forwarder;
 mod gateway;
 mod image;
 mod leftovers;
 mod model;
 mod network;
+mod reading;
+mod startup;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use client::wait::Wait;
+use anyhow::{Context, Result, ensure};
 use embedded::cluster::Cluster;
 use tools::progress::with_spinner;
 
@@ -22,6 +25,7 @@ use crate::dependencies::Dependency;
 use crate::plan::{DependencyKind, Plan, Requests};
 use crate::process::{ChildProcess, Cleanup, Finished};
 use crate::recorder::Recorder;
+pub use containers::{Exit, OtherServices};
 use model::{Model, ServiceEndpoint};
 
 /// The name under which containers reach this process.
@@ -48,6 +52,7 @@ rm -rf "$2""#;
 /// The test's own project. Dropping it removes all that it has created.
 pub struct Project {
     pub name: String,
+    pub others: Rc<OtherServices>,
     model: Model,
     /// Has the changed file, which can contain passwords, and the copies of mounted files.
     directory: PathBuf,
@@ -60,19 +65,18 @@ impl Project {
     /// Reads the files, and points the plan's addresses at the project's own containers. It
     /// creates nothing in Docker yet. The output of all services will be saved in `logs`.
     pub async fn prepare(plan: &mut Plan, logs: &Path) -> Result<Project> {
-        let mut reading = Command::new("docker");
         let file = plan.compose.join(" and ");
-        reading.arg("compose").args(plan.compose.iter().flat_map(|file| ["--file", file]));
-        reading.args(["config", "--format", "json"]);
-        let text = run(&mut reading).await.with_context(|| format!("--compose {file}"))?;
+        let read = reading::read(plan).await;
+        let (root, warnings) = read.with_context(|| format!("--compose {file}"))?;
         let private = Permissions::from_mode(0o700);
         let name = leftovers::new_name();
         let directory =
             tempfile::Builder::new().prefix(&name).rand_bytes(0).permissions(private).tempdir()?;
-        let model = Model::isolate(serde_json::from_str(&text)?, &name, plan, directory.path());
+        let model = Model::isolate(root, &name, plan, directory.path());
         let mut model = model.with_context(|| format!("--compose {file}"))?;
         model.warnings.extend(unused_override(&plan.compose));
         model.warnings.extend(leftovers::warnings().await?);
+        model.warnings.extend(warnings);
         std::fs::create_dir(directory.path().join("bin"))?;
         for program in ["docker", "docker-compose"] {
             let path = directory.path().join("bin").join(program);
@@ -84,7 +88,8 @@ impl Project {
         removal.args(["-c", REMOVAL, "sh"]).arg(logs.join("services.log")).arg(directory.path());
         let directory = directory.keep();
         let removal = Cleanup::prepare(removal.envs(environment(&name, &directory)))?;
-        Ok(Project { name, model, directory, removal, replaced })
+        let others = Rc::new(OtherServices::new(&name, &model.others, &model.selection));
+        Ok(Project { name, others, model, directory, removal, replaced })
     }
 
     /// With these, Docker in the user's commands reaches only this project.
@@ -145,37 +150,9 @@ impl Project {
         self.docker(&["cp", source, target]).await.map(drop)
     }
 
-    /// Compose waits for what those services need, and this for what the application needs.
-    async fn start_others(&self, plan: &Plan) -> Result<()> {
-        let others = self.model.others.iter().map(String::as_str);
-        let up: Vec<_> =
-            ["compose", "up", "--detach", "--no-recreate"].into_iter().chain(others).collect();
-        if !self.model.others.is_empty() {
-            self.docker(&up).await?;
-        }
-        let format =
-            "{{.State.Status}} {{.State.ExitCode}} {{with .State.Health}}{{.Status}}{{end}}";
-        for (service, condition) in &self.model.conditions {
-            let wait = Wait::new(plan.stuck_after, POLL_INTERVAL);
-            let name = format!("{}-{service}", self.name);
-            loop {
-                let state = self.docker(&["inspect", "--format", format, &name]).await?;
-                match (&**condition, state.split_whitespace().collect::<Vec<_>>().as_slice()) {
-                    ("service_completed_successfully", ["exited", "0", ..])
-                    | ("service_healthy", [_, _, "healthy"])
-                    | ("service_started", _) => break,
-                    (_, ["exited", code, ..]) => {
-                        bail!("the service {service} has exited with {code}: see services.log")
-                    }
-                    _ => ensure!(
-                        wait.pause().await,
-                        "the service {service} is not ready: see services.log, or raise \
-                         --stuck-after"
-                    ),
-                }
-            }
-        }
-        Ok(())
+    /// The services of the file that neither run nor are replaced.
+    pub fn left_out(&self) -> Vec<String> {
+        self.model.left_out.clone()
     }
 
     pub async fn remove(self) -> Result<()> {
@@ -211,7 +188,8 @@ fn unused_override(files: &[String]) -> Option<String> {
 
 async fn run(command: &mut Command) -> Result<String> {
     let finished = ChildProcess::run_within(command, DOCKER_TIMEOUT).await;
-    let finished = finished.context("cannot run Docker, which --compose needs")?;
+    let finished =
+        finished.context("cannot run Docker, which --compose needs: install it, or start it")?;
     Ok(String::from_utf8(Finished::check(finished)?)?)
 }
 
@@ -233,10 +211,11 @@ fn point_at_project(model: &mut Model, plan: &mut Plan) -> Result<Vec<Option<Ser
                 let (endpoint, published) =
                     model.publish(address)?.or_else(|| model.on_host(address)).unzip();
                 let is_outside = address.contains(['.', '[']);
-                let services = model.others.join(", ");
+                let services = [&model.others[..], &model.left_out].concat().join(", ");
                 ensure!(
                     published.is_some() || is_outside,
-                    "--dependency names {address}, but the other services are: {services}"
+                    "--dependency names {address}, which is no service. Name one of these: \
+                     {services}"
                 );
                 *address = published.unwrap_or_else(|| address.clone());
                 endpoint

@@ -115,6 +115,11 @@ impl Dependency {
         finished.and_then(Finished::check).map(drop).context("--break failed")
     }
 
+    /// Whether an outage is in effect.
+    pub fn is_down(&self) -> bool {
+        self.down_since_ms.get().is_some()
+    }
+
     /// Lets nothing pass, but closes no connection.
     pub fn hang(&self) {
         self.down_since_ms.set(Some(now_ms()));

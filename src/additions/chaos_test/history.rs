@@ -63,6 +63,10 @@ pub struct History {
     /// What the whole run has hit so far.
     pub faults: BTreeSet<FaultKind>,
     pub has_had_outage: bool,
+    /// The services of the Compose file that do not run.
+    pub left_out: Vec<String>,
+    /// The application has got through the round without faults.
+    pub was_ready: bool,
     /// No further scenario can run.
     pub is_blocked: bool,
     /// A broken invariant stays broken, and input that was skipped or lost breaks it too.
@@ -248,8 +252,9 @@ impl History {
             Event::Fault { kind, .. } => _ = self.faults.insert(kind),
             Event::SharedLine(sink) => self.results[sink].has_shared_line = true,
             Event::Blocked => self.is_blocked = true,
-            Event::Ready
-            | Event::Abandoned
+            Event::LeftOut(names) => self.left_out = names,
+            Event::Ready => self.was_ready = true,
+            Event::Abandoned
             | Event::Waiting(_)
             | Event::MixBegan { .. }
             | Event::Forecast { .. }

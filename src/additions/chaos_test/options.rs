@@ -186,6 +186,11 @@ pub struct TestOptions {
     #[arg(long, value_name = "NAME", requires = "compose", value_delimiter = ',')]
     #[arg(help_heading = "Application")]
     service: Vec<String>,
+    /// Another service of that file to start. Without it, only those start that the application
+    /// depends on or names in its settings
+    #[arg(long, value_name = "SERVICE", requires = "compose", value_delimiter = ',')]
+    #[arg(help_heading = "Application")]
+    with: Vec<String>,
     /// An environment variable for the application, such as BROKERS={bootstrap}
     #[arg(long, value_name = "NAME=VALUE", help_heading = "Application")]
     env: Vec<String>,
@@ -359,6 +364,7 @@ impl TestOptions {
             command: self.command.clone(),
             compose: self.compose.clone(),
             services: self.service.clone(),
+            added_services: self.with.clone(),
             environment: self
                 .env
                 .iter()

@@ -34,6 +34,8 @@ pub struct Plan {
     /// The files that, with their services, take the place of `command`.
     pub compose: Vec<String>,
     pub services: Vec<String>,
+    /// Those of `--with`.
+    pub added_services: Vec<String>,
     /// The names and values of `--env`.
     pub environment: Vec<(String, String)>,
     pub instances: u8,

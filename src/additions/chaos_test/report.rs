@@ -88,6 +88,10 @@ impl Printer {
                 }
             }
             Event::Waiting(note) => (json!({"waiting": note}), format!("({note})")),
+            Event::LeftOut(names) => (
+                json!({"left_out": names}),
+                format!("Left out: {}. To start one, add --with SERVICE.", names.join(", ")),
+            ),
             Event::MixBegan { seed } => {
                 (json!({"seed": seed}), format!("A random mix follows, with --seed {seed}."))
             }
@@ -217,7 +221,7 @@ fn ending_json(judge: &Judge, files: Option<(&str, &Path)>) -> String {
         .map(|failure| failure_value(failure.result, failure.violation))
         .collect();
     let value = json!({
-        "test": judge.history().plan.name,
+        "test": judge.history().plan.name, "left_out": judge.history().left_out,
         "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
         "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
         "outage_seconds": outcome.outage.map(|outage| outage.as_secs_f64()),

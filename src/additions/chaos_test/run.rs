@@ -5,6 +5,7 @@ mod baseline;
 mod failover;
 mod forecast;
 mod observation;
+mod other_services;
 mod recovery;
 mod rounds;
 mod settling;
@@ -69,6 +70,7 @@ pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<
         )),
         dependencies: driver.run(Dependency::start_all(&plan, &ids))?,
         compose_environment: project.iter().flat_map(Project::environment).collect(),
+        other_services: project.as_ref().map(|own| Rc::clone(&own.others)).unwrap_or_default(),
         plan,
         samples,
         encoded_output: Vec::new(),
@@ -111,6 +113,11 @@ fn with_clusters(
     for warning in warnings {
         subject.recorder.record(Event::Warning(warning));
     }
+    if let Some(names) =
+        project.as_deref().map(Project::left_out).filter(|names| !names.is_empty())
+    {
+        subject.recorder.record(Event::LeftOut(names));
+    }
     file.schema_registry |= project.as_ref().is_some_and(|project| project.has_registry());
     let builder = |file| Cluster::builder().parsed_file(file);
     let host = project.as_ref().map(|_| compose::HOST.to_owned());
@@ -128,6 +135,7 @@ fn with_clusters(
         try_join_all(subject.dependencies.iter().map(Dependency::check)).await?;
         Box::pin(all_rounds(&subject, &cluster, standby.as_ref())).await
     });
+    let outcome = driver.run(other_services::explain(&subject, outcome));
     subject.application.borrow_mut().target = None;
     let killed = subject.application.borrow_mut().kill();
     // A rule that is left would be reported as one that has not hit.
@@ -179,6 +187,7 @@ async fn all_rounds(
     let stage = Stage::new(subject, cluster);
     let ordinary = async {
         let start = Box::pin(baseline::run(&stage)).await?;
+        other_services::note_exits(subject).await;
         let choices =
             scenarios::planned(plan).filter(|choice| choice.row.kind != ScenarioKind::Failover);
         let choices: Vec<_> = choices.collect();

@@ -19,6 +19,7 @@ use futures_util::future::select_ok;
 use protocol::api::ApiKey;
 
 use crate::application::Application;
+use crate::compose::OtherServices;
 use crate::dependencies::Dependency;
 use crate::history::event::{Event, FaultKind};
 use crate::history::requests::is_api;
@@ -52,6 +53,7 @@ pub struct TestSubject {
     pub dependencies: Vec<Dependency>,
     /// With these variables, `docker compose` in the user's commands means the test's project.
     pub compose_environment: Vec<(String, String)>,
+    pub other_services: Rc<OtherServices>,
     /// For the files of the run.
     pub directory: PathBuf,
     pub application: RefCell<Application>,

@@ -1,13 +1,15 @@
 //! Turns the team's Compose file into one whose containers share nothing with the team's own. It
 //! works on what `docker compose config` prints, in which every key has its long form.
 
+mod mentions;
 mod mounts;
 mod network;
 mod ports;
 mod rewriting;
 mod routes;
+pub mod selection;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -19,6 +21,7 @@ use crate::plan::{Plan, Sink};
 pub use network::{Callers, ServiceEndpoint};
 use network::{addresses_in, alias_links, names_of};
 pub use routes::{Listener, Site, Target};
+use selection::Selection;
 
 /// The last parts of the names of images whose place the test's cluster takes.
 const BROKERS: [&str; 7] = [
@@ -33,9 +36,10 @@ const BROKERS: [&str; 7] = [
 /// A service with any other image is a broker if a variable that ends like this has the service's
 /// own address. The variable alone proves nothing, because services can share an `env_file`.
 const BROKER_SETTINGS: [&str; 2] = ["_ADVERTISED_LISTENERS", "_QUORUM_VOTERS"];
-/// ZooKeeper, and the web pages that show a cluster.
-const UNNEEDED: [&str; 6] =
-    ["zookeeper", "cp-zookeeper", "kafka-ui", "kafdrop", "akhq", "cp-enterprise-control-center"];
+/// Only the brokers need these.
+const ZOOKEEPERS: [&str; 2] = ["zookeeper", "cp-zookeeper"];
+/// The web pages that show a cluster. They run only if `--with` names them.
+const PAGES: [&str; 4] = ["kafka-ui", "kafdrop", "akhq", "cp-enterprise-control-center"];
 const REGISTRY: &str = "cp-schema-registry";
 
 /// With any of these keys, a container can reach beyond its project.
@@ -75,10 +79,11 @@ pub struct Model {
     pub brokers: Option<ServiceEndpoint>,
     pub registries: Option<ServiceEndpoint>,
     pub stubbed: BTreeMap<String, ServiceEndpoint>,
-    /// The services that are not the application.
+    /// The services that run, and are not the application.
     pub others: Vec<String>,
-    /// The other services that the application waits for, each with its condition.
-    pub conditions: Vec<(String, String)>,
+    pub selection: Selection,
+    /// The services that neither run nor are replaced.
+    pub left_out: Vec<String>,
     /// The arguments of `docker cp` that fill the volumes which replace mounted directories.
     pub copies: Vec<(String, String)>,
     /// The names that the team's own containers have.
@@ -96,10 +101,7 @@ impl Model {
     ) -> Result<Model> {
         let mut originals = root["services"].as_object().cloned().unwrap_or_default();
         alias_links(&mut originals);
-        for name in &plan.services {
-            let known = originals.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-            ensure!(originals.contains_key(name), "--service {name} is none of {known}");
-        }
+        selection::check_names(&originals, plan)?;
         let team = root["name"].as_str().unwrap_or_default();
         let team_containers = originals
             .iter()
@@ -114,12 +116,6 @@ impl Model {
         for volume in entries(&mut root, "volumes").values_mut() {
             *volume = json!({});
         }
-        for kind in ["secrets", "configs"] {
-            for (name, definition) in entries(&mut root, kind) {
-                ensure!(definition["external"] != true, "the {kind} have the external {name}");
-                definition.as_object_mut().map(|fields| fields.remove("name"));
-            }
-        }
         let mut model = Model {
             project: project.to_owned(),
             root,
@@ -127,32 +123,126 @@ impl Model {
             team_containers,
             ..Model::default()
         };
-        for (name, mut service) in model.originals.clone() {
-            if plan.services.contains(&name) || !model.replace(&name, &service, plan) {
-                let isolated = model.isolate_service(&name, &mut service, directory);
-                isolated.with_context(|| format!("the service {name} cannot be isolated"))?;
-                model.others.extend((!plan.services.contains(&name)).then(|| name.clone()));
-                model.services.insert(name, service);
-            }
+        model.choose_services(plan)?;
+        for (name, chosen) in model.selection.chosen.clone() {
+            let mut service = model.originals[&name].clone();
+            let isolated = model.isolate_service(&name, &mut service, directory);
+            isolated.with_context(|| {
+                format!("the service {name} ({}) cannot be isolated", chosen.reason)
+            })?;
+            model.services.insert(name, service);
         }
         model.untangle(plan);
+        model.isolate_definitions()?;
         Ok(model)
+    }
+
+    /// Decides which services are replaced, which run, and which are left out.
+    fn choose_services(&mut self, plan: &Plan) -> Result<()> {
+        let mut not_run = BTreeSet::new();
+        let mut replaced = BTreeSet::new();
+        for (name, service) in self.originals.clone() {
+            let is_added = plan.added_services.contains(&name);
+            if plan.services.contains(&name) {
+                continue;
+            }
+            if PAGES.contains(&image_name(&service)) {
+                not_run.extend((!is_added).then_some(name));
+            } else if self.is_kafka_job(&service) {
+                self.warnings.extend((!is_added).then(|| job_warning(&name, plan)));
+                not_run.extend((!is_added).then_some(name));
+            } else if self.replace(&name, &service, plan) {
+                ensure!(!is_added, "the test takes the place of {name}: remove --with {name}");
+                self.warnings.extend(topics_warning(&name, &service));
+                replaced.insert(name);
+            }
+        }
+        self.selection =
+            selection::choose(&self.root, &self.originals, &(&not_run | &replaced), plan);
+        for name in self.originals.keys().filter(|name| !replaced.contains(*name)) {
+            if !self.selection.chosen.contains_key(name) {
+                self.left_out.push(name.clone());
+            } else if !plan.services.contains(name) {
+                self.others.push(name.clone());
+            }
+        }
+        for name in &self.selection.unsafe_monitors {
+            self.warnings.push(format!(
+                "The service {name} was not run, because it would reach beyond the test's \
+                 containers. It only monitors, so the others should work without it."
+            ));
+        }
+        self.inherit_builds();
+        Ok(())
+    }
+
+    /// Whether a service only runs Kafka's tools, as a job that creates topics does.
+    fn is_kafka_job(&self, service: &Value) -> bool {
+        let has_kafka = |service: &Value| BROKERS.contains(&image_name(service));
+        let words = mentions::command_line(service);
+        let needs = service["depends_on"].as_object().into_iter().flat_map(Map::keys);
+        let needs_broker = needs.filter_map(|name| self.originals.get(name)).any(has_kafka);
+        let is_server = service["ports"].is_array()
+            || service.to_string().contains("LISTENERS")
+            || ["advertise", "server-start", "redpanda start"]
+                .iter()
+                .any(|part| words.contains(part));
+        let is_client = words.contains("topic") || needs_broker && !words.is_empty();
+        has_kafka(service) && is_client && !is_server
+    }
+
+    /// Lets a service build its image itself if the service that would build it is left out.
+    fn inherit_builds(&mut self) {
+        for name in self.selection.chosen.keys() {
+            let service = &self.originals[name];
+            let builder = self.builder_of(service).filter(|_| !service["build"].is_object());
+            if let Some(builder) = builder.filter(|name| !self.selection.chosen.contains_key(name))
+            {
+                self.originals[name]["build"] = self.originals[&builder]["build"].clone();
+            }
+        }
+    }
+
+    /// The service that builds this one's image, if possible one that runs.
+    fn builder_of(&self, service: &Value) -> Option<String> {
+        let image = service["image"].as_str()?;
+        let builders = self.originals.iter();
+        let builders =
+            builders.filter(|(_, other)| other["build"].is_object() && other["image"] == image);
+        let names = builders.map(|(name, _)| name);
+        names.min_by_key(|name| !self.selection.chosen.contains_key(*name)).cloned()
+    }
+
+    /// Whether the file builds a service's image.
+    pub fn is_built(&self, name: &str) -> bool {
+        let service = &self.originals[name];
+        service["build"].is_object() || self.builder_of(service).is_some()
+    }
+
+    /// Removes the secrets and configs that no running service uses, and the names of the others.
+    fn isolate_definitions(&mut self) -> Result<()> {
+        for kind in ["secrets", "configs"] {
+            let lists = self.services.values().flat_map(|own| [&own[kind], &own["build"][kind]]);
+            let used: Vec<_> = lists.flat_map(items).map(|entry| &entry["source"]).collect();
+            let definitions = entries(&mut self.root, kind);
+            definitions.retain(|name, _| used.iter().any(|source| *source == name));
+            for (name, definition) in definitions {
+                ensure!(
+                    definition["external"] != true,
+                    "{name} in '{kind}' is external. Give --compose a copy of the file that has \
+                     'file' there instead"
+                );
+                definition.as_object_mut().map(|fields| fields.remove("name"));
+            }
+        }
+        Ok(())
     }
 
     /// Returns whether the test takes the service's place.
     fn replace(&mut self, name: &str, service: &Value, plan: &Plan) -> bool {
-        let image = service["image"].as_str().unwrap_or_default();
-        let image = image
-            .rsplit('/')
-            .next()
-            .unwrap_or_default()
-            .split([':', '@'])
-            .next()
-            .unwrap_or_default();
+        let image = image_name(service);
         let names = names_of(name, service);
-        let words = format!("{} {}", service["command"], service["entrypoint"]);
         let has_broker_setting = has_broker_setting(service, &names);
-        let listens = service["ports"].is_array() || service.to_string().contains("LISTENERS");
         if plan.sinks.iter().any(|sink| matches!(sink, Sink::Stub(stub) if stub == name)) {
             let mut ports: Vec<_> = self.ports_of(&names).into_iter().collect();
             ports.extend(ports.is_empty().then_some(80));
@@ -160,11 +250,7 @@ impl Model {
         } else if image == REGISTRY {
             self.registries = Some(self.joined(self.registries.as_ref(), names, 8081));
         } else if !BROKERS.contains(&image) && !has_broker_setting {
-            return UNNEEDED.contains(&image);
-        } else if words.contains("topic") && !words.contains("advertise") && !listens {
-            let advice = "If it creates topics, declare them in kafka.yaml.";
-            let warning = format!("The service {name} was not run. {advice}");
-            self.warnings.extend(plan.file.is_none().then_some(warning));
+            return ZOOKEEPERS.contains(&image);
         } else {
             self.brokers = Some(self.joined(self.brokers.as_ref(), names, 9092));
         }
@@ -178,7 +264,7 @@ impl Model {
         directory: &Path,
     ) -> Result<()> {
         if let Some(key) = REFUSED.into_iter().find(|key| !is_harmless(&service[*key])) {
-            bail!("it has '{key}'. Give --compose a copy of the file without that");
+            bail!("it has '{key}'. Give --compose a copy of the file without that key");
         }
         let container = format!("{}-{name}", self.project);
         service["networks"] = json!({"default": {"aliases": names_of(name, service)}});
@@ -190,14 +276,7 @@ impl Model {
             self.isolate_mount(mount, &container, &copy)?;
         }
         // A build would replace the team's image of that name.
-        let has_image =
-            |other: &Value| other["image"].is_string() && other["image"] == service["image"];
-        let builder = self
-            .originals
-            .iter()
-            .find(|(_, other)| other["build"].is_object() && has_image(other));
-        let shared =
-            builder.filter(|_| !service["build"].is_object()).map(|(builder, _)| builder.clone());
+        let shared = self.builder_of(service).filter(|_| !service["build"].is_object());
         let fields = service.as_object_mut().context("it is no map")?;
         fields.retain(|key, value| !REPLACED.contains(&&**key) && !value.is_null());
         if let Some(build) = fields.get_mut("build").and_then(Value::as_object_mut) {
@@ -219,9 +298,7 @@ impl Model {
             let needs = entries(service, "depends_on");
             needs.retain(|needed, _| self.others.contains(needed));
             if plan.services.contains(name) {
-                self.conditions.extend(std::mem::take(needs).into_iter().map(|(needed, need)| {
-                    (needed, need["condition"].as_str().unwrap_or("service_started").to_owned())
-                }));
+                needs.clear();
             }
         }
     }
@@ -255,6 +332,31 @@ impl Model {
         root["services"] = self.services.clone().into();
         root.to_string()
     }
+}
+
+/// The last part of the name of a service's image, without its tag.
+fn image_name(service: &Value) -> &str {
+    let image = service["image"].as_str().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    last.split([':', '@']).next().unwrap_or_default()
+}
+
+fn job_warning(name: &str, plan: &Plan) -> String {
+    let advice = match &plan.file {
+        Some(file) => format!("check that {} declares them all", file.display()),
+        None => "declare them in kafka.yaml".to_owned(),
+    };
+    format!(
+        "The service {name} was not run. If it creates topics, {advice}, or add --with {name}."
+    )
+}
+
+/// Some images of Kafka create the topics that a variable lists.
+fn topics_warning(name: &str, broker: &Value) -> Option<String> {
+    broker["environment"]["KAFKA_CREATE_TOPICS"].as_str().filter(|topics| !topics.is_empty())?;
+    Some(format!(
+        "KAFKA_CREATE_TOPICS of {name} was not used. Declare those topics in kafka.yaml."
+    ))
 }
 
 /// Compose names an image that it builds after the project and the service.

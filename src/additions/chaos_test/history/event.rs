@@ -26,6 +26,8 @@ pub enum Event {
         ids: Ids,
         samples: usize,
     },
+    /// These services of the Compose file do not run.
+    LeftOut(Vec<String>),
     /// The user's commands begin to run. Any further group belongs to one of them.
     CommandsBegan,
     /// How many members of groups one instance has without faults.

@@ -4,6 +4,7 @@
 mod duplicates;
 mod exits;
 
+use super::foreign;
 use super::outcome::{ScenarioResult, Violation};
 use crate::history::History;
 use crate::plan::PlannedScenario;
@@ -16,7 +17,8 @@ pub const NAME: &str = "no-faults";
 
 /// An application that keeps exiting also repeats results, so its exits explain more.
 pub fn violation(history: &History) -> Option<Violation> {
-    exits::stuck_at_sample(history).or_else(|| duplicates::find(history))
+    let violation = exits::stuck_at_sample(history).or_else(|| duplicates::find(history));
+    violation.filter(|violation| foreign::doubt(history, &violation.finding).is_none())
 }
 
 /// The round as a failed scenario. `None` if it has shown no bug.

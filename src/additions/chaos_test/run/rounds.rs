@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tools::progress::with_spinner;
 
-use super::{recovery, settling, verification};
+use super::{other_services, recovery, settling, verification};
 use crate::history::History;
 use crate::history::event::Event;
 use crate::progress::RoundProgress;
@@ -68,6 +68,7 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
     }
     let bugs = || stage.subject.recorder.judge().bugs();
     if !bugs().is_empty() {
+        other_services::check_servers(stage.subject).await?;
         search_other_topics(stage).await;
     }
     let bugs = bugs();

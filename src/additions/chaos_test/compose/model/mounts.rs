@@ -54,7 +54,9 @@ impl Model {
             return Ok(());
         }
         if path.is_file() {
-            std::fs::copy(path, copy).with_context(|| format!("cannot copy {source}"))?;
+            std::fs::copy(path, copy).with_context(|| {
+                format!("cannot copy {source}. Make it readable, or mount it with ro")
+            })?;
             mount["source"] = copy.display().to_string().into();
             return Ok(());
         }

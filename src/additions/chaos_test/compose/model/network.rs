@@ -75,7 +75,7 @@ impl Model {
         let (host, port) = address.rsplit_once(':').unwrap_or((address, "80"));
         let Ok(port) = port.parse() else { return Ok(None) };
         let is_local = self.is_this_machine(host);
-        let found = self.originals.iter().find_map(|(name, service)| {
+        let found = self.originals.iter().filter_map(|(name, service)| {
             let names = names_of(name, service);
             let target = if is_local {
                 let mut mappings = mappings(service).into_iter();
@@ -85,12 +85,16 @@ impl Model {
             };
             Some((name.clone(), ServiceEndpoint { names, ports: vec![target] }))
         });
+        // Services in different profiles can have the same name or port.
+        let found = found.min_by_key(|(name, _)| !self.services.contains_key(name));
         let Some((name, endpoint)) = found else { return Ok(None) };
         let free = self.free_port()?;
-        let service = self
-            .services
-            .get_mut(&name)
-            .with_context(|| format!("the test takes the place of {name}"))?;
+        let service = self.services.get_mut(&name).with_context(|| {
+            format!(
+                "{address} is the service {name}, which the test replaces or does not run. Name \
+                 another service. The faults of Kafka need no option"
+            )
+        })?;
         let published = free.to_string();
         let target = endpoint.ports[0];
         let mapping = json!({"host_ip": "127.0.0.1", "published": published, "target": target});

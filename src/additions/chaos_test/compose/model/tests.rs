@@ -59,7 +59,6 @@ fn project_keeps_no_name_port_volume_or_image_of_the_team() {
     assert_eq!(*names, json!(["db", "rows", "team-db"]));
     let kafka = ServiceEndpoint { names: vec!["kafka".to_owned()], ports: vec![9092, 29092] };
     assert_eq!(model.brokers, Some(kafka));
-    assert_eq!(model.conditions, [("db".to_owned(), "service_healthy".to_owned())]);
     assert!(model.copies.is_empty() && model.warnings.len() == 1);
 }
 
@@ -80,7 +79,7 @@ fn what_cannot_be_isolated_is_refused() {
         [("network_mode", json!("host")), ("privileged", json!(true)), ("volumes", socket)]
     {
         let error = isolated(|file| file["services"]["db"][key] = value).unwrap_err();
-        assert_eq!(error.to_string(), "the service db cannot be isolated");
+        assert_eq!(error.to_string(), "the service db (shop depends on it) cannot be isolated");
     }
 }
 
