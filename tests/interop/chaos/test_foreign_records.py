@@ -1,7 +1,7 @@
 """`heliograph chaos test` while somebody else writes to the input topic."""
 
 import contextlib
-import socket
+import re
 import sys
 import threading
 
@@ -16,6 +16,7 @@ SERVICE = """
 import json, os, sys
 from confluent_kafka import Consumer, Producer
 cluster = {"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"]}
+print("using", cluster["bootstrap.servers"])
 consumer = Consumer({**cluster, "group.id": "billing", "enable.auto.commit": False,
                      "auto.offset.reset": "earliest"})
 consumer.subscribe(["orders"])
@@ -34,30 +35,31 @@ while True:
 
 @contextlib.contextmanager
 def load_generator(report, next_value):
-    """Writes ten records a second to the port that it yields, once the application runs."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    """Writes ten records a second, once the application has printed the cluster's address."""
     is_over = threading.Event()
+    log = report / "instance-1.log"
 
     def write():
-        producer = Producer({"bootstrap.servers": f"127.0.0.1:{port}", "client.id": "load",
-                             "acks": 1, "log_level": 0, "reconnect.backoff.max.ms": 200})
+        producer = None
         while not is_over.wait(0.1):
-            if (report / "instance-1.log").exists():
+            if producer is not None:
                 producer.produce("orders", next_value())
+            elif log.exists() and (found := re.search(r"using (\S+)\n", log.read_text())):
+                producer = Producer({"bootstrap.servers": found[1], "client.id": "load",
+                                     "acks": 1, "log_level": 0})
 
     thread = threading.Thread(target=write)
     thread.start()
     try:
-        yield port
+        yield
     finally:
         is_over.set()
         thread.join()
 
 
 def run(report, commit, next_value):
-    with load_generator(report, next_value) as port:
-        done = chaos_test.run("--input", "orders", "--output", "invoices", "--port", port,
+    with load_generator(report, next_value):
+        done = chaos_test.run("--input", "orders", "--output", "invoices",
                               "--only", "kill-at-commit", "--wait", "3s", "--stuck-after", "20s",
                               "--report", report, command=[sys.executable, "-c", SERVICE, commit])
     chaos_test.assert_same_replay(done, report)
