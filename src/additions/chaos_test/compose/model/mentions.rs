@@ -23,8 +23,7 @@ const OTHER_KEYS: [&str; 25] = [
 ];
 
 /// Parts of the names of files with settings, and parts that rule a file out.
-const SETTINGS_FILES: [&str; 6] =
-    ["application", "bootstrap", "settings", "conf", ".env", "dockerfile"];
+const SETTINGS_FILES: [&str; 5] = ["application", "bootstrap", "settings", "conf", ".env"];
 const UNUSED_FILES: [&str; 5] = ["compose", "example", "sample", "test", ".md"];
 
 #[rustfmt::skip]
@@ -169,14 +168,16 @@ fn is_other_key(key: &str) -> bool {
     OTHER_KEYS.iter().any(|end| key == *end || key.ends_with(&format!("_{end}")))
 }
 
-/// What a service mounts, and the directory of its Dockerfile.
+/// What a service mounts, its Dockerfile, and the directory of that.
 fn own_paths(service: &Value) -> Vec<PathBuf> {
     let binds = items(&service["volumes"]).filter(|mount| mount["type"] == "bind");
     let mut paths: Vec<_> =
         binds.filter_map(|mount| mount["source"].as_str()).map(PathBuf::from).collect();
     if let Some(context) = service["build"]["context"].as_str() {
         let dockerfile = service["build"]["dockerfile"].as_str().unwrap_or("Dockerfile");
-        paths.extend(Path::new(context).join(dockerfile).parent().map(Path::to_owned));
+        let dockerfile = Path::new(context).join(dockerfile);
+        paths.extend(dockerfile.parent().map(Path::to_owned));
+        paths.push(dockerfile);
     }
     paths
 }
