@@ -128,7 +128,10 @@ impl Model {
             let mut service = model.originals[&name].clone();
             let isolated = model.isolate_service(&name, &mut service, directory);
             isolated.with_context(|| {
-                format!("the service {name} ({}) cannot be isolated", chosen.reason)
+                format!(
+                    "the service {name} cannot be isolated (it runs because {})",
+                    chosen.reason
+                )
             })?;
             model.services.insert(name, service);
         }

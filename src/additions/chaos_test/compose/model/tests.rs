@@ -79,7 +79,8 @@ fn what_cannot_be_isolated_is_refused() {
         [("network_mode", json!("host")), ("privileged", json!(true)), ("volumes", socket)]
     {
         let error = isolated(|file| file["services"]["db"][key] = value).unwrap_err();
-        assert_eq!(error.to_string(), "the service db (shop depends on it) cannot be isolated");
+        let expected = "the service db cannot be isolated (it runs because shop depends on it)";
+        assert_eq!(error.to_string(), expected);
     }
 }
 
