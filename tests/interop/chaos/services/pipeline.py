@@ -150,15 +150,20 @@ def positions(orders):
     return [TopicPartition("orders", *end) for end in ends.items()]
 
 
+def items_of(order):
+    """The number of items, or None if the order is not valid."""
+    items = json.loads(order.value()).get("items") if parse(order) else None
+    return items if isinstance(items, int) and items >= 0 else None
+
+
 def correct_with_a_filter():
-    """Writes an invoice for each item of an order, and gives up on unreadable orders."""
+    """Writes an invoice for each item of an order, and gives up on invalid orders."""
     consumer, invoices = subscribe(), Invoices()
     for orders in batches(consumer):
         for order in orders:
-            if not parse(order):
+            if items_of(order) is None:
                 invoices.producer.produce("rejected", order.value())
-        invoices.store([order for order in filter(parse, orders)
-                        for _ in range(json.loads(order.value())["items"])])
+        invoices.store([order for order in orders for _ in range(items_of(order) or 0)])
         commit(consumer)
 
 
