@@ -30,8 +30,9 @@ const RECORDS_AWAITED: u32 = 50;
 /// the start does not decide the forecast.
 const WEIGHT_OF_GUESSES: Duration = Duration::from_secs(10);
 
-/// The scenarios that last for `--outage`.
+/// The scenarios that last for `--outage`, once for each of their outages.
 const OUTAGES: &[&str] = &[
+    "dependency-down",
     "dependency-down",
     "dependency-hangs",
     "down-and-rebalance",
@@ -165,7 +166,7 @@ impl<'a> Forecast<'a> {
         if choice.row.kind != ScenarioKind::Transient {
             guess += self.start;
         }
-        if OUTAGES.contains(&choice.row.name) {
+        for _ in OUTAGES.iter().filter(|name| **name == choice.row.name) {
             guess += self.stage.plan.outage;
         }
         guess

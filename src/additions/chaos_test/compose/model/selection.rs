@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Map, Value};
 
 use super::mentions::{self, Mention, Source};
-use super::network::{names_of, number};
+use super::network::{HOST_ALIASES, names_of, number};
 use super::{REFUSED, image_name, is_harmless, items};
 use crate::plan::{DependencyKind, Plan, Requests};
 
@@ -21,8 +21,6 @@ const MONITORS: [&str; 13] = [
 /// A monitor that mounts the root or one of these watches the machine itself.
 const HOST_DIRECTORIES: [&str; 5] = ["/var/run", "/run", "/proc", "/sys", "/var/lib/docker"];
 
-const HOST_ALIASES: [&str; 3] =
-    ["host.docker.internal", "gateway.docker.internal", "host.containers.internal"];
 const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 
 /// What a service must have reached before another one starts.
