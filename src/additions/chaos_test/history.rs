@@ -265,7 +265,7 @@ impl History {
             | Event::Warning(_)
             | Event::Ended { .. }
             | Event::Commanded(_)
-            | Event::CallsSpared(_)
+            | Event::CallsSpared { .. }
             | Event::CallFailed { .. }
             | Event::Instance { .. }
             | Event::TransactionEnded { .. }

@@ -67,6 +67,7 @@ impl Judge {
             (Event::Abandoned, _) => self.current = first_round::failure(&self.history),
             (Event::Instance { .. }, _) => self.withdraw_late(),
             (Event::ScenarioBegan(name), current) => {
+                self.outcome.blocked_scenarios += usize::from(self.history.is_blocked);
                 let mut planned = self.history.plan.scenarios.iter();
                 let planned = planned.find(|scenario| scenario.name == *name);
                 *current = planned.map(|planned| ScenarioResult::new(planned, entry.time_ms));
@@ -77,7 +78,9 @@ impl Judge {
             }
             (Event::Warning(warning), Some(result)) => result.warnings.push(warning.clone()),
             (Event::Warning(warning), None) => self.outcome.warnings.push(warning.clone()),
-            (Event::CallsSpared(name), _) => _ = self.outcome.spared_calls.insert(name.clone()),
+            (Event::CallsSpared { dependency, reason }, _) => {
+                self.outcome.spared_calls.insert(dependency.clone(), *reason);
+            }
             (Event::RoundEnded, _) => self.end_round(),
             (Event::ScenarioEnded, _) => self.end_scenario(entry.time_ms),
             (Event::Ended { error }, current) => {

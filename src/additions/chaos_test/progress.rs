@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chaos_api::{PartitionEntry, RequestEntry};
+use protocol::api::ApiKey;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
 
 use crate::history::event::InputKind;
-use crate::history::requests::is_delivery;
+use crate::history::requests::{entries_for, error_name, is_api, is_delivery};
 use crate::history::results::Results;
 use crate::history::{Attempts, History, Input};
 use crate::ids::Number;
@@ -68,12 +71,36 @@ impl History {
         RoundProgress::Missing { is_overtaken }
     }
 
-    /// Whether it has not gone on since retention deleted records at its position. Many
-    /// applications refuse to skip records on purpose.
+    /// Whether it has seen that retention deleted records at its position, and has not gone on.
+    /// Many applications refuse to skip records on purpose.
     pub fn has_stopped_at_gap(&self) -> bool {
-        let mut inputs = self.inputs[self.round.first..].iter();
-        inputs.any(|input| matches!(input.kind, InputKind::Deleted(_)))
+        let inputs = self.inputs[self.round.first..].iter();
+        let deleted = inputs.filter(|input| matches!(input.kind, InputKind::Deleted(_)));
+        History::ends(deleted).iter().any(|(partition, end)| self.refuses_gap(partition, *end))
             && self.progress() == RoundProgress::Behind
+    }
+
+    /// `end` is the first offset that the partition still has.
+    fn refuses_gap(&self, partition: &TopicPartition, end: i64) -> bool {
+        let later: Vec<_> =
+            self.round_inputs().filter(|number| self.inputs[*number].at == *partition).collect();
+        if later.iter().any(|number| self.has_results(*number) || self.is_committed(*number)) {
+            return false;
+        }
+        let first_delivery =
+            later.iter().find_map(|number| self.deliveries(&self.inputs[*number]).next());
+        if let Some(fetch) = first_delivery {
+            // Its library has skipped the gap, but the offsets of the records show it.
+            return self.exits_since(fetch.time_ms) > 0;
+        }
+        let out_of_range = error_name(ErrorCode::OffsetOutOfRange);
+        self.requests_since(self.round.began_ms).any(|request| {
+            entries_for(request, partition).any(|entry| {
+                let error = entry.error.as_deref().or(request.error.as_deref());
+                error == Some(out_of_range)
+                    || is_api(request, ApiKey::ListOffsets) && entry.offset == Some(end)
+            })
+        })
     }
 
     pub fn is_caught_up(&self) -> bool {
@@ -112,7 +139,9 @@ impl History {
                 self.results.iter().map(|results| results.count(number).min(limit(results)));
             counts.sum::<u32>() as usize + usize::from(self.is_committed(number))
         };
-        self.round_inputs().map(steps).sum()
+        let odd_records = self.round.odd_records.iter();
+        let rejected = odd_records.filter(|odd| self.dead_letters.contains(&odd.number)).count();
+        self.round_inputs().map(steps).sum::<usize>() + rejected
     }
 
     /// Whether a group assigns the application's partitions.

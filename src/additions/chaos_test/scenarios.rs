@@ -8,11 +8,11 @@ mod groups;
 mod input;
 pub mod kills;
 mod needs;
-mod odd;
+pub mod odd;
 mod table;
 mod writes;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chaos_api::{Effect, RequestEntry, Rule};
@@ -25,7 +25,7 @@ use crate::history::{History, now_ms};
 use crate::ids::Number;
 use crate::inputs::Pace;
 use crate::plan::{Plan, PlannedScenario};
-use crate::stage::Stage;
+use crate::stage::{Stage, Standstill};
 use needs::Need;
 pub use table::ALL;
 
@@ -284,17 +284,23 @@ async fn await_commit(stage: &Stage<'_>, first: Number) {
 
 /// Waits until the application has finished a record that is written from now on.
 async fn await_work(stage: &Stage<'_>) -> bool {
-    await_work_within(stage, stage.plan.stuck_after).await
-}
-
-async fn await_work_within(stage: &Stage<'_>, timeout: Duration) -> bool {
     let first = stage.history(|history| history.inputs.len());
     let is_finished = |history: &History, number| {
         history.is_passed(number) && history.lacking_sink(number).is_none()
     };
     let has_worked =
         |history: &History| history.valid_from(first).any(|number| is_finished(history, number));
-    stage.until_history(timeout, has_worked).await
+    let began = Instant::now();
+    stage
+        .watch_progress(|history, quiet| {
+            let is_late = began.elapsed() >= stage.plan.stuck_after;
+            if is_late {
+                stage.standstill.set(Some(Standstill { steps: history.steps(), duration: quiet }));
+            }
+            is_late || has_worked(history)
+        })
+        .await;
+    stage.history(has_worked)
 }
 
 /// Waits for a request on which one of some rules has had its effect. Stories get the sentence

@@ -73,8 +73,17 @@ pub struct Stage<'a> {
     pub has_dead_members: Cell<bool>,
     /// The last round may have left the application broken.
     pub needs_restart: Cell<bool>,
+    /// What a scenario has already waited in vain, which counts towards `--stuck-after`.
+    pub standstill: Cell<Option<Standstill>>,
     /// A kill has been seen to end the application's requests.
     has_proven_kill: Cell<bool>,
+}
+
+/// For so long, the application has stayed at this number of [steps](History::steps).
+#[derive(Debug, Clone, Copy)]
+pub struct Standstill {
+    pub steps: usize,
+    pub duration: Duration,
 }
 
 /// The test's own client.
@@ -113,6 +122,7 @@ impl<'a> Stage<'a> {
             members: Cell::default(),
             has_dead_members: Cell::new(false),
             needs_restart: Cell::new(false),
+            standstill: Cell::new(None),
             has_proven_kill: Cell::new(false),
         }
     }
@@ -128,6 +138,7 @@ impl<'a> Stage<'a> {
 
     pub fn begin_round(&self) {
         self.application(|application| application.logs.begin_round());
+        self.standstill.set(None);
         self.record(Event::RoundBegan);
     }
 

@@ -79,6 +79,34 @@ def test_service_that_gets_past_a_sample_after_some_exits_is_not_stuck(run):
     assert (done.code, done.findings) == (1, []), str(done)
 
 
+def run_with_lookups(directory, variant, *options):
+    sample = '{"id": "{id}", "customer": "c", "product": "p", "store": "s"}'
+    (directory / "samples").write_text(sample)
+    command = [sys.executable, "-B", SERVICES / "lookalikes.py", variant]
+    return chaos_test.run(*SAMPLES, *options, command=command, cwd=directory)
+
+
+def test_service_that_retries_each_odd_record_in_its_batch_is_not_stuck(tmp_path):
+    done = run_with_lookups(tmp_path, "retries_its_lookups", "--only", "bad-record",
+                            "--stuck-after", "15s")
+    assert done.code == 0, str(done)
+
+
+def test_circuit_breaker_that_odd_records_open_is_a_warning_in_their_scenario_only(tmp_path):
+    done = run_with_lookups(tmp_path, "opens_a_circuit_breaker", "--only",
+                            "bad-record,new-partition", "--dead-letters", "rejected",
+                            "--wait", "3s")
+    warnings = [warning for warning in done.verdict["warnings"] if "dead letters" in warning]
+    assert done.code == 0, str(done)
+    assert warnings == ["In bad-record, valid records became dead letters."], str(done)
+
+
+def test_calls_are_made_to_fail_after_a_long_back_off(tmp_path):
+    command = [sys.executable, "-B", SERVICES / "lookalikes.py", "backs_off_for_long"]
+    done = chaos_test.run(*MAILER, "--only", "dependency-down", command=command, cwd=tmp_path)
+    assert done.code == 0 and "--break" not in done.verdict["summary"], str(done)
+
+
 def test_wait_for_a_first_commit_is_announced(tmp_path):
     command = [sys.executable, "-B", SERVICES / "lookalikes.py", "never_commits"]
     done = chaos_test.run(*TOPICS, "--check-setup", "--wait", "2s", "--stuck-after", "20s",

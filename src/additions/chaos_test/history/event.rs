@@ -112,7 +112,10 @@ pub enum Event {
         began_ms: f64,
     },
     /// The test could not make this dependency's calls fail while it accepted connections.
-    CallsSpared(String),
+    CallsSpared {
+        dependency: String,
+        reason: SparingReason,
+    },
     CallFailed {
         dependency: String,
         call: Call,
@@ -197,6 +200,15 @@ pub enum Event {
 
 /// The partition and offset of a result. Outside Kafka, 0 and the number of the line or request.
 pub type ResultPlace = (i32, i64);
+
+/// Why the test could not make the calls to a dependency fail after its outage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SparingReason {
+    IdsUnseen,
+    SlowRecovery,
+    NoCall,
+}
 
 /// A call to a dependency that the test has made fail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,12 @@
 //! The odd records of `bad-record`, and which of them the application may have failed at.
 
+use std::time::Duration;
+
 use super::{History, Input};
 use crate::ids::Number;
+
+/// How many valid records follow each odd one. Few circuit breakers open at so few failures.
+pub const ODD_FOLLOWERS: usize = 3;
 
 #[derive(Debug)]
 pub struct OddRecord {
@@ -36,6 +41,20 @@ impl History {
     pub fn suspects(&self) -> Vec<&OddRecord> {
         let records = self.round.odd_records.iter();
         records.filter(|odd| !self.has_finished_followers(odd.number)).collect()
+    }
+
+    /// How long the application may show no progress. It may retry each odd record for a while,
+    /// and store nothing before the end of its batch.
+    pub fn stuck_timeout(&self) -> Duration {
+        let suspects = u32::try_from(self.suspects().len()).unwrap_or(u32::MAX);
+        self.plan.stuck_after.saturating_mul(suspects.max(1))
+    }
+
+    /// Whether one of the round's latest valid records has become a dead letter.
+    pub fn rejects_valid_records(&self) -> bool {
+        let records: Vec<_> =
+            self.round_inputs().filter(|number| self.needs_results(*number)).collect();
+        records.iter().rev().take(ODD_FOLLOWERS).any(|number| self.is_given_up(*number))
     }
 
     /// Looks at the valid records after an odd one, up to the next odd one or the fault's end.

@@ -19,6 +19,7 @@ use wording::shell::shell_word;
 use super::odd::Variation;
 use crate::dependencies::http;
 use crate::history::event::{Event, InputKind};
+use crate::history::odd::ODD_FOLLOWERS;
 use crate::history::{History, Input};
 use crate::ids::{self, Number, RECORDS_MAX};
 use crate::plan::Requests;
@@ -83,7 +84,7 @@ impl<'a> InputCaller<'a> {
         self.send_until_accepted(samples).await
     }
 
-    /// Sends an odd request for each variation, and a valid request after it. The application is
+    /// Sends an odd request for each variation, and valid requests after it. The application is
     /// free to decline the odd ones.
     pub async fn send_odd(&self, variations: &[Variation]) -> Result<()> {
         let TestSubject { samples, ids, .. } = self.stage.subject;
@@ -98,7 +99,7 @@ impl<'a> InputCaller<'a> {
             let record = self.offer(InputKind::Odd(variation.sample), 0)?;
             self.stage.record(variation.event(record));
             self.attempt_with(record, 0, variation.value(samples, &ids.of(record))).await.ok();
-            self.send_until_accepted(follower.into_iter()).await?;
+            self.send_until_accepted(follower.into_iter().cycle().take(ODD_FOLLOWERS)).await?;
         }
         Ok(())
     }

@@ -22,6 +22,7 @@ use super::odd::Variation;
 use super::samples::{InputSample, generated_key};
 use crate::history::History;
 use crate::history::event::{Event, InputKind};
+use crate::history::odd::ODD_FOLLOWERS;
 use crate::ids::{self, Number, RECORDS_MAX};
 use crate::stage::{CLIENT_ID, RECOVERY_TIMEOUT, Stage, TestSubject};
 
@@ -178,9 +179,7 @@ impl<'a> InputWriter<'a> {
             for kind in [InputKind::Odd(variation.sample), InputKind::Valid(variation.sample)] {
                 orders.push(Order { kind, at: follower.at.clone() });
             }
-            if self.results_of(variation.sample) == 0 {
-                orders.push(follower);
-            }
+            orders.extend(std::iter::repeat_n(follower, ODD_FOLLOWERS - 1));
         }
         let (parts, mut records) = self.offer(&orders)?;
         let odd = records.iter_mut().zip(&orders).filter(|(_, order)| order.kind.is_odd());

@@ -105,7 +105,10 @@ pub(super) fn find(
 fn counts(history: &History, kind: FindingKind, record: Number) -> bool {
     let is_waived = matches!(
         kind,
-        FindingKind::Duplicated | FindingKind::Reordered | FindingKind::Inconsistent
+        FindingKind::Duplicated
+            | FindingKind::Reordered
+            | FindingKind::Inconsistent
+            | FindingKind::DeadLetters
     );
     !is_waived || !history.follows_odd_record(record)
 }

@@ -49,7 +49,7 @@ pub fn untried(history: &History) -> Option<String> {
     (left > 0).then(|| {
         format!(
             "bad-record has left out {} with an odd field, because the application took long to \
-             get past the bad records before.",
+             recover from the bad records before.",
             plural(left, "record")
         )
     })

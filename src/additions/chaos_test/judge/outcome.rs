@@ -1,6 +1,6 @@
 //! The results of the scenarios, and the verdict that follows from them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::text::plural;
@@ -12,7 +12,7 @@ use super::findings::TestFinding;
 use super::story::InputStory;
 use super::{first_round, order};
 use crate::history::History;
-use crate::history::event::FaultKind;
+use crate::history::event::{FaultKind, SparingReason};
 use crate::plan::{BREAK_DEPENDENCY, Plan, PlannedScenario, Sink};
 
 const UNDECLARED: &str = "any database or other service that the application calls";
@@ -28,7 +28,11 @@ pub struct ScenarioOutcome {
     /// What no scenario has touched.
     pub never_broken: Option<String>,
     /// The dependencies whose calls have never kept failing while they accepted connections.
-    pub spared_calls: BTreeSet<String>,
+    pub spared_calls: BTreeMap<String, SparingReason>,
+    /// Whether `--break` has disturbed the work. Nothing shows what it has broken.
+    pub has_break_hit: bool,
+    /// How many scenarios could not run, because a restart has not got the application going.
+    pub blocked_scenarios: usize,
     /// How long the cluster or a dependency was away, if any was.
     pub outage: Option<Duration>,
     pub checks_only_setup: bool,
@@ -156,11 +160,9 @@ impl ScenarioOutcome {
         }
         self.outage = history.has_had_outage.then_some(history.plan.outage);
         let mut dependencies = history.plan.dependencies.iter();
-        if let Some(index) = dependencies.position(|dependency| !dependency.kind.sees_calls())
-            && scenarios_of(&history.plan, index).any(|scenario| self.has_hit(&scenario.name))
-        {
-            // The user has followed the advice.
-            self.spared_calls.clear();
+        if let Some(index) = dependencies.position(|dependency| !dependency.kind.sees_calls()) {
+            self.has_break_hit =
+                scenarios_of(&history.plan, index).any(|scenario| self.has_hit(&scenario.name));
         }
     }
 
@@ -285,15 +287,33 @@ impl ScenarioOutcome {
 
     /// What follows a passing verdict on its line, if anything.
     fn caveat(&self) -> String {
-        if self.spared_calls.is_empty() {
-            return String::new();
+        let mut sentences = Vec::new();
+        if self.blocked_scenarios > 0 {
+            sentences.push(format!(
+                " {} could not run, because the application did not work again: add --skip \
+                 retention.",
+                plural(self.blocked_scenarios, "later scenario")
+            ));
         }
-        let names: Vec<_> = self.spared_calls.iter().map(String::as_str).collect();
-        format!(
-            " The test could not aim at the calls to {}, as happens over TLS, so a pool of \
-             connections may have hidden the outage. Make those calls fail with --break.",
-            names.join(" and ")
-        )
+        for (name, reason) in &self.spared_calls {
+            let why = match reason {
+                SparingReason::IdsUnseen => "it saw no ids in them, as happens over TLS",
+                SparingReason::SlowRecovery => {
+                    "the application did not work again within --stuck-after"
+                }
+                SparingReason::NoCall => "none came in time after the outage",
+            };
+            sentences.push(format!(" The test could not aim at the calls to {name}: {why}."));
+        }
+        if !self.spared_calls.is_empty() {
+            let ending = if self.has_break_hit {
+                ", unless your --break makes those calls fail."
+            } else {
+                ". Make those calls fail with --break."
+            };
+            sentences.push(format!(" A pool of connections may have hidden the outage{ending}"));
+        }
+        sentences.concat()
     }
 }
 

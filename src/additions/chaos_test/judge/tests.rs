@@ -136,6 +136,8 @@ impl Script {
             "screen-with-details" => return self.screen(Format::DetailedText),
             "sleep" => self.time_ms += numbers[0] as f64,
             "progress" => return format!("{:?}\n", self.judge.history.progress()),
+            "stuck-timeout" => return format!("{:?}\n", self.judge.history.stuck_timeout()),
+            "steps" => return format!("{}\n", self.judge.history.steps()),
             "verdict" => {
                 self.add(Event::Ended { error: None });
                 return verdict(&self.saved);

@@ -83,7 +83,10 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
         stage.record(Event::Printed { record, lines });
     }
     let has_stopped = stage.history(History::has_stopped_at_gap);
-    stage.needs_restart.set(is_hidden || has_stopped || !bugs.is_empty());
+    let is_rejecting = stage.history(|history| {
+        !history.round.odd_records.is_empty() && history.rejects_valid_records()
+    });
+    stage.needs_restart.set(is_hidden || has_stopped || is_rejecting || !bugs.is_empty());
     stage.record(Event::RoundEnded);
     Ok(())
 }

@@ -13,6 +13,7 @@ use crate::inputs::Pace;
 use crate::inputs::requests::InputCaller;
 use crate::plan::Plan;
 use crate::progress::RoundProgress;
+use crate::scenarios::odd;
 use crate::stage::Stage;
 
 /// An application can count its attempts at a record before it gives up, but hardly this far.
@@ -35,8 +36,12 @@ pub async fn after_fault(stage: &Stage<'_>) -> Result<()> {
     }
     settle(stage).await?;
     if stage.history(|history| history.after_fault().any(|record| history.is_given_up(record))) {
-        tokio::time::sleep(stage.plan.wait).await;
-        stage.write_probes().await?;
+        if stage.history(|history| history.round.odd_records.is_empty()) {
+            tokio::time::sleep(stage.plan.wait).await;
+            stage.write_probes().await?;
+        } else {
+            Box::pin(odd::await_recovery(stage)).await?;
+        }
         settle(stage).await?;
     }
     await_late_results(stage).await?;
@@ -65,6 +70,11 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     let Plan { wait, stuck_after, .. } = *stage.plan;
     let mut waited = wait.min(stuck_after);
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= waited).await;
+    if let Some(standstill) = stage.standstill.take()
+        && standstill.steps == stage.history(History::steps)
+    {
+        waited += standstill.duration;
+    }
     if await_transactions(stage).await? {
         waited = Duration::ZERO;
     } else if let RoundProgress::Missing { is_overtaken } = stage.history(History::progress)
@@ -92,7 +102,8 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
 
 /// Whether there is nothing to wait for after so much time without progress.
 fn is_over(history: &History, quiet: Duration) -> bool {
-    let Plan { wait, stuck_after, .. } = history.plan;
+    let wait = history.plan.wait;
+    let stuck_timeout = history.stuck_timeout();
     let keeps_crashing = || {
         // It may have exited at earlier odd records too, and then got past them.
         let grown = history.results.iter().map(|results| results.grown_ms);
@@ -105,8 +116,8 @@ fn is_over(history: &History, quiet: Duration) -> bool {
         RoundProgress::CaughtUp => true,
         _ if history.round.open_transaction.is_some() => true,
         RoundProgress::Missing { is_overtaken: true } => quiet >= wait,
-        RoundProgress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_after),
-        RoundProgress::Behind => quiet >= stuck_after || quiet >= wait && keeps_crashing(),
+        RoundProgress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_timeout),
+        RoundProgress::Behind => quiet >= stuck_timeout || quiet >= wait && keeps_crashing(),
     }
 }
 

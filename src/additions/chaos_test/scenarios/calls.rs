@@ -7,11 +7,11 @@ use anyhow::{Result, bail, ensure};
 use chaos_api::Command;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{Miss, await_work, await_work_within, group, kills, request_timeout};
+use super::{Miss, await_work, group, kills, request_timeout};
 use crate::application::Application;
 use crate::dependencies::Dependency;
 use crate::dependencies::gate::{Fate, GateSide, Trap};
-use crate::history::event::{Event, FaultKind};
+use crate::history::event::{Event, FaultKind, SparingReason};
 use crate::history::{History, now_ms};
 use crate::ids::Number;
 use crate::stage::Stage;
@@ -169,8 +169,8 @@ pub async fn go_down(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     if !dependency.planned.kind.sees_calls() {
         return Ok(());
     }
-    if !catch_after_outage(stage, dependency).await {
-        stage.record(Event::CallsSpared(dependency.planned.name.clone()));
+    if let Err(reason) = catch_after_outage(stage, dependency).await {
+        stage.record(Event::CallsSpared { dependency: dependency.planned.name.clone(), reason });
         return Ok(());
     }
     dependency.reject_work(&stage.subject.recorder);
@@ -178,17 +178,22 @@ pub async fn go_down(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     Ok(())
 }
 
-/// Holds a call for a record, and returns whether one has come. The application must work again
-/// first, because two outages in a row would be longer than `--outage`.
-async fn catch_after_outage(stage: &Stage<'_>, dependency: &Dependency) -> bool {
+/// Holds a call for a record. The application must work again first, because two outages in a row
+/// would be longer than `--outage`.
+async fn catch_after_outage(
+    stage: &Stage<'_>,
+    dependency: &Dependency,
+) -> Result<(), SparingReason> {
     let kind = dependency.gate.kinds().into_iter().next();
-    let Some(kind) = kind.filter(|kind| kind.is_work || kind.route.is_some()) else {
-        return false;
-    };
-    let recovery = (request_timeout(stage) + stage.plan.outage).min(stage.plan.stuck_after);
+    let kind = kind.filter(|kind| kind.is_work || kind.route.is_some());
+    let kind = kind.ok_or(SparingReason::IdsUnseen)?;
+    if !await_work(stage).await {
+        return Err(SparingReason::SlowRecovery);
+    }
     let timeout = CALL_AFTER_OUTAGE + stage.history(History::usual_latency);
-    await_work_within(stage, recovery).await
-        && catch(stage, dependency, Trap { side: GateSide::Request, kind }, timeout).await
+    let is_caught =
+        catch(stage, dependency, Trap { side: GateSide::Request, kind }, timeout).await;
+    if is_caught { Ok(()) } else { Err(SparingReason::NoCall) }
 }
 
 pub async fn go_down_and_rebalance(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {

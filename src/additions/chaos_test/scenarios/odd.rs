@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use client::wait::Wait;
 
 use super::Miss;
 use crate::history::event::Event;
-use crate::history::now_ms;
+use crate::history::{History, now_ms};
 use crate::inputs::odd::{self, Variation};
 use crate::inputs::requests::InputCaller;
 use crate::inputs::topic::{InputWriter, JoinSide};
@@ -15,9 +16,12 @@ use crate::progress::EXITS_MAX;
 use crate::stage::{Stage, TestSubject};
 
 /// For so long, the odd records come one at a time, so that a failure names a single field. After
-/// that, each step has `GROWTH` times as many, so that a slow application needs only a few more.
+/// that, a step has a few, so that a slow application gets through more of them.
 const SINGLE_STEPS_TIME: Duration = Duration::from_secs(8);
-const GROWTH: usize = 3;
+const STEP_RECORDS_MAX: u32 = 3;
+
+/// Between the attempts to find out whether the application takes valid records again.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// No step begins after this time. An application may retry each odd record for a while.
 const TIME_MAX: Duration = Duration::from_secs(45);
@@ -35,12 +39,12 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
         return Ok(());
     }
     let mut left = &variations[..];
-    let mut is_working = await_followers(stage).await;
+    let mut is_working = await_followers(stage).await && await_recovery(stage).await?;
     let began = Instant::now();
     let mut size = 1;
     while is_working && !left.is_empty() && began.elapsed() < TIME_MAX {
         if began.elapsed() > SINGLE_STEPS_TIME {
-            size *= GROWTH;
+            size = stage.history(largest_step);
         }
         let (step, rest) = left.split_at(size.min(left.len()));
         match InputCaller::of(stage) {
@@ -48,7 +52,7 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
             None => InputWriter::new(stage).await?.write_odd(step).await?,
         }
         left = rest;
-        is_working = await_followers(stage).await;
+        is_working = await_followers(stage).await && await_recovery(stage).await?;
     }
     if !left.is_empty() {
         stage.record(Event::OddRecordsLeft(left.len()));
@@ -64,6 +68,29 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
         writer.repeat_odd_records(JoinSide::Own).await?;
     }
     Ok(())
+}
+
+/// Each odd record may take `--stuck-after`, and a batch must end within `max.poll.interval.ms`.
+fn largest_step(history: &History) -> usize {
+    let interval = history.habits.poll_interval.unwrap_or(Duration::MAX);
+    let fits = |size: &u32| history.plan.stuck_after.saturating_mul(*size) <= interval;
+    (1..=STEP_RECORDS_MAX).rfind(fits).unwrap_or(1) as usize
+}
+
+/// Bad records can open a circuit breaker, which then turns valid records into dead letters. This
+/// writes further ones for up to `--stuck-after`, and returns whether they get results again.
+pub async fn await_recovery(stage: &Stage<'_>) -> Result<bool> {
+    let wait = Wait::new(stage.plan.stuck_after, RECOVERY_INTERVAL);
+    while stage.history(History::rejects_valid_records) {
+        if !wait.pause().await {
+            return Ok(false);
+        }
+        stage.write_probes().await?;
+        if !await_followers(stage).await {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// The odd records to try. It warns of those that it has to leave out.

@@ -181,6 +181,53 @@ def drops_at_a_timeout():
         commit(consumer)
 
 
+def is_complete(order):
+    fields = json.loads(order.value()) if parse(order) else {}
+    return all(fields.get(name) for name in ["customer", "product", "store"])
+
+
+def retries_its_lookups():
+    """It skips an incomplete order after some retries, and stores nothing until its batch ends."""
+    consumer = subscribe(max_poll_interval_ms=11000, session_timeout_ms=6000)
+    invoices = Invoices()
+    for orders in batches(consumer, size=500, wait=0.5):
+        for order in filter(parse, orders):
+            if not is_complete(order):
+                time.sleep(6)
+        invoices.store(list(filter(is_complete, orders)))
+        commit(consumer)
+
+
+def opens_a_circuit_breaker():
+    """After two incomplete orders, it parks all orders as dead letters for a while."""
+    consumer, invoices, failures, closes = subscribe(), Invoices(), 0, 0
+    for orders in batches(consumer):
+        for order in filter(parse, orders):
+            if not is_complete(order):
+                failures += 1
+                if failures == 2:
+                    closes = time.monotonic() + 15
+            if is_complete(order) and time.monotonic() > closes:
+                invoices.write([order])
+            else:
+                invoices.producer.produce("rejected", order.value())
+        invoices.store([])
+        commit(consumer)
+
+
+def backs_off_for_long():
+    consumer, has_failed = subscribe(), False
+    for [order] in batches(consumer, size=1):
+        while True:
+            try:
+                urllib.request.urlopen(os.environ["MAILER"], order.value(), timeout=10).close()
+                break
+            except OSError:
+                time.sleep(1 if has_failed else 40)
+                has_failed = True
+        commit(consumer)
+
+
 def resumes_from_checkpoints():
     """It saves its checkpoint too early. Its commits only show its lag."""
     file = Path("checkpoint")

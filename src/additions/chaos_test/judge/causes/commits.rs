@@ -21,6 +21,11 @@ pub fn dropped_at_timeout(case: &Case<'_>) -> Option<Advice> {
     let delivered_ms = case.last_delivery_ms()?;
     let commit = history.commits_past(case.input).next()?;
     let held_ms = first_hold_ms(case)?;
+    // An application that has waited until the hold was over may have got its response.
+    let released_ms = case.first_since(delivered_ms.max(held_ms), |event| {
+        matches!(event, Event::OutageEnded { .. } | Event::FaultEnded)
+    });
+    require(released_ms.is_none_or(|time_ms| commit.time_ms < time_ms))?;
     let earlier: Vec<_> = history
         .requests
         .iter()

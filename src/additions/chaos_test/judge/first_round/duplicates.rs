@@ -1,23 +1,41 @@
 //! Tells duplicates from a fan-out or an aggregate, under `exactly-once`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::text::plural;
+use protocol::ids::TopicPartition;
 
 use crate::history::History;
 use crate::history::event::{Change, Event};
 use crate::history::readers::GroupFetches;
-use crate::history::requests::ended_ms;
+use crate::history::requests::{ended_ms, entries_for, is_write};
 use crate::history::results::Results;
 use crate::ids::Number;
 use crate::judge::case::Case;
 use crate::judge::findings::TestFinding;
 use crate::judge::outcome::Violation;
 use crate::judge::story::InputStory;
-use crate::plan::FindingKind;
+use crate::plan::{FindingKind, Sink};
 
 /// One interruption can split a fan-out, but hardly every further one.
-const UNFINISHED_RESULTS_MIN: usize = 3;
+const REPEATED_RESULTS_MIN: usize = 3;
+
+/// What has happened between the fetches of a record, so that it can have been processed twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Between {
+    Result,
+    /// An exit or a rebalance.
+    Interruption,
+    /// Perhaps a result, because `--results` shows each one only some time later.
+    Unknown,
+}
+
+/// A record that has got a result after it was fetched again.
+#[derive(Debug, Clone, Copy)]
+struct Refetch {
+    deliveries: usize,
+    between: Between,
+}
 
 pub(super) fn find(history: &History) -> Option<Violation> {
     if !history.plan.is_exactly_once {
@@ -55,6 +73,12 @@ fn duplicated(history: &History, results: &Results) -> Vec<Number> {
     let declared = history.plan.declared(&results.sink);
     // Such a sink is left to `--verify`.
     let is_aggregate = history.plan.verify.is_some() && history.counts_by_sample(results).is_err();
+    let mut refetched = BTreeMap::new();
+    if !is_aggregate && !has_reader_without_group(history) {
+        for number in results.by_record.keys() {
+            refetched.extend(refetch(history, results, *number).map(|found| (*number, found)));
+        }
+    }
     let repeated = results.by_record.iter().filter(|(number, found)| {
         let mut changes = history.changes_since(history.inputs[**number].offered_ms);
         let follows_kill = changes
@@ -62,7 +86,7 @@ fn duplicated(history: &History, results: &Results) -> Vec<Number> {
         let exceeds_declared = declared.last().is_some_and(|most| found.count > *most);
         found.count > 1
             && !follows_kill
-            && (exceeds_declared || !is_aggregate && follows_refetch(history, results, **number))
+            && (exceeds_declared || follows_refetch(history, results, &refetched, **number))
     });
     repeated.map(|(number, _)| *number).collect()
 }
@@ -71,6 +95,52 @@ fn duplicated(history: &History, results: &Results) -> Vec<Number> {
 fn refetches(history: &History, number: Number) -> Option<GroupFetches<'_>> {
     let fetches = history.most_repeated_fetches(&history.inputs[number])?;
     (fetches.repeats() > 0 && !fetches.groups.is_empty()).then_some(fetches)
+}
+
+/// Whether more consumers than groups have been waiting for a record at the same time. One that
+/// assigns its partitions itself can have the client id of a group.
+fn has_reader_without_group(history: &History) -> bool {
+    history.round_inputs().any(|number| {
+        let Some(GroupFetches { groups, fetches }) = refetches(history, number) else {
+            return false;
+        };
+        let waiting = fetches.iter().filter(|fetch| fetch.time_ms < ended_ms(fetches[0]));
+        waiting.count() > groups.len() && history.is_calm_since(history.inputs[number].offered_ms)
+    })
+}
+
+/// `None` if the record cannot have been processed twice. A consumer may also fetch a record again
+/// before it has done anything with it.
+fn refetch(history: &History, results: &Results, number: Number) -> Option<Refetch> {
+    let refetched = refetches(history, number)?;
+    let first_ms = ended_ms(refetched.fetches[0]);
+    let repeats = refetched.fetches[refetched.groups.len()..].iter();
+    let last_seen_ms = results.by_record[&number].last_seen_ms;
+    let last_ms =
+        repeats.map(|fetch| ended_ms(fetch)).rfind(|time_ms| *time_ms <= last_seen_ms)?;
+    let between = if first_result_ms(history, results, number) < last_ms {
+        Between::Result
+    } else if interruption(history, first_ms, last_ms).is_some() {
+        Between::Interruption
+    } else if matches!(results.sink, Sink::Command(_)) {
+        Between::Unknown
+    } else {
+        return None;
+    };
+    Some(Refetch { deliveries: refetched.repeats() + 1, between })
+}
+
+/// When the record's first result was written to its topic, or else when the test saw it.
+fn first_result_ms(history: &History, results: &Results, number: Number) -> f64 {
+    let found = &results.by_record[&number];
+    let Some(topic) = results.sink.topic() else { return found.seen_ms };
+    let (index, offset) = found.first;
+    let partition = TopicPartition::new(topic, index);
+    let write = history.requests_since(history.inputs[number].offered_ms).find(|request| {
+        is_write(request)
+            && entries_for(request, &partition).any(|entry| entry.offsets().contains(&offset))
+    });
+    write.map_or(found.seen_ms, |write| write.time_ms)
 }
 
 /// Whether no further results of the record are to be expected.
@@ -83,34 +153,38 @@ fn is_finished(history: &History, number: Number) -> bool {
 }
 
 /// Whether a second fetch has added results that the record would not have had otherwise.
-fn follows_refetch(history: &History, results: &Results, number: Number) -> bool {
+fn follows_refetch(
+    history: &History,
+    results: &Results,
+    refetched: &BTreeMap<Number, Refetch>,
+    number: Number,
+) -> bool {
     let found = &results.by_record[&number];
-    let Some(refetched) = refetches(history, number) else { return false };
-    let deliveries = refetched.repeats() + 1;
-    if found.last_seen_ms < ended_ms(refetched.fetches[refetched.groups.len()]) {
-        return false;
-    }
-    let fetched_once: Vec<_> =
-        results.by_record.keys().filter(|other| refetches(history, **other).is_none()).collect();
-    let usual: BTreeSet<_> = fetched_once
+    let Some(&Refetch { deliveries, between }) = refetched.get(&number) else { return false };
+    let count = found.count as usize;
+    let keeps_repeating = count.min(deliveries) >= REPEATED_RESULTS_MIN;
+    let processed_once: Vec<_> =
+        results.by_record.keys().filter(|other| !refetched.contains_key(other)).collect();
+    let usual: BTreeSet<_> = processed_once
         .iter()
         .filter(|other| history.inputs[***other].kind == history.inputs[number].kind)
         .filter(|other| is_finished(history, ***other))
         .map(|other| results.count(**other))
         .collect();
     if let Some(most) = usual.last() {
+        let came_apart = found.seen_ms < found.last_seen_ms;
+        let is_evident = between != Between::Unknown || came_apart || keeps_repeating;
         // The numbers of an aggregate vary without any second fetch.
-        return usual.len() == 1 && found.count > *most;
+        return is_evident && usual.len() == 1 && found.count > *most;
     }
     if history.plan.declared(&results.sink).contains(&found.count) {
         return false;
     }
-    let count = found.count as usize;
-    let had_result = refetched.fetches.iter().any(|fetch| ended_ms(fetch) > found.seen_ms);
+    let had_result = between == Between::Result;
     if is_finished(history, number) {
-        had_result || fetched_once.is_empty() && count.is_multiple_of(deliveries)
+        had_result || processed_once.is_empty() && count.is_multiple_of(deliveries)
     } else {
-        had_result && count.min(deliveries) >= UNFINISHED_RESULTS_MIN
+        had_result && keeps_repeating
     }
 }
 
@@ -140,12 +214,16 @@ fn hints_for(history: &History, number: Number) -> Vec<String> {
     if let [first, .., last] = fetches[..]
         && fetches.len() > groups.len()
     {
+        // A fetch does not name its group, so it may also be that of a consumer without one.
+        let interruption = interruption(history, ended_ms(first), ended_ms(last));
+        let is_by_group =
+            groups.len() == 1 && interruption.is_some() && !has_reader_without_group(history);
         let reader = match groups.first() {
-            Some(group) if groups.len() == 1 => format!("The group {group}"),
+            Some(group) if is_by_group => format!("The group {group}"),
             Some(_) | None => "The application".to_owned(),
         };
         hints.push(format!("{reader} fetched {input} {} times.", fetches.len()));
-        hints.extend(interruption(history, ended_ms(first), ended_ms(last)));
+        hints.extend(interruption);
     }
     hints
 }
