@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use chaos_api::{PartitionEntry, RequestEntry};
+use client::admin::offsets::OffsetMap;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -74,9 +75,7 @@ impl History {
     /// Whether it has seen that retention deleted records at its position, and has not gone on.
     /// Many applications refuse to skip records on purpose.
     pub fn has_stopped_at_gap(&self) -> bool {
-        let inputs = self.inputs[self.round.first..].iter();
-        let deleted = inputs.filter(|input| matches!(input.kind, InputKind::Deleted(_)));
-        History::ends(deleted).iter().any(|(partition, end)| self.refuses_gap(partition, *end))
+        self.deleted_ends().iter().any(|(partition, end)| self.refuses_gap(partition, *end))
             && self.progress() == RoundProgress::Behind
     }
 
@@ -90,8 +89,9 @@ impl History {
         let first_delivery =
             later.iter().find_map(|number| self.deliveries(&self.inputs[*number]).next());
         if let Some(fetch) = first_delivery {
-            // Its library has skipped the gap, but the offsets of the records show it.
-            return self.exits_since(fetch.time_ms) > 0;
+            // Its library has skipped the gap, but the offsets of the records show it. It may also
+            // halt without an exit, but then it stores nothing beyond a gap in any partition.
+            return self.exits_since(fetch.time_ms) > 0 || !self.has_result_beyond_gap();
         }
         let out_of_range = error_name(ErrorCode::OffsetOutOfRange);
         self.requests_since(self.round.began_ms).any(|request| {
@@ -101,6 +101,18 @@ impl History {
                     || is_api(request, ApiKey::ListOffsets) && entry.offset == Some(end)
             })
         })
+    }
+
+    fn has_result_beyond_gap(&self) -> bool {
+        let ends = self.deleted_ends();
+        let mut finished = self.round_inputs().filter(|number| self.has_results(*number));
+        finished.any(|number| ends.contains_key(&self.inputs[number].at))
+    }
+
+    /// The first remaining offset of each partition in which this round has deleted records.
+    fn deleted_ends(&self) -> OffsetMap {
+        let inputs = self.inputs[self.round.first..].iter();
+        History::ends(inputs.filter(|input| matches!(input.kind, InputKind::Deleted(_))))
     }
 
     pub fn is_caught_up(&self) -> bool {
