@@ -9,6 +9,7 @@ mod model;
 mod network;
 mod reading;
 mod startup;
+mod subnet;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -36,8 +37,11 @@ const DOCKER_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Its arguments are the file for the logs, and the directory of the project. Without a network,
-/// nothing else has been created. Unlike `down --rmi`, `image rm` also removes a build's steps.
+/// at most its placeholders have been created. Unlike `down --rmi`, `image rm` also removes a
+/// build's steps.
 const REMOVAL: &str = r#"
+placeholders=$(docker network ls --quiet --filter "name=$COMPOSE_PROJECT_NAME[.]")
+[ -z "$placeholders" ] || docker network rm $placeholders >/dev/null
 if docker network inspect "$COMPOSE_PROJECT_NAME" >/dev/null 2>&1; then
     docker compose logs --no-color >"$1" 2>&1
     own=$(docker ps --all --quiet --filter "name=$COMPOSE_PROJECT_NAME[.]")
@@ -57,6 +61,8 @@ pub struct Project {
     /// Has the changed file, which can contain passwords, and the copies of mounted files.
     directory: PathBuf,
     removal: Cleanup,
+    /// The first of the team's files, by which Compose labels their containers.
+    team_file: PathBuf,
     /// For each dependency of the plan, the service whose place its relay or stub takes.
     replaced: Vec<Option<ServiceEndpoint>>,
 }
@@ -83,13 +89,14 @@ impl Project {
             std::fs::write(&path, include_str!("compose/docker.sh"))?;
             std::fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
+        let team_file = std::path::absolute(plan.compose.first().context("it has no file")?)?;
         let replaced = point_at_project(&mut model, plan)?;
         let mut removal = Command::new("/bin/sh");
         removal.args(["-c", REMOVAL, "sh"]).arg(logs.join("services.log")).arg(directory.path());
         let directory = directory.keep();
         let removal = Cleanup::prepare(removal.envs(environment(&name, &directory)))?;
         let others = Rc::new(OtherServices::new(&name, &model.others, &model.selection));
-        Ok(Project { name, others, model, directory, removal, replaced })
+        Ok(Project { name, others, model, directory, removal, team_file, replaced })
     }
 
     /// With these, Docker in the user's commands reaches only this project.
@@ -99,8 +106,11 @@ impl Project {
             self.directory.display(),
             std::env::var("PATH").unwrap_or_default()
         );
-        let guards =
-            [("PATH", path), ("HELIOGRAPH_TEAM_CONTAINERS", self.model.team_containers.join(" "))];
+        let guards = [
+            ("PATH", path),
+            ("HELIOGRAPH_TEAM_PROJECT", self.model.team_project.clone()),
+            ("HELIOGRAPH_TEAM_FILE", self.team_file.display().to_string()),
+        ];
         let guards = guards.map(|(name, value)| (name.to_owned(), value));
         let project = environment(&self.name, &self.directory);
         let copies = project.clone().map(|(name, value)| (format!("HELIOGRAPH_{name}"), value));

@@ -312,6 +312,50 @@ def test_commands_that_name_the_file_or_a_container_do_not_reach_the_team(team, 
     assert team() == before
 
 
+def test_commands_reach_the_team_neither_by_id_nor_by_network(team_servers, run, tmp_path):
+    [store] = docker("compose", "--file", "archive/compose.yaml", "ps", "--quiet", "store").split()
+    network = docker("inspect", "--format", "{{.HostConfig.NetworkMode}}", store).strip()
+    apart = docker("run", "--detach", "python:3-slim", "sleep", "3600").strip()
+    lines = [f"docker exec {store[:8]} true", f"docker run --rm --network {network} python:3-slim",
+             f"docker ps -q | grep {store[:8]}",
+             f"docker exec $(docker ps -q | grep {apart[:8]}) true",
+             "docker exec $(docker ps -qf name=store | tail -1) true"]
+    script = "".join(f"{line}; echo $? >>{tmp_path}/codes; " for line in lines)
+    try:
+        done = run(*ARCHIVE, "--env", "BROKERS=2909:adnap", "--verify", script)
+    finally:
+        docker("rm", "--force", apart)
+    assert done.code == 0, str(done)
+    assert (tmp_path / "codes").read_text().split()[:5] == ["125", "125", "1", "0", "0"]
+
+
+def test_subnet_of_the_file_stays_free(run, project, tmp_path):
+    docker("network", "create", "next")
+    subnet = docker("network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", "next")
+    docker("network", "rm", "next")
+    file = project / "chain.yaml"
+    file.write_text(f"{file.read_text()}networks:\n  default:\n    ipam:\n      config:\n"
+                    f"        - subnet: {subnet}")
+    claim = f"docker network create --subnet {subnet.strip()} team && docker network rm team"
+    done = run(*CHAIN, "--check-setup", "--verify", claim)
+    assert done.code == 0, str(done)
+
+
+@pytest.mark.parametrize("mode", ["rw", "ro"])
+def test_mounted_directory_may_contain_one_that_cannot_be_read(run, project, tmp_path, mode):
+    code = tmp_path / "code"
+    (code / "pgdata").mkdir(parents=True)
+    (code / "pgdata" / "table").touch()
+    (code / "pgdata").chmod(0o700)
+    (code / "main.py").touch()
+    file = project / "chain.yaml"
+    file.write_text(file.read_text() + f"    volumes: ['{code}:/code:{mode}']\n")
+    check = "test -f /code/main.py -a -d /code/pgdata -a ! -e /code/pgdata/table"
+    done = run(*CHAIN, "--check-setup", "--verify", f"docker compose exec -T billing {check}")
+    assert done.code == 0, str(done)
+    assert f"do not get {code}/pgdata" in (tmp_path / "events.jsonl").read_text()
+
+
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGKILL], ids=["ctrl-c", "kill"])
 def test_interrupted_run_removes_what_it_has_created(team, project, tmp_path, ending):
     before = team(), inventory(project)

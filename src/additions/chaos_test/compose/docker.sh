@@ -1,27 +1,76 @@
 #!/usr/bin/env bash
 # Stands in for `docker` and `docker-compose` in the user's commands, so that those cannot reach
-# the team's own project by naming its file or its containers. It is first on the PATH.
+# the team's own project: its file, containers, networks and volumes. It is first on the PATH.
 set -e
 PATH=${PATH#*:}
 [ "${0##*/}" = docker ] || set -- compose "$@"
 # A script may have set these again, for example from the team's .env file.
 export COMPOSE_FILE=$HELIOGRAPH_COMPOSE_FILE COMPOSE_PROJECT_NAME=$HELIOGRAPH_COMPOSE_PROJECT_NAME
+LABEL=com.docker.compose.project
 
-refuse_team_container() {
-  if [[ -n $1 && " $HELIOGRAPH_TEAM_CONTAINERS " == *" $1 "* ]]; then
-    echo "$1 is your own container, not the test's: use docker compose and its service" >&2
+# Sets `team` to the names under which the team's file runs, and `others` to all other containers.
+survey() {
+  [ -z "${team:-}" ] || return 0
+  local format="{{.ID}}|{{.Label \"$LABEL\"}}|{{.Label \"$LABEL.config_files\"}}"
+  local listing id project files
+  listing=$(docker "${options[@]}" ps --all --no-trunc --format "$format")
+  team=" $HELIOGRAPH_TEAM_PROJECT " others=()
+  while IFS='|' read -r id project files; do
+    [[ ! ${files%%,*} -ef $HELIOGRAPH_TEAM_FILE ]] || team+="$project "
+    [[ -n $project && $team == *" $project "* ]] || others+=("$id")
+  done <<<"$listing"
+}
+
+# Takes a kind of object, and a word that may be the name or the id of one.
+refuse_if_of_team() {
+  local labels=.Labels project
+  [ "$1" != container ] || labels=.Config.Labels
+  local format="{{index $labels \"$LABEL\"}}"
+  project=$(docker "${options[@]}" "$1" inspect --format "$format" -- "$2" 2>/dev/null) || true
+  [[ -n $project && $project != "$COMPOSE_PROJECT_NAME" ]] || return 0
+  survey
+  if [[ $team == *" $project "* ]]; then
+    local advice="use docker compose and its service"
+    [ "$1" != network ] || advice='use the network "$COMPOSE_PROJECT_NAME"'
+    echo "$2 is your own $1, not the test's: $advice" >&2
     exit 125
   fi
 }
 
+# Takes a kind of object, and the arguments of a command.
+check_operands() {
+  local kind=$1 previous='' word
+  for word in "${@:2}"; do
+    # The 0 in `stop -t 0` could be taken for the beginning of an id.
+    [[ $word == -* || $previous == -* && $word =~ ^[0-9]{1,6}$ ]] ||
+      refuse_if_of_team "$kind" "${word%%:*}"
+    previous=$word
+  done
+}
+
+# Takes an option with which a new container could join something, and its value.
+check_option() {
+  case $1=$2 in
+    --net=container:* | --network=container:* | --pid=container:* | --ipc=container:*)
+      refuse_if_of_team container "${2#*:}" ;;
+    --net=* | --network=*) local name=${2#*name=} && refuse_if_of_team network "${name%%,*}" ;;
+    --volumes-from=* | --link=*) refuse_if_of_team container "${2%%:*}" ;;
+    -v=* | --volume=*) refuse_if_of_team volume "${2%%:*}" ;;
+    --mount=*)
+      [[ ! $2 =~ (source|src)=([^,]+) ]] || refuse_if_of_team volume "${BASH_REMATCH[2]}" ;;
+  esac
+}
+
 # Docker's own options come before its command.
-kept=()
-while [[ ${1:-} == -* || ${1:-} == container ]]; do
+options=()
+while [[ ${1:-} == -* ]]; do
   case $1 in
-    -c | --context | -H | --host | --config | -l | --log-level) kept+=("$1" "$2") && shift 2 ;;
-    *) kept+=("$1") && shift ;;
+    -c | --context | -H | --host | --config | -l | --log-level) options+=("$1" "$2") && shift 2 ;;
+    *) options+=("$1") && shift ;;
   esac
 done
+kept=("${options[@]}")
+[ "${1:-}" != container ] || { kept+=("$1") && shift; }
 command=${1:-}
 kept+=("${@:1:1}") && shift $(($# > 0))
 
@@ -46,11 +95,26 @@ case $command in
         *) kept+=("$1") && shift ;;
       esac
     done
-    refuse_team_container "${1:-}"
+    refuse_if_of_team container "${1:-}"
     ;;
-  run)
-    [[ ! " $* " =~ \ --volumes-from[=\ ]([^ :]+) ]] || refuse_team_container "${BASH_REMATCH[1]}"
+  run | create)
+    previous=''
+    for word; do
+      check_option "$previous" "$word"
+      [[ $word != --*=* ]] || check_option "${word%%=*}" "${word#*=}"
+      previous=$word
+    done
     ;;
-  *) for word; do refuse_team_container "${word%%:*}"; done ;;
+  ps | ls | list)
+    # Docker cannot exclude a label. It lists a container that matches any of several ids.
+    if [[ ! " $* " =~ [\ =]id= ]]; then
+      survey
+      for id in "${others[@]}"; do kept+=("--filter=id=$id"); done
+    fi
+    ;;
+  network) check_operands network "${@:2}"; check_operands container "${@:3}" ;;
+  volume) check_operands volume "${@:2}" ;;
+  build | image | images | pull) ;;
+  *) check_operands container "$@" ;;
 esac
 exec docker "${kept[@]}" "$@"

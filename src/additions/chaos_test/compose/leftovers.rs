@@ -32,7 +32,7 @@ const KINDS: [Kind; 4] = [
     Kind {
         plural: "network",
         listing: &["network", "ls", "--format={{.Name}}"],
-        removal: "docker network rm {}",
+        removal: "docker network rm $(docker network ls -qf name={})",
     },
     Kind {
         plural: "volumes",

@@ -1,6 +1,7 @@
 //! Turns the team's Compose file into one whose containers share nothing with the team's own. It
 //! works on what `docker compose config` prints, in which every key has its long form.
 
+mod contents;
 mod mentions;
 mod mounts;
 mod network;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
+use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 
 use super::HOST;
@@ -86,8 +88,9 @@ pub struct Model {
     pub left_out: Vec<String>,
     /// The arguments of `docker cp` that fill the volumes which replace mounted directories.
     pub copies: Vec<(String, String)>,
-    /// The names that the team's own containers have.
-    pub team_containers: Vec<String>,
+    /// The name of the team's own project, and the subnets that its networks need.
+    pub team_project: String,
+    pub team_subnets: Vec<IpNet>,
     pub warnings: Vec<String>,
 }
 
@@ -102,15 +105,8 @@ impl Model {
         let mut originals = root["services"].as_object().cloned().unwrap_or_default();
         alias_links(&mut originals);
         selection::check_names(&originals, plan)?;
-        let team = root["name"].as_str().unwrap_or_default();
-        let team_containers = originals
-            .iter()
-            .map(|(name, service)| {
-                service["container_name"]
-                    .as_str()
-                    .map_or(format!("{team}-{name}-1"), str::to_owned)
-            })
-            .collect();
+        let team_project = root["name"].as_str().unwrap_or_default().to_owned();
+        let team_subnets = declared_subnets(&root);
         root["name"] = project.into();
         root["networks"] = json!({"default": {"name": project, "external": true}});
         for volume in entries(&mut root, "volumes").values_mut() {
@@ -120,7 +116,8 @@ impl Model {
             project: project.to_owned(),
             root,
             originals,
-            team_containers,
+            team_project,
+            team_subnets,
             ..Model::default()
         };
         model.choose_services(plan)?;
@@ -135,6 +132,7 @@ impl Model {
             })?;
             model.services.insert(name, service);
         }
+        model.warnings.extend(model.fixed_addresses_warning());
         model.untangle(plan);
         model.isolate_definitions()?;
         Ok(model)
@@ -177,6 +175,24 @@ impl Model {
         }
         self.inherit_builds();
         Ok(())
+    }
+
+    fn fixed_addresses_warning(&self) -> Option<String> {
+        let mut names = Vec::new();
+        for (name, service) in &self.originals {
+            let mut networks = service["networks"].as_object().into_iter().flat_map(Map::values);
+            let is_fixed = networks.any(|network| network["ipv4_address"].is_string());
+            if is_fixed && !self.left_out.contains(name) {
+                names.push(name.as_str());
+            }
+        }
+        (!names.is_empty()).then(|| {
+            format!(
+                "The ipv4_address of {} was not used, because the test has its own subnet. Call \
+                 each service by its name.",
+                names.join(", ")
+            )
+        })
     }
 
     /// Whether a service only runs Kafka's tools, as a job that creates topics does.
@@ -274,10 +290,12 @@ impl Model {
         service["container_name"] = container.clone().into();
         self.isolate_hosts(service);
         self.check_shared_files(service)?;
+        let mut covers = Vec::new();
         for (index, mount) in service["volumes"].as_array_mut().into_iter().flatten().enumerate() {
             let copy = directory.join(format!("{name}-{index}"));
-            self.isolate_mount(mount, &container, &copy)?;
+            covers.extend(self.isolate_mount(mount, &container, &copy)?);
         }
+        mounts::cover(service, covers);
         // A build would replace the team's image of that name.
         let shared = self.builder_of(service).filter(|_| !service["build"].is_object());
         let fields = service.as_object_mut().context("it is no map")?;
@@ -342,6 +360,12 @@ fn image_name(service: &Value) -> &str {
     let image = service["image"].as_str().unwrap_or_default();
     let last = image.rsplit('/').next().unwrap_or_default();
     last.split([':', '@']).next().unwrap_or_default()
+}
+
+fn declared_subnets(root: &Value) -> Vec<IpNet> {
+    let networks = root["networks"].as_object().into_iter().flat_map(Map::values);
+    let pools = networks.flat_map(|network| items(&network["ipam"]["config"]));
+    pools.filter_map(|pool| pool["subnet"].as_str()?.parse().ok()).collect()
 }
 
 fn job_warning(name: &str, plan: &Plan) -> String {

@@ -48,9 +48,7 @@ impl Project {
         dependencies: &[Dependency],
         recorder: &Recorder,
     ) -> Result<Watchers> {
-        self.docker(&["network", "create", &self.name]).await?;
-        let format = "{{range .IPAM.Config}}{{.Subnet}} {{.Gateway}} {{end}}";
-        let network = self.docker(&["network", "inspect", "--format", format, &self.name]).await?;
+        let network = self.create_network().await?;
         let gateway = Gateway::of(&network, self.model.published_ports()).await?;
         let sites = self.model.sites(&self.replaced, plan);
         let exposed = Exposed::open(gateway, cluster, dependencies, &sites).await?;

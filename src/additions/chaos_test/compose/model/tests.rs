@@ -63,6 +63,18 @@ fn project_keeps_no_name_port_volume_or_image_of_the_team() {
 }
 
 #[test]
+fn declared_subnet_is_noted_and_a_fixed_address_gets_a_warning() {
+    let model = isolated(|file| {
+        file["networks"]["back"] = json!({"ipam": {"config": [{"subnet": "172.29.0.0/16"}]}});
+        file["services"]["db"]["networks"]["back"] = json!({"ipv4_address": "172.29.0.50"});
+    });
+    let model = model.unwrap();
+    assert_eq!(model.team_subnets, ["172.29.0.0/16".parse::<IpNet>().unwrap()]);
+    assert!(!model.text().contains("172.29."));
+    assert!(model.warnings.iter().any(|warning| warning.contains("ipv4_address of db")));
+}
+
+#[test]
 fn brokers_with_the_same_port_become_one_endpoint() {
     let command = "start --advertise-kafka-addr panda:29092 --set auto_create_topics_enabled=true";
     let panda = json!({"image": "redpandadata/redpanda", "command": command});
