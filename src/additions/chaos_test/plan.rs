@@ -295,6 +295,14 @@ impl Plan {
         }
     }
 
+    /// Whether the user has given samples for all input.
+    pub fn has_samples(&self) -> bool {
+        match self.requests {
+            Some(_) => self.samples.is_some(),
+            None => self.inputs.iter().all(|input| input.samples.is_some()),
+        }
+    }
+
     /// The option with which the user gives samples.
     pub fn samples_option(&self) -> &'static str {
         if self.requests.is_some() { "--samples FILE" } else { "--input TOPIC=FILE" }

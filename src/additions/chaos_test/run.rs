@@ -2,7 +2,9 @@
 //! are the events that it records.
 
 mod baseline;
+mod exits;
 mod failover;
+mod fixed_port;
 mod forecast;
 mod observation;
 mod other_services;
@@ -121,8 +123,10 @@ fn with_clusters(
     file.schema_registry |= project.as_ref().is_some_and(|project| project.has_registry());
     let builder = |file| Cluster::builder().parsed_file(file);
     let host = project.as_ref().map(|_| compose::HOST.to_owned());
-    let cluster =
-        builder(file.clone()).port(subject.plan.port.unwrap_or(0)).container_host(host).start()?;
+    let cluster = match subject.plan.port {
+        Some(port) => fixed_port::start(&file, port, host, &subject.recorder)?,
+        None => builder(file.clone()).container_host(host).start()?,
+    };
     bind_samples(driver, &mut subject, &cluster, &file)?;
     subject.encoded_output = encoded_output(&subject.plan, &file);
     let standby = builder(file.without_contents()).name("standby");

@@ -167,7 +167,7 @@ impl Choice<'_> {
     pub fn unmet_need(&self, stage: &Stage<'_>) -> Option<&'static str> {
         let is_uncalled = self.dependency(stage).is_some_and(Dependency::is_uncalled);
         if is_uncalled {
-            return Some("its dependency was never called");
+            return Some("its dependency was not called for any record");
         }
         stage.history(|history| {
             self.row.needs.iter().find_map(|need| need.lack(stage.subject, history))

@@ -119,6 +119,37 @@ def test_run_that_cannot_judge_never_passes(run, options, pattern):
     assert_not_checked(run("correct", *options), pattern)
 
 
+@pytest.mark.long
+def test_service_that_ends_when_idle_is_told_so_and_not_asked_for_its_samples(run, tmp_path):
+    (tmp_path / "samples").write_text('{"id": {id}}\n')
+    done = run("ends_when_idle", "--input", "orders=samples", "--output", "invoices")
+    assert_not_checked(done, "exiting with status 0.*when it is idle")
+    assert "samples" not in done.verdict["summary"]
+
+
+@pytest.mark.long
+def test_dependency_without_calls_for_records_is_not_said_to_have_none_at_all(run):
+    done = run("correct", *TOPICS, "--check-setup", "--stub", "mailer", "--verify", "true")
+    assert_not_checked(done, "not called mailer while it handled records")
+
+
+@pytest.mark.long
+def test_producer_that_already_runs_may_create_the_input_topic(run):
+    port = harness.free_ports(3)[0]
+    program = ("import confluent_kafka, contextlib, time\n"
+               f"producer = confluent_kafka.Producer({{'bootstrap.servers': '127.0.0.1:{port}', "
+               "'reconnect.backoff.ms': 1, 'reconnect.backoff.max.ms': 1})\n"
+               "while True:\n"
+               "    with contextlib.suppress(confluent_kafka.KafkaException):\n"
+               "        producer.list_topics('orders', 1), time.sleep(0.002)")
+    with subprocess.Popen([sys.executable, "-c", program], stderr=subprocess.DEVNULL) as producer:
+        try:
+            done = run("correct", *TOPICS, "--check-setup", "--port", port)
+        finally:
+            producer.kill()
+    assert done.code == 0, str(done)
+
+
 @pytest.mark.parametrize("ending, launcher", [(signal.SIGINT, "setsid"), (signal.SIGKILL, "")])
 def test_no_process_is_left_behind(ending, launcher, tmp_path):
     def is_running(pid):

@@ -162,7 +162,7 @@ fn advice(history: &History, why: &Unlearnable, results: &Results) -> String {
         }
         Unlearnable::NoIds if let Sink::Stub(name) = sink => &format!(
             "The application must call http://{{{name}}}, with the id in the request. If the id \
-             must be in another field, give samples with --input TOPIC=FILE"
+             must be in another field, put it there with --input TOPIC=FILE"
         ),
         Unlearnable::NoIds if sink.topic().is_some() && !others.is_empty() => {
             &format!("The application writes to {}: is --output right?", others.join(", "))

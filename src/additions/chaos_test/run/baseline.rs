@@ -9,7 +9,7 @@ use humantime::format_duration;
 use tools::progress::with_spinner;
 
 use super::start::{self, failure, keeps_exiting};
-use super::{trials, verification};
+use super::{exits, trials, verification};
 use crate::history::event::Event;
 use crate::history::{History, now_ms};
 use crate::judge::first_round;
@@ -57,7 +57,11 @@ pub async fn run(stage: &Stage<'_>) -> Result<Duration> {
     if let Some(name) =
         uncalled.filter(|_| stage.plan.checks_only_setup).map(|uncalled| &uncalled.planned.name)
     {
-        bail!("the application has not called {name}: pass it {{{name}}}, for example with --env");
+        bail!(
+            "the application has not called {name} while it handled records. If it should have, \
+             check that it uses the address {{{name}}}, which --env can pass, and that the \
+             samples lead to a call. Otherwise leave {name} out of the options"
+        );
     }
     stage.record(Event::Ready);
     Ok(start)
@@ -157,11 +161,7 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
             if stage.plan.sinks.is_empty() { QUIET_AFTER_WARM_UP } else { stage.plan.wait };
         process(stage, count, has_committed, quiet).await?;
         if keeps_exiting(stage, began_ms) {
-            let sentence = format!(
-                "the application keeps exiting on its input. If it cannot read these records, \
-                 give it samples with {}. In those, {{id}} is a number and {{uuid}} a UUID",
-                stage.plan.samples_option()
-            );
+            let sentence = stage.history(|history| exits::on_input(history, stage.plan, began_ms));
             // The trials would push the lines that matter out of the quotation.
             let error = failure(stage, &sentence);
             Box::pin(trials::run(stage)).await?;
@@ -179,7 +179,9 @@ async fn work_undisturbed(stage: &Stage<'_>, began_ms: f64) -> Result<()> {
         }
     }
     conclude(stage, Event::Abandoned)?;
-    Err(failure(stage, "even without faults, the application keeps restarting or rebalancing"))
+    let clean = stage.history(|history| exits::clean_exits(history, began_ms));
+    let other = "even without faults, the application keeps restarting or rebalancing";
+    Err(failure(stage, clean.as_deref().unwrap_or(other)))
 }
 
 /// Writes records, and waits for their commits, and until their results have been unchanged for

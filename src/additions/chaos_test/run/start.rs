@@ -8,6 +8,7 @@ use client::wait::Wait;
 use humantime::format_duration;
 use protocol::ids::TopicPartition;
 
+use super::exits;
 use crate::history::{History, now_ms};
 use crate::inputs::requests::{InputCaller, RequestFailure};
 use crate::plan::{Plan, Requests};
@@ -34,7 +35,8 @@ pub async fn await_readiness(stage: &Stage<'_>) -> Result<()> {
     };
     match problem {
         Some(_) if keeps_exiting(stage, began_ms) => {
-            Err(failure(stage, "the application keeps exiting"))
+            let clean = stage.history(|history| exits::clean_exits(history, began_ms));
+            Err(failure(stage, clean.as_deref().unwrap_or("the application keeps exiting")))
         }
         Some(sentence) => Err(failure(stage, &sentence)),
         None => Ok(()),
@@ -173,6 +175,8 @@ async fn await_acceptance(
     let advice =
         if matches!(error.downcast_ref::<RequestFailure>(), Some(RequestFailure::NoResponse)) {
             "Check the URL of --post, and raise --stuck-after if it starts slowly"
+        } else if stage.plan.has_samples() {
+            "Check the URL of --post and your samples, and add any --header that it needs"
         } else {
             "Check the URL of --post, and give it what it needs with --samples or --header"
         };

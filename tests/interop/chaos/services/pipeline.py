@@ -182,6 +182,15 @@ def counts_twice():
     counts(is_idempotent=False)
 
 
+def ends_when_idle():
+    consumer, invoices = subscribe(), Invoices()
+    invoices.store(next(batches(consumer)))
+    while orders := consumer.consume(50, 0.2):
+        invoices.store(orders)
+    commit(consumer)
+    consumer.close()
+
+
 def stops_at_a_bad_record():
     consumer, invoices = subscribe(), Invoices()
     for orders in batches(consumer):
