@@ -316,7 +316,8 @@ def test_commands_reach_the_team_neither_by_id_nor_by_network(team_servers, run,
     [store] = docker("compose", "--file", "archive/compose.yaml", "ps", "--quiet", "store").split()
     network = docker("inspect", "--format", "{{.HostConfig.NetworkMode}}", store).strip()
     apart = docker("run", "--detach", "python:3-slim", "sleep", "3600").strip()
-    lines = [f"docker exec {store[:8]} true", f"docker run --rm --network {network} python:3-slim",
+    lines = [f"docker exec {store[:8]} true",
+             f"docker run --rm --network {network} python:3-slim true",
              f"docker ps -q | grep {store[:8]}",
              f"docker exec $(docker ps -q | grep {apart[:8]}) true",
              "docker exec $(docker ps -qf name=store | tail -1) true"]
@@ -330,15 +331,14 @@ def test_commands_reach_the_team_neither_by_id_nor_by_network(team_servers, run,
 
 
 def test_subnet_of_the_file_stays_free(run, project, tmp_path):
-    docker("network", "create", "next")
-    subnet = docker("network", "inspect", "--format", "{{(index .IPAM.Config 0).Subnet}}", "next")
-    docker("network", "rm", "next")
+    """Docker prefers the subnets within this one."""
     file = project / "chain.yaml"
-    file.write_text(f"{file.read_text()}networks:\n  default:\n    ipam:\n      config:\n"
-                    f"        - subnet: {subnet}")
-    claim = f"docker network create --subnet {subnet.strip()} team && docker network rm team"
-    done = run(*CHAIN, "--check-setup", "--verify", claim)
+    pool = "networks: {default: {ipam: {config: [{subnet: 172.16.0.0/12}]}}}\n"
+    file.write_text(file.read_text() + pool)
+    show = f'docker network inspect "$COMPOSE_PROJECT_NAME" >{tmp_path}/network'
+    done = run(*CHAIN, "--check-setup", "--verify", show)
     assert done.code == 0, str(done)
+    assert '"Subnet": "192.168.' in (tmp_path / "network").read_text()
 
 
 @pytest.mark.parametrize("mode", ["rw", "ro"])
