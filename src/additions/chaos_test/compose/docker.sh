@@ -2,7 +2,8 @@
 # Stands in for `docker` and `docker-compose` in the user's commands, so that those cannot reach
 # the team's own project: its file, containers, networks and volumes. It is first on the PATH.
 set -e
-PATH=${PATH#*:}
+# A launcher such as npm may have put many directories before this one.
+while [[ $PATH == *:* && $(type -P docker) -ef ${0%/*}/docker ]]; do PATH=${PATH#*:}; done
 [ "${0##*/}" = docker ] || set -- compose "$@"
 # A script may have set these again, for example from the team's .env file.
 export COMPOSE_FILE=$HELIOGRAPH_COMPOSE_FILE COMPOSE_PROJECT_NAME=$HELIOGRAPH_COMPOSE_PROJECT_NAME
@@ -73,6 +74,13 @@ kept=("${options[@]}")
 [ "${1:-}" != container ] || { kept+=("$1") && shift; }
 command=${1:-}
 kept+=("${@:1:1}") && shift $(($# > 0))
+
+case "$command ${1:-}" in
+  "prune "* | "network prune" | "system prune" | "volume prune")
+    echo "prune could remove parts of your own project: use docker compose rm" >&2
+    exit 125
+    ;;
+esac
 
 case $command in
   compose)

@@ -70,6 +70,8 @@ fn word_is_refused_only_where_it_means_something_of_the_team() {
         "network disconnect bridge 0a",
         "network connect shop_default 1f",
         "volume rm shop_rows",
+        "container prune -f",
+        "system prune --volumes -f",
     ] {
         assert_eq!(passed_on(&format!("docker {arguments}")), None, "{arguments}");
     }
@@ -90,4 +92,10 @@ fn word_is_refused_only_where_it_means_something_of_the_team() {
 fn containers_of_the_team_are_not_listed() {
     let expected = "ours ours.json: ps --filter=id=1f --filter=id=3c -qf name=db";
     assert_eq!(passed_on("docker ps -qf name=db").as_deref(), Some(expected));
+}
+
+#[test]
+fn directories_that_a_launcher_puts_on_the_path_cause_no_further_calls() {
+    let line = "PATH=/a:/b:$PATH; env SHELLOPTS=xtrace docker stop 1f 2>&1 | grep -c exec.docker";
+    assert_eq!(passed_on(line).as_deref(), Some("1"));
 }
