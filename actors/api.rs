@@ -161,7 +161,7 @@ macro_rules! apis {
         /// Adds the items that a request only implies, such as all topics.
         pub(crate) fn spelled_out($context: &RequestContext, mut $request: Request) -> Request {
             match &mut $request {
-                $($(Request::$api(it) => $implies($context, it),)?)*
+                $($(Request::$api(body) => $implies($context, body),)?)*
                 _ => {}
             }
             $request
@@ -170,7 +170,7 @@ macro_rules! apis {
         /// Checks the permissions that a request needs beyond those of its rule.
         fn check_content(access: &CallerAccess<'_>, $request: Request) -> Divided {
             match $request {
-                $($(Request::$api(it) => $also_needs(access, it),)?)*
+                $($(Request::$api(body) => $also_needs(access, body),)?)*
                 other => (Some(other), None),
             }
         }
@@ -178,7 +178,7 @@ macro_rules! apis {
         /// Whether an authorized request of an admin API belongs in the audit log.
         fn is_audited($context: &RequestContext, $request: &Request) -> bool {
             match $request {
-                $($(Request::$api(it) => $audit_if($context, it),)?)*
+                $($(Request::$api(body) => $audit_if($context, body),)?)*
                 other => !audit::is_dry_run(other),
             }
         }
@@ -190,8 +190,8 @@ macro_rules! apis {
             split: &mut Split,
         ) -> Option<StartedRequest> {
             match $request {
-                $($(Request::$early(it) => $early_on_fault($context, it, split),)?)*
-                $($(Request::$api(it) => $on_fault($context, it, split),)?)*
+                $($(Request::$early(body) => $early_on_fault($context, body, split),)?)*
+                $($(Request::$api(body) => $on_fault($context, body, split),)?)*
                 _ => None,
             }
         }

@@ -70,7 +70,7 @@ pub enum Error {
         key: i16,
         /// The claimed version.
         version: i16,
-        /// What is wrong.
+        /// The decoding error.
         error: protocol::Error,
     },
     /// The request header cannot be decoded.
@@ -160,7 +160,7 @@ struct InFlight<T = StartedRequest> {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
-    /// When the connection took it up.
+    /// When the connection began to handle the request.
     since: Instant,
     started: T,
     charge: Charge,
@@ -426,11 +426,11 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         // A response may have muted the connection while this frame was awaited.
         throttle.until_unmuted().await;
-        // From here on it waits only for others.
+        // From here on the request waits only for others.
         let waiting = waiting.filter(|_| frame.grant.overdraws());
-        let is_queued = queue.capacity() + 1 < CONNECTION_REQUESTS_MAX;
+        let position = QueuePosition::of_reserved(queue.capacity());
         // Boxed, so that an idle connection does not hold the space of the largest handler.
-        let request = Box::pin(begin(frame, &context, &holding, throttle, is_queued));
+        let request = Box::pin(begin(frame, &context, &holding, throttle, position));
         let request = Box::new(request.await?);
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
@@ -465,12 +465,30 @@ async fn hold_until_unfenced(context: &RequestContext) -> Result<(), Error> {
     if may_go_on { Ok(()) } else { Err(Error::Starting) }
 }
 
+/// A request's place in its connection's queue. Requests that wait behind others cost more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum QueuePosition {
+    First,
+    BehindOthers,
+}
+
+impl QueuePosition {
+    /// The position of a request that has just reserved its place, leaving `free_places`.
+    fn of_reserved(free_places: usize) -> QueuePosition {
+        if free_places + 1 < CONNECTION_REQUESTS_MAX {
+            QueuePosition::BehindOthers
+        } else {
+            QueuePosition::First
+        }
+    }
+}
+
 async fn begin(
     frame: Frame,
     context: &RequestContext,
     holding: &Holding,
     throttle: &ConnectionThrottle,
-    is_queued: bool,
+    position: QueuePosition,
 ) -> Result<InFlight, Error> {
     let since = Instant::now();
     let frame_bytes = frame.bytes.len();
@@ -483,15 +501,15 @@ async fn begin(
     let not_served = || report_not_served(context, key, version, client_id.as_deref());
     let api =
         ApiKey::from_i16(key).filter(|api| api::serves(context, *api)).ok_or_else(not_served)?;
-    let in_flight = |version, started, is_large, held| {
-        let charge = Charge { owner: context.session.owner(), is_large, _held: held };
+    let session = &context.session;
+    let early_reply = |version, started| {
+        let charge = Charge { owner: session.owner(), is_large: false, _held: None };
         InFlight { key: api, version, correlation_id, since, started, charge, delivered: None }
     };
     if api == ApiKey::ApiVersions && !context.has_version(api, version) {
         // A future version: respond in version 0, so that the client can downgrade.
         let response = api_versions::unsupported_version(context.kafka_release());
-        let started = StartedRequest::Done(response.into());
-        return Ok(in_flight(0, started, false, None));
+        return Ok(early_reply(0, StartedRequest::Done(response.into())));
     }
     if !context.has_version(api, version) {
         return Err(not_served());
@@ -501,6 +519,7 @@ async fn begin(
     let mut context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
     let is_charged = api == ApiKey::Produce || is_frame_charged;
+    let is_queued = position == QueuePosition::BehindOthers;
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =
         match cost::decode(&context, api, reader, queued_bytes, &mut grant).await {
@@ -508,13 +527,13 @@ async fn begin(
             Err(error) => {
                 let refusal = unparsed::refusal(api, &error);
                 let refusal = refusal.ok_or(Error::Malformed { key, version, error })?;
-                return Ok(in_flight(version, StartedRequest::Done(refusal), false, None));
+                return Ok(early_reply(version, StartedRequest::Done(refusal)));
             }
         };
     moves::check_request(&context, &request)?;
     if !injection::memory::admit(&mut context, &request, frame_bytes + price, &frame_grant) {
         let started = StartedRequest::Closing(Box::pin(async { ClientReply::Close }));
-        return Ok(in_flight(version, started, false, None));
+        return Ok(early_reply(version, started));
     }
     let is_large = cost::is_large(&context, price);
     let delivered = (!is_large && standby::groups::may_overlap(&context, &request))
@@ -530,7 +549,8 @@ async fn begin(
     let is_frame_in_use = api != ApiKey::Produce && frame_grant.strong_count() > 0;
     let held = holding.hold(&grant, price + if is_frame_in_use { frame_bytes } else { 0 });
     let held = held.map(|held| (grant, held));
-    Ok(InFlight { delivered, ..in_flight(version, started, is_large, held) })
+    let charge = Charge { owner: session.owner(), is_large, _held: held };
+    Ok(InFlight { key: api, version, correlation_id, since, started, charge, delivered })
 }
 
 /// Warns once for each API and client id, because the client sees only a closed connection.

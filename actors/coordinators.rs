@@ -101,7 +101,7 @@ pub(crate) enum CoordinatorsMsg {
     Child(ChildMsg<ShardId>),
 }
 
-/// What the supervisor is started with.
+/// The supervisor's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct CoordinatorsArgs {
     pub host: Arc<Host>,

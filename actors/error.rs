@@ -130,7 +130,7 @@ pub enum ActorRefusal {
     /// The partition currently accepts no batches from the source.
     #[error("the partition is {state}, not MIRRORING")]
     NotMirroring {
-        /// Its current state.
+        /// The partition's current state.
         state: &'static str,
     },
     /// The log of a mirror partition is being truncated; copying resumes from there afterwards.

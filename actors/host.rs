@@ -1,8 +1,8 @@
-//! What all parts of a node share: its identity, settings, clock and runtimes, the links to other
-//! nodes, its log directory, and the metadata image with notifications of changes. It names no
-//! actor. Nothing in [`Host`] is locked for longer than a lookup.
+//! The state shared by all parts of a node: its identity, settings, clock and runtimes, the links
+//! to other nodes, its log directory, and the metadata image with notifications of changes. It
+//! names no actor. Nothing in [`Host`] is locked for longer than a lookup.
 //!
-//! Its modules also hold what the parts do with those: calls to the controller and to leaders, the
+//! Its modules also hold the operations on that state: calls to the controller and to leaders, the
 //! node's directory, and injected faults.
 
 pub mod controller_client;
@@ -81,7 +81,7 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Its id in the Raft group, whether or not it is a member.
+    /// The node's id in the Raft group, whether or not it is a member.
     pub fn raft_id(&self) -> RaftId {
         RaftId::of_directory(self.voter_id)
     }
@@ -90,14 +90,14 @@ impl NodeIdentity {
 /// A controller's place in the quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum QuorumRole {
-    /// It votes, as far as it knows.
+    /// The controller votes, as far as it knows.
     #[default]
     Voter,
-    /// It fetches the metadata from the leader, as brokers do.
+    /// The controller fetches the metadata from the leader, as brokers do.
     Observer,
-    /// It is an observer that has requested to become a voter.
+    /// The controller is an observer that has requested to become a voter.
     Joining,
-    /// It is an observer that found its node id taken by a voter with this directory.
+    /// The controller is an observer that found its node id taken by a voter with this directory.
     Displaced(DirectoryId),
 }
 
@@ -110,7 +110,7 @@ pub struct Host {
     /// The settings from startup; [`Host::settings`] has those that can change at runtime.
     pub config: Arc<config::BrokerConfig>,
     pub clock: Clock,
-    /// Its random numbers.
+    /// The node's random numbers.
     pub entropy: Entropy,
     /// Where its work runs.
     pub runtimes: RuntimeHandles,
@@ -122,7 +122,7 @@ pub struct Host {
     pub peers: Peers,
     /// The TLS state of its listeners, which its links share.
     pub security: NodeSecurity,
-    /// Its part of the memory limit, of which each budget is a share.
+    /// The node's part of the memory limit, of which each budget is a share.
     pub(crate) memory: NodeMemory,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
@@ -137,15 +137,16 @@ pub struct Host {
     pub(crate) client_connections: net::AcceptLimits,
     /// When writable topics became mirror topics.
     pub(crate) demotions: Demotions,
-    /// Its actors.
+    /// The node's actors.
     pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
     pub log_limits: LogLimits,
     /// When the controller last responded to a heartbeat.
     pub last_heartbeat_response: SharedMoment,
-    /// What the next heartbeat says about its replicas.
+    /// The reports about this node's replicas for the next heartbeat.
     pub replica_reports: ReplicaReports,
-    /// What its followers set aside, because their leaders lacked committed records.
+    /// Counts the records that this node's followers set aside, because their leaders lacked
+    /// committed records.
     pub set_aside: Arc<SetAside>,
     /// Whether this is a voter that no other one could call at the last check.
     pub is_unreachable: AtomicBool,
@@ -474,7 +475,7 @@ impl Host {
         *self.quorum_role.write() = role;
     }
 
-    /// What an operator has to do for as long as another directory votes under this node's id.
+    /// The instructions for the operator while another directory votes under this node's id.
     pub(crate) fn displacement(&self) -> Option<String> {
         let (QuorumRole::Displaced(old), node) = (self.quorum_role(), self.node_id()) else {
             return None;

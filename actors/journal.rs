@@ -61,7 +61,7 @@ pub struct Journal {
 struct Rings {
     /// The number of the newest entry in any ring.
     last: u64,
-    /// Also has the names of entries that were dropped or cleared.
+    /// The names seen so far, including those in entries that were dropped or cleared.
     seen: SeenNames,
     requests: Ring<RequestEntry>,
     idle_requests: Ring<RequestEntry>,

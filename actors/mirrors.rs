@@ -101,7 +101,7 @@ pub(crate) enum MirrorsMsg {
     Child(ChildMsg<MirrorName>),
 }
 
-/// What the supervisor is started with.
+/// The supervisor's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct MirrorsArgs {
     pub host: Arc<Host>,

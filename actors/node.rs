@@ -40,7 +40,7 @@ pub(crate) use wiring::Wiring;
 /// How long a clean stop may take before it becomes a hard one.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node is started with.
+/// A node's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeArgs {
     /// Name of its cluster within the process.
@@ -148,7 +148,7 @@ impl NodeHandle {
         NodeHandle { actor }
     }
 
-    /// Its actor's id.
+    /// The id of the node's actor.
     pub fn id(&self) -> ActorId {
         self.actor.get_id()
     }

@@ -106,7 +106,7 @@ pub struct AppendRequest {
     pub original: Option<standby::OriginalBatch>,
     /// The kind of writer.
     pub origin: Origin,
-    /// What the response waits for.
+    /// The acknowledgements that the response waits for.
     pub acks: Acks,
     /// The leader epoch the writer expects; `None` for clients, which do not name one.
     pub expected_epoch: Option<LeaderEpoch>,
@@ -119,7 +119,7 @@ pub struct AppendRequest {
     pub taken: Option<oneshot::Sender<Instant>>,
 }
 
-/// What a follower learned from its leader in one fetch.
+/// The data that a follower received from its leader in one fetch.
 #[derive(Debug)]
 pub(crate) struct ReplicaAppend {
     /// The offset that was fetched from.
@@ -138,7 +138,7 @@ pub(crate) struct ReplicaAppend {
     pub compacted: Vec<CompactionReach>,
 }
 
-/// What a leader returns to a follower whose log differs from its own.
+/// A leader's response to a follower whose log differs from its own.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Divergence {
     /// The leader epoch of the fetch.
@@ -169,7 +169,7 @@ pub(crate) struct PositionReport {
     /// The epoch of its broker's registration.
     pub broker_epoch: BrokerEpoch,
     pub log_end: Offset,
-    /// Its first offset.
+    /// The follower's log start offset.
     pub log_start: Offset,
     /// The session that the partition is in.
     pub session: FollowerSession,
@@ -197,10 +197,10 @@ pub(crate) struct Deletion {
 /// The bounds of the source's log, as of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SourceBounds {
-    /// Its first offset.
+    /// The source's log start offset.
     pub log_start: Offset,
     pub high_watermark: Offset,
-    /// Its leader epoch; `NONE` if unknown.
+    /// The source's leader epoch; `NONE` if unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -225,7 +225,7 @@ pub(crate) enum PartitionMsg {
         /// The leader epoch of the append. A result that arrives after the leadership was lost and
         /// regained says nothing about the current log.
         leader_epoch: LeaderEpoch,
-        /// What the append waits for.
+        /// The acknowledgements that the append waits for.
         acks: Acks,
         /// Where it landed, or why it failed.
         result: Result<AppendResult, Error>,
@@ -318,15 +318,15 @@ pub(crate) enum PartitionMsg {
     Standby(PartitionStandbyMsg),
 }
 
-/// What a partition is started with.
+/// A partition's start arguments.
 #[derive(Debug)]
 pub(crate) struct PartitionArgs {
     pub host: Arc<Host>,
     /// The queue for ISR changes.
     pub isr_changes: IsrChanges,
-    /// What a mirrored partition needs from the rest of the node.
+    /// The services that a mirrored partition needs from the rest of the node.
     pub mirror_services: Arc<dyn MirrorServices>,
-    /// What survives the actor: the read view and its waiters.
+    /// The state that survives the actor: the read view and its waiters.
     pub shared: Arc<PartitionShared>,
     /// The lease that was requested for this start.
     pub lease: Result<PendingLease, Error>,

@@ -73,19 +73,19 @@ pub(crate) enum ReplicasMsg {
     DiskSpaceChanged,
 }
 
-/// What the supervisor is started with.
+/// The supervisor's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplicasArgs {
     pub host: Arc<Host>,
     /// The running partitions, for the rest of the node.
     pub partitions: ActorRegistry<TopicIdPartition, PartitionHandle>,
-    /// What waits for each partition, which survives restarts of this actor.
+    /// The waiters of each partition, which survive restarts of this actor.
     pub waiters: ActorRegistry<TopicIdPartition, Arc<Waiters>>,
     /// The queue for ISR changes.
     pub isr_changes: IsrChanges,
     /// The receiving end of that queue, which survives restarts of this actor.
     pub isr_queue: SharedQueue,
-    /// What partitions of mirror topics need from the rest of the node.
+    /// The services that partitions of mirror topics need from the rest of the node.
     pub mirror_services: Arc<dyn MirrorServices>,
 }
 

@@ -1,5 +1,5 @@
-//! What a connection and the handlers of its requests share: who calls, what the caller may do,
-//! and the parts of the node that a handler may use.
+//! The state shared by a connection and the handlers of its requests: who calls, what the caller
+//! may do, and the parts of the node that a handler may use.
 
 pub(crate) mod access;
 pub mod broker;

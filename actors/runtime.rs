@@ -1,4 +1,4 @@
-//! What all actors run on: threads, time, randomness, messages and logging.
+//! The runtime of all actors: threads, time, randomness, messages and logging.
 
 pub(crate) mod batcher;
 pub mod clock;

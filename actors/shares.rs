@@ -93,7 +93,7 @@ pub(crate) enum SharesMsg {
     Child(ChildMsg<ShareKey>),
 }
 
-/// What the supervisor is started with.
+/// The supervisor's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct SharesArgs {
     pub shards: Shards,

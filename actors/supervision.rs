@@ -26,11 +26,11 @@ use std::time::Duration;
 /// What happens to a child that keeps failing. Under every policy, it is restarted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RestartPolicy {
-    /// It is restarted for ever.
+    /// The child is restarted for ever.
     Always,
-    /// It goes offline after 10 restarts in 60 s.
+    /// The child goes offline after 10 restarts in 60 s.
     ThenOffline,
-    /// Its supervisor fails too, after 5 restarts in 30 s.
+    /// The child's supervisor fails too, after 5 restarts in 30 s.
     ThenEscalate,
 }
 
@@ -57,16 +57,16 @@ impl Ending {
     }
 }
 
-/// What the supervisor has to do.
+/// The action that the supervisor has to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SupervisorAction {
     /// Start it again after this long.
     Restart(Duration),
     /// Leave it stopped.
     Stop,
-    /// It ended too often: leave it stopped and report it offline.
+    /// The child ended too often: leave it stopped and report it offline.
     GiveUp,
-    /// It ended too often: the supervisor fails too.
+    /// The child ended too often: the supervisor fails too.
     Escalate,
 }
 

@@ -61,7 +61,7 @@ use crate::schema::split_list;
 use crate::syntax::host_port::HostPort;
 use crate::syntax::properties::Properties;
 
-/// What a run-time change applies to.
+/// The scope of a run-time change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeScope {
     /// One broker.

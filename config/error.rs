@@ -29,7 +29,7 @@ pub enum ConfigFault {
         name: String,
         /// As given, or a placeholder for a secret.
         value: String,
-        /// What the value must be.
+        /// The requirement that the value does not meet.
         reason: String,
     },
     /// A Kafka setting that is not built here.
@@ -53,7 +53,7 @@ pub enum ConfigFault {
     Missing {
         /// The key.
         name: String,
-        /// What to give.
+        /// Advice on the value to set.
         reason: String,
     },
     /// Two settings do not go together.

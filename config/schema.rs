@@ -96,7 +96,7 @@ pub struct SettingKey {
     pub function: Function,
     /// For topic settings: the broker settings that supply the default; the first one set wins.
     pub synonyms: &'static [&'static str],
-    /// What it means, in one or two sentences.
+    /// The setting's meaning, in one or two sentences.
     pub doc: &'static str,
 }
 

@@ -23,7 +23,7 @@ pub(crate) const MIRROR_THROTTLED_REPLICAS: &str = "mirror.replication.throttled
 const LEADER_THROTTLED_REPLICAS: &str = "leader.replication.throttled.replicas";
 const FOLLOWER_THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
-/// What happens to old segments. Both, one or neither may be set.
+/// Whether old segments are deleted or compacted. Both, one or neither may be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Segments past their retention are deleted.

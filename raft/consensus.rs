@@ -64,7 +64,7 @@ pub use leadership::Leadership;
 pub use metrics::Metrics;
 pub use observer::Observer;
 pub use offline::OfflineStore;
-pub use options::{ConsensusOptions, QuorumTiming, StoreLocation};
+pub use options::{ConsensusOptions, QuorumTiming, StoreLocation, Threading};
 pub use progress::ProgressPath;
 pub use proposer::{LogIndex, fits_one_entry, into_entries};
 pub use published::Published;

@@ -28,7 +28,7 @@ const CRC: usize = LENGTH + 4;
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = CRC + 4;
 
-/// What an envelope holds.
+/// The type of an envelope's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EnvelopeKind {
     /// One entry of the Raft log.
@@ -90,7 +90,7 @@ pub enum Error {
     /// The payload was written by a newer release, or its version is 0.
     #[error("{kind:?} has version {actual}, this release reads up to {known}")]
     Version {
-        /// What the payload is.
+        /// The type of the payload.
         kind: EnvelopeKind,
         /// The version found.
         actual: u16,
@@ -100,7 +100,7 @@ pub enum Error {
     /// The bytes changed since they were written.
     #[error("the checksum of {kind:?} is {actual:#010x}, its header says {stored:#010x}")]
     Checksum {
-        /// What the payload is.
+        /// The type of the payload.
         kind: EnvelopeKind,
         /// Computed from the bytes.
         actual: u32,
@@ -110,7 +110,7 @@ pub enum Error {
     /// The payload is longer than the caller allows.
     #[error("{kind:?} has {actual} bytes, the limit is {limit}")]
     TooLong {
-        /// What the payload is.
+        /// The type of the payload.
         kind: EnvelopeKind,
         /// Its length.
         actual: usize,
@@ -120,7 +120,7 @@ pub enum Error {
     /// The payload is not what its kind says.
     #[error("{kind:?} cannot be read: {reason}")]
     Payload {
-        /// What the payload is.
+        /// The type of the payload.
         kind: EnvelopeKind,
         /// bincode's message.
         reason: String,

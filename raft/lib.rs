@@ -29,8 +29,8 @@ pub use metadata::mirrors::{MirrorEventKind, StartArgs};
 pub use metadata::partitions::{ELECTIONS_MAX, SurvivorProposal};
 pub use metadata::producer_ids::PRODUCER_IDS_BLOCK;
 pub use metadata::quotas::{
-    ClientQuota, EntityName, MutationAllowance, Quota, QuotaEntity, QuotaGroup, QuotaKey,
-    QuotaValue, QuotasImage,
+    ClientQuota, EntityName, MutationAllowance, Quota, QuotaEnforcement, QuotaEntity, QuotaGroup,
+    QuotaKey, QuotaValue, QuotasImage,
 };
 pub use metadata::rebuild::{RebuildArgs, Recovery};
 pub use metadata::records::*;

@@ -1,5 +1,6 @@
-//! What the cluster agrees on, as pure code: the `records` of the controller log, the `image` that
-//! replay builds from them, and one module for each area with the decisions that create them.
+//! The cluster's replicated metadata, as pure code: the `records` of the controller log, the
+//! `image` that replay builds from them, and one module for each area with the decisions that
+//! create them.
 
 pub mod acl;
 pub mod generation;

@@ -195,8 +195,8 @@ pub(crate) async fn authorize(
         let refusal = refuse_whole(&access, &request, context.version, denial);
         return (None, Refusals(refusal.into_iter().collect::<Vec<_>>()));
     }
-    let is_exempt =
-        matches!(rule, AccessRule::TopicsOrCluster(_, it) if access.allows_on_cluster(it));
+    let is_exempt = matches!(rule, AccessRule::TopicsOrCluster(_, operation)
+        if access.allows_on_cluster(operation));
     let (rest, mut refusals) = match rule.item_operation().filter(|_| !is_exempt) {
         Some(operation) => split(context, &access, rule, operation, request),
         None => (Some(request), Refusals::default()),

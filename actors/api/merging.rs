@@ -28,12 +28,13 @@ pub(crate) fn resources(
     for resource in &mut resources {
         resource.configuration_keys.take_if(|keys| keys.is_empty());
     }
-    let key = |resource: &DescribeConfigsResource| {
-        (resource.resource_type, resource.resource_name.clone())
-    };
-    merge(resources, key, |first, duplicate| {
-        extend(&mut first.configuration_keys, duplicate.configuration_keys);
-    })
+    merge(
+        resources,
+        |resource| (resource.resource_type, resource.resource_name.clone()),
+        |first, duplicate| {
+            extend(&mut first.configuration_keys, duplicate.configuration_keys);
+        },
+    )
     .map(|mut resource| {
         resource.configuration_keys = resource.configuration_keys.map(names);
         resource
@@ -44,22 +45,25 @@ pub(crate) fn resources(
 pub(crate) fn groups(
     groups: Vec<OffsetFetchRequestGroup>,
 ) -> impl Iterator<Item = OffsetFetchRequestGroup> {
-    let key = |group: &OffsetFetchRequestGroup| group.group_id.clone();
-    merge(groups, key, |first, duplicate| extend(&mut first.topics, duplicate.topics)).map(
-        |mut group| {
-            group.topics = group.topics.map(|requested| topics(requested).collect());
-            group
-        },
+    merge(
+        groups,
+        |group| group.group_id.clone(),
+        |first, duplicate| extend(&mut first.topics, duplicate.topics),
     )
+    .map(|mut group| {
+        group.topics = group.topics.map(|requested| topics(requested).collect());
+        group
+    })
 }
 
 fn topics(
     topics: Vec<OffsetFetchRequestTopics>,
 ) -> impl Iterator<Item = OffsetFetchRequestTopics> {
-    let key = |topic: &OffsetFetchRequestTopics| (topic.topic_id, topic.name.clone());
-    merge(topics, key, |first, duplicate| {
-        first.partition_indexes.extend(duplicate.partition_indexes)
-    })
+    merge(
+        topics,
+        |topic| (topic.topic_id, topic.name.clone()),
+        |first, duplicate| first.partition_indexes.extend(duplicate.partition_indexes),
+    )
     .map(|mut topic| {
         let mut seen = BTreeSet::new();
         topic.partition_indexes.retain(|index| seen.insert(*index));

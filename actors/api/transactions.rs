@@ -122,17 +122,15 @@ pub async fn add_offsets(
 /// Handles an EndTxn request. The response is sent once the outcome is durable, before the markers
 /// are written.
 pub async fn end(context: &RequestContext, request: EndTxnRequest) -> EndTxnResponse {
-    let end = |fresh_id| ProducerRequest::End {
-        producer: Producer::new(request.producer_id, request.producer_epoch),
-        end: if request.committed { TransactionEnd::Commit } else { TransactionEnd::Abort },
-        protocol: if context.version >= EPOCH_PER_TRANSACTION_FROM {
-            TransactionProtocol::EpochPerTransaction
-        } else {
-            TransactionProtocol::Classic
-        },
-        fresh_id,
+    let producer = Producer::new(request.producer_id, request.producer_epoch);
+    let end = if request.committed { TransactionEnd::Commit } else { TransactionEnd::Abort };
+    let protocol = if context.version >= EPOCH_PER_TRANSACTION_FROM {
+        TransactionProtocol::EpochPerTransaction
+    } else {
+        TransactionProtocol::Classic
     };
-    match change(context, &request.transactional_id, end).await {
+    let end_request = |fresh_id| ProducerRequest::End { producer, end, protocol, fresh_id };
+    match change(context, &request.transactional_id, end_request).await {
         Ok(Producer { id, epoch }) => {
             EndTxnResponse { producer_id: id.0, producer_epoch: epoch.0, ..Default::default() }
         }

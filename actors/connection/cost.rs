@@ -178,21 +178,7 @@ pub(super) async fn decode(
     grant: &mut Grant,
 ) -> Result<(Request, usize), protocol::Error> {
     let legal_bytes_max = reader.legal_budget();
-    let attempt = move |bytes: usize| {
-        let mut reader = reader.clone().with_budget(bytes);
-        let request = Request::decode_first(api, context.version, &mut reader)?;
-        if api.is_mirroring() && !api.is_mirror_extension() {
-            // Further bytes are the fields of a later draft, which must not be ignored.
-            reader.finish()?;
-        }
-        let size = RequestSize {
-            parts_bytes: bytes - reader.budget(),
-            entries: reader.entries() + session_entries(&context.broker, &request),
-            queued_bytes,
-        };
-        let price = price(context, request.api_key(), size);
-        Ok::<_, protocol::Error>((request, price))
-    };
+    let attempt = |bytes| decode_within(context, api, &reader, bytes, queued_bytes);
     let mut decoded = attempt(legal_bytes_max.min(PARTS_BYTES_UNGRANTED));
     if matches!(decoded, Err(protocol::Error::BudgetExceeded { .. })) {
         let bytes = legal_bytes_max.min(parts_bytes_max(context));
@@ -204,9 +190,32 @@ pub(super) async fn decode(
         };
     }
     // Releases the frame, unless the request refers to it.
-    drop(attempt);
+    drop(reader);
     let (request, price) = decoded?;
     grant.settle(price).await;
+    Ok((request, price))
+}
+
+/// Decodes a request whose parts take at most `bytes` of memory, and returns it with its price.
+fn decode_within(
+    context: &RequestContext,
+    api: ApiKey,
+    reader: &Reader,
+    bytes: usize,
+    queued_bytes: Option<usize>,
+) -> Result<(Request, usize), protocol::Error> {
+    let mut reader = reader.clone().with_budget(bytes);
+    let request = Request::decode_first(api, context.version, &mut reader)?;
+    if api.is_mirroring() && !api.is_mirror_extension() {
+        // Further bytes are the fields of a later draft, which must not be ignored.
+        reader.finish()?;
+    }
+    let size = RequestSize {
+        parts_bytes: bytes - reader.budget(),
+        entries: reader.entries() + session_entries(&context.broker, &request),
+        queued_bytes,
+    };
+    let price = price(context, request.api_key(), size);
     Ok((request, price))
 }
 

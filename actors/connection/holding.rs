@@ -18,7 +18,7 @@ const HELD_MIN: Duration = Duration::from_secs(15);
 /// hold theirs for a long time.
 const HELD_BYTE_SECONDS: f64 = 64.0 * 1024.0 * 1024.0;
 
-/// What an overdraft counts for at least, since larger requests may depend on it.
+/// The minimum size that an overdraft counts as, since larger requests may depend on it.
 const OVERDRAFT_BYTES: usize = 64 * 1024 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,13 +37,13 @@ struct Requests {
 /// A request registered in a [`Holding`] until this is dropped.
 #[derive(Debug)]
 pub(super) struct Held {
-    of: Holding,
+    holding: Holding,
     number: u64,
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.of.0.granted.lock().remove(&self.number);
+        self.holding.0.granted.lock().remove(&self.number);
     }
 }
 
@@ -59,7 +59,7 @@ impl Holding {
         granted.insert(number, (bytes, Instant::now(), grant.account().clone()));
         drop(granted);
         self.0.more.notify_one();
-        Some(Held { of: self.clone(), number })
+        Some(Held { holding: self.clone(), number })
     }
 
     /// Waits until requests have held too much for too long while others waited for memory, and

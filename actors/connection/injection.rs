@@ -173,14 +173,14 @@ fn apply_rules(
     })
 }
 
-/// What follows a rule.
+/// The step that follows a rule.
 enum Next {
     Rule,
     Handler,
     Close,
 }
 
-/// What the rules have decided for one request.
+/// The faults that the rules have chosen for one request.
 struct Faults {
     context: RequestContext,
     whole: Request,

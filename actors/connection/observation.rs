@@ -116,13 +116,15 @@ impl ObservedRequest {
         self.entry().responded = matches!(reply, ClientReply::Response(_));
     }
 
-    /// Whether its response shows that it has stored or delivered nothing.
+    /// Whether the response shows that the request has stored or delivered nothing.
     pub(super) fn is_without_effect(&self) -> bool {
         let Some(RequestEntry { partitions, error, .. }) = &self.entry else { return false };
         if self.api == ApiKey::Fetch {
             return partitions.iter().all(|entry| entry.offsets().is_empty());
         }
-        let is_certain = error.as_ref().is_some_and(|name| name != "REQUEST_TIMED_OUT");
+        let is_certain = error
+            .as_ref()
+            .is_some_and(|name| *name != error_name(self.api, ErrorCode::RequestTimedOut.code()));
         is_certain && partitions.iter().all(|entry| entry.error.is_some() && !entry.stored)
     }
 

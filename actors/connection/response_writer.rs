@@ -92,8 +92,9 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
 #[derive(Debug)]
 struct Admitted {
     chunks: Vec<Bytes>,
-    /// Its share of the budget for unread responses. `None` if it is small, holds records, whose
-    /// memory was reserved on reading, or goes to a broker, which clients must not hold up.
+    /// The response's share of the budget for unread responses. `None` if it is small, holds
+    /// records, whose memory was reserved on reading, or goes to a broker, which clients must not
+    /// hold up.
     loan: Option<Grant>,
     /// Why an error replaced the original response.
     fault: Option<protocol::Error>,

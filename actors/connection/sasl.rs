@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::cost::{self, request_account};
 use super::holding::Holding;
-use super::{Error, InFlight, begin};
+use super::{Error, InFlight, QueuePosition, begin};
 use crate::request::context::RequestContext;
 use crate::request::login::{Login, LoginFailure, LoginStage};
 use crate::request::session::Session;
@@ -86,7 +86,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         context.session = Arc::new(Session::of_user(user, context.session.address));
         let account = request_account(context);
         frames.set_limits(cost::frame_bytes_max(context), account);
-        login_threads::leave(context.access().is_node()).await;
+        login_threads::leave(context.access().peer_kind()).await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };
     Ok(queue.send(Box::new(response)).await.map_or(ControlFlow::Break(()), |()| flow))
@@ -118,7 +118,8 @@ async fn respond(
             login.fail(LoginFailure::OutOfOrder);
             let error_code = ErrorCode::IllegalSaslState.code();
             let refusal = ApiVersionsResponse { error_code, ..Default::default() }.into();
-            let request = begin(frame, context, holding, &unthrottled, false).await?;
+            let request =
+                begin(frame, context, holding, &unthrottled, QueuePosition::First).await?;
             return Ok(Some(InFlight { started: StartedRequest::Done(refusal), ..request }));
         }
         (stage, _) => {
@@ -127,7 +128,7 @@ async fn respond(
             return Ok(None);
         }
     }
-    let request = begin(frame, context, holding, &unthrottled, false).await?;
+    let request = begin(frame, context, holding, &unthrottled, QueuePosition::First).await?;
     let ClientReply::Response(response) = request.started.finish().await else { return Ok(None) };
     let version = if is_bare { BARE_VERSION } else { request.version };
     Ok(Some(InFlight { version, started: StartedRequest::Done(response), ..request }))

@@ -28,7 +28,7 @@ use super::standby;
 use crate::error::{ActorRefusal, Error};
 use crate::host::controller_client::{codec_error, mirror_sizes};
 
-/// What a decision needs besides the image and the request.
+/// The inputs of a decision besides the image and the request.
 #[derive(Debug, Clone)]
 pub struct Inputs {
     /// The deciding node's settings.
@@ -45,7 +45,7 @@ pub struct Inputs {
     pub broker_epoch: BrokerEpoch,
     /// Whether the registering broker's earlier session has not expired.
     pub session_alive: bool,
-    /// What the client's quota still allows.
+    /// The mutations that the client's quota still allows.
     pub mutations: MutationAllowance,
 }
 
@@ -81,7 +81,7 @@ impl IncomingRequest {
         &self.request
     }
 
-    /// What the forwarding broker added; `None` if the request was not forwarded.
+    /// The envelope that the forwarding broker added; `None` if the request was not forwarded.
     pub fn envelope(&self) -> Option<&ForwardRequest> {
         self.forward.as_ref()
     }

@@ -71,7 +71,7 @@ pub enum ControllerLeaderMsg {
     Committed {
         /// The proposal's sequence number.
         sequence: u64,
-        /// Its index in the log, or why it has none.
+        /// The proposal's index in the log, or why it has none.
         result: Result<LogIndex, ProposeError>,
     },
     /// Time to check the brokers' sessions.
@@ -259,8 +259,8 @@ impl Worker for ControllerLeaderState {
             ControllerLeaderMsg::Prepared { reply, .. } if reply.is_closed() => Ok(()),
             ControllerLeaderMsg::Prepared { work, reply } => self.process(work, reply),
             ControllerLeaderMsg::Tick => self.on_tick(),
-            ControllerLeaderMsg::Reachable(at) => {
-                self.sessions.on_reachable(at);
+            ControllerLeaderMsg::Reachable(time) => {
+                self.sessions.on_reachable(time);
                 Ok(())
             }
         }

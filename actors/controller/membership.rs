@@ -273,7 +273,7 @@ pub fn publish_voters(host: &Host, consensus: &Consensus) {
     host.set_voters(voters.collect());
 }
 
-/// What the quorum should record about this node. If its listener has a wildcard host, the host of
+/// This node's entry in the quorum's membership. If its listener has a wildcard host, the host of
 /// the `listed` address is kept.
 pub async fn own_member(host: &Host, listed: Option<&HostPort>) -> QuorumMember {
     let config = &host.config;

@@ -22,7 +22,7 @@ pub enum MetadataFetcherMsg {
 #[derive(Debug, Clone)]
 pub struct MetadataFetcherArgs {
     pub host: Arc<Host>,
-    /// Its directory, which is bound to the cluster that it finds.
+    /// The node's directory, which is bound to the cluster that it finds.
     pub directory: NodeDirectory,
 }
 

@@ -3,12 +3,12 @@
 
 use config::QuotaWindows;
 use protocol::api::Request;
-use raft::{MetadataImage, MetadataRecord, MutationAllowance, Quota, QuotaKey};
+use raft::{MetadataImage, MetadataRecord, MutationAllowance, Quota, QuotaEnforcement, QuotaKey};
 
 use super::decide::IncomingRequest;
 use crate::limits::quota_usage::QuotaUsage;
 
-/// What clients have used.
+/// The clients' usage of their controller mutation quotas.
 #[derive(Debug)]
 pub(super) struct MutationQuotas(QuotaUsage);
 
@@ -18,17 +18,17 @@ impl MutationQuotas {
         MutationQuotas(QuotaUsage::new(QuotaWindows { single: windows.total, ..windows }))
     }
 
-    /// What the request's client has left.
+    /// The remaining mutation quota of the request's client.
     pub(super) fn allowance(
         &self,
         image: &MetadataImage,
         incoming: &IncomingRequest,
     ) -> MutationAllowance {
-        quota_of(image, incoming).map_or(MutationAllowance::UNLIMITED, |(quota, is_strict)| {
+        quota_of(image, incoming).map_or(MutationAllowance::UNLIMITED, |(quota, enforcement)| {
             MutationAllowance::new(
                 self.0.balance(&incoming.owner(), quota),
                 quota.value,
-                is_strict,
+                enforcement,
             )
         })
     }
@@ -52,11 +52,11 @@ impl MutationQuotas {
     }
 }
 
-/// The request's quota, and whether its version has THROTTLING_QUOTA_EXCEEDED.
+/// The request's quota, which is strict if its version has THROTTLING_QUOTA_EXCEEDED.
 fn quota_of<'a>(
     image: &MetadataImage,
     incoming: &'a IncomingRequest,
-) -> Option<(Quota<'a>, bool)> {
+) -> Option<(Quota<'a>, QuotaEnforcement)> {
     let strict_from = match incoming.request() {
         Request::CreateTopics(request) if !request.validate_only => 6,
         Request::CreatePartitions(request) if !request.validate_only => 3,
@@ -67,5 +67,10 @@ fn quota_of<'a>(
     let (_, user) = envelope.principal.as_ref()?.split_once(':')?;
     let quota =
         image.quotas.of_client(QuotaKey::ControllerMutationRate, user, &envelope.client_id)?;
-    Some((quota, envelope.sent_version >= strict_from))
+    let enforcement = if envelope.sent_version >= strict_from {
+        QuotaEnforcement::Strict
+    } else {
+        QuotaEnforcement::Permissive
+    };
+    Some((quota, enforcement))
 }

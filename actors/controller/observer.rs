@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::ids::NodeId;
 use protocol::messages::QuorumHelloResponse;
-use raft::consensus::Observer;
+use raft::consensus::{Observer, Threading};
 
 use super::metadata_publisher::ImageSource;
 use super::voters;
@@ -27,7 +27,9 @@ const RETRY: Duration = Duration::from_millis(20);
 /// # Errors
 /// The node cannot follow this cluster, and has to end for the reason given.
 pub async fn follow(host: &Host, directory: &NodeDirectory) -> Result<Infallible, String> {
-    let mut observer = Observer::new(host.image(), host.image_version(), !directory.may_block());
+    let threading =
+        if directory.may_block() { Threading::BlockingPool } else { Threading::InPlace };
+    let mut observer = Observer::new(host.image(), host.image_version(), threading);
     let mut source = ImageSource::after(host.image());
     loop {
         let leader = voters::find_leader(host).await;

@@ -1,4 +1,4 @@
-//! What the active controller does only for a standby.
+//! The standby's part of the active controller.
 
 pub(super) mod decide;
 mod staging_leases;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use self::staging_leases::StagingLeases;
 
-/// What the active controller keeps in memory only for a standby.
+/// The active controller's in-memory state for a standby.
 #[derive(Debug, Default)]
 pub(super) struct ControllerStandby {
     staging_leases: StagingLeases,

@@ -107,7 +107,8 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
 /// A shard's start arguments.
 #[derive(Debug, Clone)]
 pub struct CoordinatorShardArgs {
-    /// Its partition, the epoch it leads in, and an earlier incarnation's appends in progress.
+    /// The shard's partition, the epoch it leads in, and an earlier incarnation's appends in
+    /// progress.
     pub source: LoadSource,
     /// Sends transaction markers.
     pub markers: MarkerSender,

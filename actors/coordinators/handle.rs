@@ -104,7 +104,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     }
 }
 
-/// What can be done with a shard whatever its kind.
+/// The operations that shards of every kind support.
 pub trait AnyShard: Any + fmt::Debug + Send + Sync {
     /// Whether it has loaded its log, and confirms that within `timeout`.
     fn is_loaded(&self, timeout: Duration) -> BoxFuture<'_, bool>;

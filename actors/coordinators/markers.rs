@@ -128,7 +128,9 @@ async fn send(
 ) {
     let items = batch.items();
     let leads = |image: &MetadataImage| {
-        items.iter().any(|((_, at), _)| Destination::of(image, at) == Destination::Leader(leader))
+        items.iter().any(|((_, partition), _)| {
+            Destination::of(image, partition) == Destination::Leader(leader)
+        })
     };
     let call = leader_client::call(&host, leader, request(&items).into(), CALL_TIMEOUT, leads);
     let response = tokio::select! {

@@ -76,7 +76,7 @@ struct TopicRows<'a, R> {
 
 /// A read or a write: how to build the request and what the response means.
 trait Operation: 'static {
-    /// What a request contains for a partition.
+    /// A request's entry for one partition.
     type Row: Clone + Send + Sync;
     /// The result for a partition.
     type Output: Send;

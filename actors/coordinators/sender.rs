@@ -21,7 +21,7 @@ use crate::runtime::runtimes::run_slow;
 /// A command with at least this many list entries is expected to be slow.
 const LARGE_ENTRIES: usize = 10_000;
 
-/// What is known about the work for a command before it runs.
+/// The estimated work for a command, before it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
     /// The command never waits for a turn, because waiting would cost more than running it.

@@ -1,5 +1,5 @@
-//! What a shard needs of each kind of state machine: how to start it from the node's settings, how
-//! large a command is, and which command removes its stale data.
+//! The interface between a shard and each kind of state machine: how to start it from the node's
+//! settings, how large a command is, and which command removes its stale data.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ pub trait ShardMachine:
     /// An empty state machine with this node's settings.
     fn start(host: &Arc<Host>) -> Self;
 
-    /// What is known about the work for a client's command.
+    /// Estimates the work for a client's command.
     fn effort(_command: &Self::Command) -> Effort {
         Effort::Unknown
     }

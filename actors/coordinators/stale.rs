@@ -34,7 +34,7 @@ pub struct StaleTopics {
 }
 
 impl StaleTopics {
-    /// What `delta`, which led to `image`, made stale.
+    /// The topics whose data became stale when `delta` led to `image`.
     pub fn of(delta: &MetadataDelta, image: &MetadataImage, now: TimestampMs) -> StaleTopics {
         let is_mirrored =
             |id: &&TopicId| image.topics.by_id(**id).is_some_and(|topic| topic.was_mirrored());

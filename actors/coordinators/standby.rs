@@ -1,4 +1,4 @@
-//! What the coordinators do only for a standby that forwards offsets and transactions.
+//! The coordinators' part of a standby that forwards offsets and transactions.
 
 pub(crate) mod forwarding;
 pub(super) mod hanging_offsets;
@@ -28,7 +28,7 @@ pub struct CallEnded {
     pub(super) result: CallResult,
 }
 
-/// What a shard has for a standby.
+/// A shard's state for a standby.
 pub(super) struct ShardStandby {
     forwarder: Forwarder,
     /// A serving group coordinator's search for pending offsets that will never get a marker.

@@ -73,7 +73,7 @@ pub(crate) fn retry_pauses() -> impl FnMut() -> Duration {
 /// request comes near this size.
 const FORWARD_BYTES_MAX: usize = 4 << 20;
 
-/// What a broker adds to a client's request when forwarding it.
+/// The information that a broker adds to a client's request when forwarding it.
 #[derive(Debug, Clone, Default)]
 pub struct ForwardingInfo {
     /// The client's principal; `None` if this process is the caller.

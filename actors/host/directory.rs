@@ -105,7 +105,7 @@ pub struct MetaProperties {
     pub is_rebuilding: bool,
 }
 
-/// What `kafka-storage format` says about the first quorum.
+/// The first quorum, as given to `kafka-storage format`.
 #[derive(Debug, Clone, Default)]
 pub struct InitialQuorum {
     /// See [`MetaProperties::initial_voters`].

@@ -25,7 +25,7 @@ pub struct Drains {
     changed: Notify,
 }
 
-/// What a request for a lease asks for.
+/// The terms of a requested lease.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LeaseTerms {
     /// Identifies one run of a drain.

@@ -80,7 +80,7 @@ pub struct InjectedFaults {
 }
 
 impl InjectedFaults {
-    /// What `from` sends to `to`.
+    /// The direction of a link that carries the traffic from `from` to `to`.
     pub(crate) fn direction(&self, from: Party, to: Party) -> Arc<Direction> {
         let key = (from, to);
         let mut directions = self.directions.lock();

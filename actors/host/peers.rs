@@ -32,7 +32,8 @@ use protocol::error_code::ErrorCode;
 /// The client id of a link is this, followed by the id of the calling node.
 const LINK_CLIENT_PREFIX: &str = "broker-";
 
-/// What a replication stream within the process holds in each direction, like a socket's buffer.
+/// The bytes that a replication stream within the process holds in each direction, like a socket's
+/// buffer.
 const LOCAL_STREAM_BYTES: usize = 2 << 20;
 
 /// The purpose of a call. It decides which runtime serves it and, over TCP, which listener.
@@ -91,7 +92,7 @@ pub trait PeerService: Send + Sync {
 pub struct Neighbours {
     /// The ports that the nodes keep while they are down.
     pub ports: Ports,
-    /// What chaos commands have done to links, disks and requests.
+    /// The faults that chaos commands have injected into links, disks and requests.
     pub injected: InjectedFaults,
     /// The release that a development cluster presents to clients, if one was chosen.
     pub kafka_release: OnceLock<KafkaRelease>,
@@ -269,7 +270,7 @@ impl Peers {
         &self.neighbours
     }
 
-    /// What chaos commands have done to links, disks and requests.
+    /// The faults that chaos commands have injected into links, disks and requests.
     pub(crate) fn injected(&self) -> &InjectedFaults {
         &self.neighbours.injected
     }

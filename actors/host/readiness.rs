@@ -15,7 +15,7 @@ use super::{Host, QuorumRole};
 #[derive(Debug, Default)]
 pub(super) struct StartingReplicas(Mutex<Option<Vec<TopicIdPartition>>>);
 
-/// What a node's replicas still wait for.
+/// Counts the replicas of a node that have yet to catch up.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Backlog {
     /// The number of replicas that have not caught up.
@@ -83,7 +83,7 @@ impl Host {
         })
     }
 
-    /// What the replicas of a broker that has been unfenced still wait for, if anything.
+    /// The replicas that have yet to catch up on a broker that has been unfenced, if any.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
         if !self.has_been_unfenced() {
             return None;

@@ -1,5 +1,5 @@
-//! What this broker reports to the controller about its replicas. Every heartbeat repeats a
-//! report until the metadata image shows it, so a lost or late heartbeat needs no handling.
+//! This broker's reports to the controller about its replicas. Every heartbeat repeats a report
+//! until the metadata image shows it, so a lost or late heartbeat needs no handling.
 //!
 //! A report about a leader is sent only once. It holds only while that leader has committed
 //! nothing new, so the follower renews it with each fetch.
@@ -19,7 +19,7 @@ use crate::runtime::counter::Counter;
 /// How long a heartbeat with a report about a leader may take.
 pub const LEADER_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What followers have set aside instead of reporting their leaders.
+/// Counts the records that followers have set aside instead of reporting their leaders.
 #[derive(Debug, Default)]
 pub struct SetAside {
     /// The number of records.

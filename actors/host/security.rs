@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use config::{BrokerConfig, LinkConfig, Properties};
-use net::{ConnectionOptions, Connector, Sasl, TcpConnector, TlsContext, Validity};
+use net::{ConnectionOptions, Connector, Sasl, TcpConnector, TlsCheck, TlsContext, Validity};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -39,7 +39,7 @@ pub(crate) struct Certificate {
     pub(crate) validity: Validity,
 }
 
-/// What a store belongs to.
+/// The listener, HTTP port or mirror that a key store or trust store belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum CertificateUse {
     Listener(String),
@@ -85,7 +85,7 @@ impl NodeSecurity {
     /// One is unusable, or brokers would not trust each other.
     pub async fn check(&self) -> Result<(), Error> {
         for (name, tls) in &self.tls {
-            let checked = tls.check(self.is_inter_broker(name)).await;
+            let checked = tls.check(self.tls_check_for(name)).await;
             checked.map_err(|error| Error::Stores(name.clone(), error))?;
         }
         Ok(())
@@ -103,7 +103,7 @@ impl NodeSecurity {
         let next = self.config.tls_with(own.clone())?.remove(listener);
         let (tls, next) =
             self.tls(listener).zip(next).ok_or_else(|| Error::NoListener(listener.to_owned()))?;
-        let checked = tls.check_change(next, self.is_inter_broker(listener)).await;
+        let checked = tls.check_change(next, self.tls_check_for(listener)).await;
         checked.map_err(|error| Error::Stores(listener.to_owned(), error))
     }
 
@@ -137,14 +137,15 @@ impl NodeSecurity {
         self.tls.get(listener)
     }
 
-    /// What secures the connections that `link` describes.
+    /// The TLS and SASL configuration of the connections that `link` describes.
     pub fn link(&self, link: &LinkConfig) -> LinkSecurity {
         let sasl = link.login.clone().map(|login| Sasl::new(login, TcpConnector::shared()));
         LinkSecurity { tls: self.tls(&link.listener).cloned(), sasl: sasl.map(Arc::new) }
     }
 
-    fn is_inter_broker(&self, listener: &str) -> bool {
-        self.config.inter_broker_listener.as_deref() == Some(listener)
+    fn tls_check_for(&self, listener: &str) -> TlsCheck {
+        let is_inter_broker = self.config.inter_broker_listener.as_deref() == Some(listener);
+        if is_inter_broker { TlsCheck::MutualTrust } else { TlsCheck::Stores }
     }
 }
 
@@ -169,7 +170,6 @@ impl LinkSecurity {
 pub async fn http_tls(config: &BrokerConfig) -> Result<Option<TlsContext>, Error> {
     let Some(tls) = config.security.http_tls.clone() else { return Ok(None) };
     let tls = TlsContext::new("HTTP", tls);
-    let trusts_itself = false;
-    tls.check(trusts_itself).await.map_err(|error| Error::Stores("HTTP".to_owned(), error))?;
+    tls.check(TlsCheck::Stores).await.map_err(|error| Error::Stores("HTTP".to_owned(), error))?;
     Ok(Some(tls))
 }

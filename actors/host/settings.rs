@@ -112,8 +112,10 @@ impl NodeSettings {
         for key in keys.iter().filter(|key| key.function == Function::Stored) {
             if own.contains_key(key.name) && self.reported.lock().insert(key.name) {
                 let setting = key.name;
-                let of = resource.to_string();
-                tracing::info!(%node, setting, of, "this setting is stored, but has no effect");
+                let resource = resource.to_string();
+                tracing::info!(
+                    %node, setting, of = resource, "this setting is stored, but has no effect"
+                );
             }
         }
     }

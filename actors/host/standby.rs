@@ -1,4 +1,4 @@
-//! What the parts of a node share only for a standby.
+//! The state that the parts of a node share only for a standby.
 
 pub(crate) mod forwarded_ids;
 pub(crate) mod offset_owners;
@@ -10,7 +10,7 @@ use crate::limits::log_limit::OncePerCause;
 use crate::limits::memory::NodeMemory;
 use crate::limits::sizes;
 
-/// What the parts of a node know about forwarded writes, offsets and transactions.
+/// A node's shared state for forwarded writes, offsets and transactions.
 #[derive(Debug)]
 pub(crate) struct HostStandby {
     /// Which transactional ids are forwarded.

@@ -1,4 +1,5 @@
-//! What a node gives each of its supervisors: a place in its tree, and the changes of its image.
+//! The services that a node gives each of its supervisors: a place in its tree, and the changes of
+//! its image.
 
 use std::fmt::Debug;
 use std::sync::Arc;

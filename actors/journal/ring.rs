@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use chaos_api::{Event, RequestEntry};
 
-/// What the allocator may add to each allocation.
+/// The overhead that the allocator may add to each allocation.
 const ALLOCATION_BYTES: usize = 24;
 
 /// An entry's reference counts, and its place in a queue that may be half empty.
 const ENTRY_BYTES: usize = 48 + ALLOCATION_BYTES;
 
-/// What a ring needs to know of its entries.
+/// An entry that a ring can hold.
 pub(super) trait RingEntry {
     fn time_ms(&self) -> f64;
     /// The memory that it owns besides itself.

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use super::memory::NodeMemory;
 use super::sizes;
 
-/// What the smallest append costs: its messages take memory too.
+/// The minimum cost of an append, whose messages take memory too.
 pub(crate) const APPEND_BYTES_MIN: usize = 1024;
 
 /// Held by an append from its admission to its response.
@@ -96,7 +96,7 @@ impl LongWork {
     }
 }
 
-/// The same bytes, which keep `grant` until their last slice is dropped.
+/// Wraps `bytes` so that they hold `grant` until their last slice is dropped.
 pub(crate) fn with_grant(bytes: Bytes, grant: impl Send + 'static) -> Bytes {
     Bytes::from_owner(Granted { bytes, _grant: grant })
 }

@@ -47,7 +47,7 @@ pub(crate) struct AuditLine {
     principal: String,
     address: IpAddr,
     action: String,
-    /// What was requested, on one line and without secrets.
+    /// The request, on one line and without secrets.
     pub request: String,
     /// The full text, if `request` is shortened. It is logged unless the whole request fails.
     pub whole_request: Option<String>,

@@ -56,7 +56,7 @@ pub(crate) struct Budgets {
     /// Searches logs that are not cached or have to be decompressed, and measures log directories.
     pub long_lookups: LongWork,
 
-    /// What clients have used of their quotas on this node.
+    /// The clients' quota usage on this node.
     pub quota_usage: QuotaUsage,
     /// The part of `quota_usage` that came from the first write of each connection.
     pub first_writes: QuotaUsage,

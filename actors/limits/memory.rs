@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 
 const MIB: usize = 1024 * 1024;
 
-/// What a process with one node needs, including its code and what the allocator retains.
+/// The memory that a process with one node needs, including its code and what the allocator
+/// retains.
 const FIRST_NODE_BYTES_MIN: usize = 128 * MIB;
 
-/// What each further node of a process needs.
+/// The memory that each further node of a process needs.
 const FURTHER_NODE_BYTES_MIN: usize = 32 * MIB;
 
 /// A limit on the memory of the whole process.
@@ -110,7 +111,7 @@ pub(crate) struct NodeMemory {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Share {
     pub divisor: usize,
-    /// Also the size if memory is unlimited.
+    /// The upper limit, which is also the size if memory is unlimited.
     pub max: usize,
 }
 

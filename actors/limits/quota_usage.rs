@@ -58,7 +58,7 @@ impl QuotaUsage {
         QuotaUsage { windows, budget, hasher: RandomState::new(), buckets: Mutex::default() }
     }
 
-    /// What is left of a quota; negative if it is overdrawn.
+    /// The remainder of a quota; negative if it is overdrawn.
     pub(crate) fn balance(&self, owner: &BudgetOwner, quota: Quota<'_>) -> f64 {
         self.with_balance(owner, quota, |balance| *balance)
     }

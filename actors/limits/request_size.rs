@@ -25,7 +25,7 @@ const FREE_ENTRIES: usize = 512;
 /// with full queues would add up.
 const FREE_QUEUED_PRICE: usize = 16 * 1024;
 
-/// What the price of a decoded request depends on.
+/// The sizes that determine the price of a decoded request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestSize {
     pub parts_bytes: usize,
@@ -43,14 +43,14 @@ impl RequestSize {
         }
     }
 
-    /// What a client pays, unless the request is free.
+    /// The price for a client, unless the request is free.
     pub(crate) fn price_for_client(self) -> usize {
         self.parts_bytes * PARTS_COPIES
             + self.entries * ENTRY_BYTES
             + self.queued_bytes.unwrap_or(0)
     }
 
-    /// What another node pays. Its fetches are free, because a follower must not queue behind
+    /// The price for another node. Its fetches are free, because a follower must not queue behind
     /// requests that wait for it.
     pub(crate) fn price_for_node(self, api: ApiKey) -> usize {
         if self.parts_bytes < FREE_PARTS_BYTES || api == ApiKey::Fetch {

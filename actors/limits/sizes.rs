@@ -174,8 +174,8 @@ pub(crate) const CONNECTION_REQUESTS_MAX: usize = 16;
 /// Share sessions of one connection. Kafka's clients open one.
 pub(crate) const CONNECTION_SHARE_SESSIONS_MAX: usize = 16;
 
-/// What the kernel buffers in each direction of an accepted connection; `None` lets it choose,
-/// which takes several MiB for a slow reader. A cgroup of version 2 counts those buffers.
+/// The size of an accepted connection's socket buffer in each direction; `None` lets the kernel
+/// choose, which takes several MiB for a slow reader. A cgroup of version 2 counts those buffers.
 pub(crate) fn socket_buffer_bytes(memory: NodeMemory) -> Option<usize> {
     scarce_bytes(memory).map(|bytes| (bytes / 2048).max(64 * KIB))
 }

@@ -1,4 +1,5 @@
-//! What any task needs to work for one mirror: a sync, a copy of offsets, a check or forwarding.
+//! The context that any task needs to work for one mirror: a sync, a copy of offsets, a check or
+//! forwarding.
 
 use std::sync::Arc;
 use std::time::Duration;

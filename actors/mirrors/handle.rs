@@ -19,7 +19,7 @@ use super::mirror::{EpochQuery, MirrorMsg, ScanQuery, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
-use super::sync_status::{CopyPurpose, UncopiedOffsets};
+use super::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use super::{standby, unmirrored};
 use crate::error::Error;
 use crate::host::Host;
@@ -192,7 +192,7 @@ impl MirrorHandle {
     /// Why not all other offsets were copied. Only the mirror's coordinator copies any.
     pub async fn copy_offsets(
         &self,
-        purpose: CopyPurpose,
+        purpose: OffsetSyncReason,
         timeout: Duration,
     ) -> Result<UncopiedOffsets, SyncError> {
         let message = |reply| MirrorMsg::CopyOffsets { purpose, reply };

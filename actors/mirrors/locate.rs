@@ -48,7 +48,7 @@ pub(super) struct Located {
 pub(super) struct CopiedTopics {
     /// The topics whose partitions are all copies.
     pub(super) all: BTreeSet<TopicId>,
-    /// Those topics of `all` whose partitions are all MIRRORING.
+    /// The topics in `all` whose partitions are all MIRRORING.
     pub(super) mirroring: BTreeSet<TopicId>,
 }
 

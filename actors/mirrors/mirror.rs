@@ -35,7 +35,7 @@ use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::scan::{MetadataScan, TopicListing};
 use super::source::{self, CallError, TopicSettings};
-use super::sync_status::{CopyPurpose, UncopiedOffsets};
+use super::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::RunningPartitions;
@@ -113,7 +113,7 @@ pub enum MirrorMsg {
     /// Time for the periodic copy of the groups' offsets.
     OffsetCopyTimeout,
     /// See [`super::handle::MirrorHandle::copy_offsets`].
-    CopyOffsets { purpose: CopyPurpose, reply: RpcReplyPort<Result<UncopiedOffsets, Error>> },
+    CopyOffsets { purpose: OffsetSyncReason, reply: RpcReplyPort<Result<UncopiedOffsets, Error>> },
     /// Topics of this mirror were started: it syncs more often for a while.
     TopicsStarted,
     /// Time for an early sync after `TopicsStarted`. Ignored if more topics were started since.
@@ -177,9 +177,9 @@ pub struct MirrorState {
     settings: HiddenSettings,
     /// The mirror's topics in the last image that was handled.
     topics: BTreeMap<TopicId, MirrorDesired>,
-    /// Its stopped patterns in that image.
+    /// The mirror's stopped patterns in that image.
     stopped_patterns: Vec<String>,
-    /// Its source's cluster id in that image.
+    /// The source's cluster id in that image.
     cluster_id: Option<String>,
     /// Whether the client requests topics by name.
     requires_topic_names: bool,

@@ -93,7 +93,7 @@ pub struct Assignment {
     pub source_epoch: LeaderEpoch,
 }
 
-/// What a fetcher reports to its mirror.
+/// A fetcher's report to its mirror.
 #[derive(Debug)]
 pub enum FetcherReport {
     /// The broker does not lead the partition in that epoch, or does not know it.
@@ -242,7 +242,7 @@ pub struct MirrorFetcherState {
     standby: FetcherStandby,
 }
 
-/// What a fetcher knows about its connection to the source's broker.
+/// The state of a fetcher's connection to the source's broker.
 #[derive(Debug)]
 struct Link {
     /// Which of the two connections to use: after an abandoned wait the other one is still busy.
@@ -298,7 +298,7 @@ struct AssignedPartition {
     standby: FetchedPartitionStandby,
 }
 
-/// What the fetcher is doing.
+/// The fetcher's current activity.
 #[derive(Debug)]
 enum Stage {
     /// There is nothing to fetch.

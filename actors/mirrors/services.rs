@@ -252,7 +252,7 @@ impl MirrorServices for NodeMirrorServices {
     }
 }
 
-/// What several partitions request from the controller.
+/// A batch of several partitions' requests to the controller.
 type ControllerBatch<T> = RequestBatch<T, Result<(), Error>>;
 
 async fn send_bumps(host: Arc<Host>, batch: ControllerBatch<BumpPartition>) {

@@ -29,7 +29,7 @@ pub(super) const SET: i8 = 0;
 /// `ConfigOperation`: delete.
 const DELETE: i8 = 1;
 
-/// It depends on each cluster's brokers, so a difference is no reason for a warning.
+/// The value depends on each cluster's brokers, so a difference is no reason for a warning.
 pub const MIN_ISR: &str = "min.insync.replicas";
 
 /// Topics per request to the controller.
@@ -174,9 +174,9 @@ pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSet
 /// Whether a topic's own `retention.*` settings apply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
-    /// They apply, as in any ordinary topic.
+    /// The settings apply, as in any ordinary topic.
     InForce,
-    /// They do not apply while the topic is a copy of the source's.
+    /// The settings do not apply while the topic is a copy of the source's.
     Suspended,
 }
 

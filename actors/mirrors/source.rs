@@ -261,7 +261,7 @@ async fn confirm_missing(client: &Client, scan: &mut MetadataScan, timeout: Dura
     }
 }
 
-/// What one broker knows about these topics; `None` if the query fails.
+/// Queries one broker for the metadata of these topics; `None` if the query fails.
 async fn query_broker_metadata(
     client: &Client,
     broker: i32,

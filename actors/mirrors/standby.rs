@@ -1,5 +1,5 @@
-//! What a mirror does for `heliograph standby`. None of it is part of KIP-1279, and a reader who
-//! wants only the KIP can skip this directory. The rules are in [`mirror::standby`].
+//! The parts of a mirror that serve `heliograph standby`. None of it is part of KIP-1279, and a
+//! reader who wants only the KIP can skip this directory. The rules are in [`mirror::standby`].
 //!
 //! - `check/` collects the facts for the verdict.
 //! - `loss.rs` and `delayed_settings.rs` keep the sync from copying a disaster or a mistake.

@@ -26,7 +26,7 @@ use super::offsets::group_settings::{self, ErrorReporting};
 use super::source::scan::{MetadataScan, metadata_request};
 use super::source::{self, SOURCE_TIMEOUT, check_cluster};
 use super::standby::loss;
-use super::sync_status::{CopyPurpose, StepResult, UncopiedOffsets};
+use super::sync_status::{OffsetSyncReason, StepResult, UncopiedOffsets};
 use super::{locate, settings};
 
 /// Runs all steps once.
@@ -65,7 +65,7 @@ pub async fn run(context: MirrorContext) {
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
         record(SyncStep::Settings, result);
     }
-    drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
+    drop(copy_offsets(&context, &OffsetSyncReason::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
     standby::note_denied_writes(&context, &scan);
     Box::pin(expiry::sync(&context, &config, &scan)).await;
@@ -78,7 +78,7 @@ pub async fn run(context: MirrorContext) {
 /// The source does not respond, or as [`copy_offsets`].
 pub async fn before_stop(
     context: &MirrorContext,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> Result<UncopiedOffsets, Error> {
     let permit = context.shared.offset_copies.acquire().await;
     let (config, _scan) = scan_source(context).await?;

@@ -65,7 +65,7 @@ pub struct UncopiedOffsets {
 
 /// Why offsets are copied. It decides which records they wait for, and for how long.
 #[derive(Debug)]
-pub enum CopyPurpose {
+pub enum OffsetSyncReason {
     /// The interval has passed. Offsets that have to wait are left to a later copy.
     Periodic,
     /// An operator waits for topics that were just started.
@@ -74,11 +74,11 @@ pub enum CopyPurpose {
     Drain { names: BTreeSet<String>, patterns: PatternSet },
 }
 
-impl CopyPurpose {
+impl OffsetSyncReason {
     pub(super) fn covers(&self, topic: &str) -> bool {
         match self {
-            CopyPurpose::Periodic | CopyPurpose::Start => true,
-            CopyPurpose::Drain { names, patterns } => {
+            OffsetSyncReason::Periodic | OffsetSyncReason::Start => true,
+            OffsetSyncReason::Drain { names, patterns } => {
                 names.contains(topic) || patterns.matches(topic)
             }
         }

@@ -161,7 +161,7 @@ fn bytes_of(cluster: &DevCluster, topic: &str, partition: i32) -> Bytes {
     let mut offset = view.log_start();
     while offset < view.log_end() {
         let read = view
-            .read(offset, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock)
+            .read(offset, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock)
             .expect("the log can be read");
         for batch in protocol::batch::split(read.bytes.clone()) {
             offset = batch.unwrap().header.next_offset();

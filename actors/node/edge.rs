@@ -35,7 +35,7 @@ pub enum EdgeMsg {
     Child(ChildMsg<EdgeChild>),
 }
 
-/// What the edge supervises.
+/// A child that the edge supervises.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EdgeChild {
     Listener(Arc<str>),

@@ -30,7 +30,7 @@ const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// How often a partition that is starting is checked.
 const STARTING_POLL: Duration = Duration::from_millis(2);
 
-/// What the brokers still wait for.
+/// The partitions and elections that the brokers still wait for.
 #[derive(Default)]
 struct Pending {
     /// Partitions that their leader does not serve yet.

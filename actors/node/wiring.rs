@@ -37,7 +37,7 @@ use crate::supervision::registry::ActorRegistry;
 pub struct Wiring {
     /// The node, as its connections see it.
     pub broker: Arc<Broker>,
-    /// Its ports.
+    /// The node's ports.
     pub sockets: Arc<SocketSlot>,
     partitions: ActorRegistry<TopicIdPartition, PartitionHandle>,
     waiters: ActorRegistry<TopicIdPartition, Arc<Waiters>>,
@@ -73,7 +73,7 @@ impl Wiring {
         }
     }
 
-    /// What partitions and replica fetchers are started with.
+    /// The start arguments of partitions and replica fetchers.
     pub fn replicas(&self) -> ReplicasArgs {
         let broker = &self.broker;
         ReplicasArgs {

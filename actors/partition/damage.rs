@@ -1,4 +1,4 @@
-//! What a replica does about damage in its log. `replicas/repair.rs` repairs a follower from its
+//! How a replica handles damage in its log. `replicas/repair.rs` repairs a follower from its
 //! leader, and `repair.rs` repairs a log in place.
 //!
 //! The log forgets damage when it is reopened, but the controller does not. A replica that starts

@@ -121,7 +121,7 @@ impl PartitionShared {
         Arc::clone(&self.truncating)
     }
 
-    /// Its log in the log directory.
+    /// The partition's log in the log directory.
     pub(crate) fn log_id(&self) -> LogId {
         LogId {
             topic: self.topic.clone(),

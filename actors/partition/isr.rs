@@ -7,7 +7,7 @@ use protocol::ids::{BrokerEpoch, NodeId, Offset, TimestampMs};
 
 use super::FollowerSession;
 
-/// What the leader knows about one follower.
+/// One follower's progress, as the leader sees it.
 #[derive(Debug, Clone)]
 pub struct FollowerProgress {
     /// The follower's log end; `None` until it has fetched in this leader epoch, and again after

@@ -157,7 +157,7 @@ impl LeaderState {
         error
     }
 
-    /// The same leader continues in a new epoch.
+    /// Continues this leadership in a new epoch.
     pub fn on_epoch_bumped(&mut self, epoch: LeaderEpoch) {
         self.epoch = epoch;
         self.epoch_start = None;

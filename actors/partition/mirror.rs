@@ -132,7 +132,7 @@ impl LogChange {
     }
 }
 
-/// What a leader reports about its mirror partition.
+/// A leader's report about its mirror partition.
 #[derive(Debug, Clone)]
 pub struct MirrorReport {
     pub state: MirroringState,

@@ -46,7 +46,11 @@ impl FetchRead {
     pub(crate) async fn run(self, view: &Arc<ReadView>) -> Result<ReadBatches, Error> {
         let FetchRead { from, up_to, bytes_max, is_first } = self;
         read_cached_first(view, move |view, mode| {
-            view.read(from, bytes_max, up_to, is_first, mode)
+            if is_first {
+                view.read(from, bytes_max, up_to, mode)
+            } else {
+                view.read_within_limit(from, bytes_max, up_to, mode)
+            }
         })
         .await
     }

@@ -73,7 +73,7 @@ pub(crate) async fn plan_off_thread(
 /// batch after each damaged range, with which a plan checks that the two logs agree there.
 #[derive(Debug)]
 pub(crate) struct CopyCollector {
-    /// What is still to be fetched, last range first.
+    /// The ranges that are still to be fetched, last range first.
     remaining: Vec<Range<Offset>>,
     copies: Vec<RecordBatch>,
     bytes: usize,
@@ -115,7 +115,8 @@ impl CopyCollector {
     }
 }
 
-/// What a search of another log has found. The default is a log that could not be searched.
+/// The batches that a search of another log has found. The default is a log that could not be
+/// searched.
 #[derive(Debug, Default)]
 pub(crate) struct Copies {
     pub(crate) batches: Vec<RecordBatch>,

@@ -200,7 +200,7 @@ impl PartitionState {
         self.report_fault();
     }
 
-    /// What is wrong with this replica.
+    /// This replica's fault, if it has one.
     fn fault(&self) -> Option<ReplicaFault> {
         let incomplete = self.lease.view.loss().map(|_| ReplicaFault::Incomplete);
         incomplete

@@ -12,7 +12,7 @@ use crate::runtime::retries::Retries;
 /// From a second to a day.
 const PAUSES: Retries = Retries::doubling_ms(1_000, 24 * 60 * 60 * 1_000);
 
-/// What a follower has last set aside.
+/// The offsets that a follower last set aside, and the backoff before it may do so again.
 #[derive(Debug, Clone)]
 pub(super) struct SetAsideBackoff {
     offsets: Range<Offset>,

@@ -1,5 +1,5 @@
-//! What a partition does only for a standby: it forwards writes and transactions to the mirror's
-//! source, and takes part in a failback.
+//! The standby's part of a partition: it forwards writes and transactions to the mirror's source,
+//! and takes part in a failback.
 //!
 //! This file has the actor's state for that, and the calls that the rest of the actor makes. Those
 //! of the mirror's state machine are in `partition/mirror/standby.rs`.
@@ -36,7 +36,7 @@ use crate::error::{ActorRefusal, Error};
 
 pub use self::forwarding::caller::{ConnectionWrites, OriginalBatch, ProduceCaller};
 
-/// What a partition's actor keeps only for a standby.
+/// The state that a partition's actor keeps only for a standby.
 #[derive(Debug, Default)]
 pub(super) struct PartitionStandby {
     /// `None` unless this replica leads, and its mirror is set to forward writes.

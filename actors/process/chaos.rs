@@ -93,7 +93,7 @@ impl Chaos {
 
     async fn carry_out(&self, command: Command) -> Result<Report, Error> {
         if command.can_break_nodes() {
-            self.cluster.expect_failures(true);
+            self.cluster.expect_failures();
         }
         tracing::info!(?command, "chaos");
         let rules = &self.cluster.neighbours().injected.rules;
@@ -212,7 +212,7 @@ impl Chaos {
         let timeout = Duration::from_millis(timeout_ms.unwrap_or(UNDO_TIMEOUT_MS).into());
         if !timeout.is_zero() {
             recovery::wait(&self.cluster, &self.nodes, timeout).await?;
-            self.cluster.expect_failures(false);
+            self.cluster.stop_expecting_failures();
         }
         Ok(undone)
     }

@@ -36,7 +36,7 @@ pub enum Error {
     /// No node with this id was described to the cluster.
     #[error("the cluster has no node {0}")]
     Unknown(NodeId),
-    /// Its start failed; the message says why and what to do.
+    /// The node's start failed; the message says why and what to do.
     #[error("{0}")]
     Failed(String),
     /// The process has too little memory for its nodes.
@@ -61,7 +61,7 @@ pub(crate) enum ClusterMsg {
     /// A start has succeeded or failed.
     Started {
         node: NodeId,
-        /// Its handle, and the broker that serves its connections.
+        /// The node's handle, and the broker that serves its connections.
         result: Result<(NodeHandle, Arc<Broker>), Error>,
         /// The caller that requested the start.
         reply: RpcReplyPort<Result<Arc<Broker>, Error>>,
@@ -80,15 +80,15 @@ pub(crate) enum ClusterMsg {
     /// Remove and return a node's handle, so that the caller can crash or stop the node.
     Take {
         node: NodeId,
-        /// Its handle, if it runs. The cluster treats the node as ended from now on.
+        /// The node's handle, if it runs. The cluster treats the node as ended from now on.
         reply: RpcReplyPort<Option<NodeHandle>>,
     },
 }
 
-/// What a cluster is started with.
+/// A cluster's start arguments.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterArgs {
-    /// Its name within the process.
+    /// The cluster's name within the process.
     pub name: String,
 }
 
@@ -123,7 +123,7 @@ pub struct ClusterHandle {
 pub struct ClusterMember {
     /// The settings that it starts with.
     pub config: Arc<BrokerConfig>,
-    /// Its first address for clients, once it has run as a broker.
+    /// The node's first address for clients, once it has run as a broker.
     pub address: Option<HostPort>,
     /// How often it has started in this process.
     pub starts: u64,
@@ -196,8 +196,13 @@ impl ClusterHandle {
     /// While failures are expected, [`ClusterHandle::any_ended`] and [`ClusterHandle::last_ended`]
     /// keep waiting: the process keeps running, so that a deliberately broken node can be started
     /// again.
-    pub(crate) fn expect_failures(&self, expected: bool) {
-        self.failures_expected.store(expected, Ordering::Relaxed);
+    pub(crate) fn expect_failures(&self) {
+        self.failures_expected.store(true, Ordering::Relaxed);
+    }
+
+    /// Undoes [`ClusterHandle::expect_failures`].
+    pub(crate) fn stop_expecting_failures(&self) {
+        self.failures_expected.store(false, Ordering::Relaxed);
     }
 
     /// Whether something may be broken: a fault was injected, and not undone since.
@@ -492,22 +497,23 @@ impl ClusterState {
 /// Waits until all `brokers` are unfenced in the image of each of them, so that clients can
 /// connect and create topics. Returns false if that takes longer than `timeout`.
 pub(crate) async fn wait_until_ready(brokers: &[Arc<Broker>], timeout: Duration) -> bool {
-    // An earlier incarnation may still be registered and unfenced: compare the epochs, too.
-    let all_unfenced = |image: &MetadataImage| {
-        brokers.iter().all(|node| {
-            let host = &node.host;
-            let registered = image.cluster.broker(host.node_id());
-            registered
-                .is_some_and(|broker| broker.is_active() && broker.epoch == host.broker_epoch())
-        })
-    };
     let wait = async {
         for broker in brokers {
-            if !broker.host.wait_for_image(timeout, all_unfenced).await {
+            if !broker.host.wait_for_image(timeout, |image| are_all_unfenced(brokers, image)).await
+            {
                 return false;
             }
         }
         true
     };
     tokio::time::timeout(timeout, wait).await.unwrap_or(false)
+}
+
+fn are_all_unfenced(brokers: &[Arc<Broker>], image: &MetadataImage) -> bool {
+    // An earlier incarnation may still be registered and unfenced: compare the epochs, too.
+    brokers.iter().all(|node| {
+        let host = &node.host;
+        let registered = image.cluster.broker(host.node_id());
+        registered.is_some_and(|broker| broker.is_active() && broker.epoch == host.broker_epoch())
+    })
 }

@@ -16,7 +16,7 @@ use crate::process::cluster::{self, ClusterHandle};
 use crate::process::http::{BuildConsole, HttpPorts};
 use crate::request::broker::Broker;
 use spec::node_args;
-pub use spec::{ClientAccess, DevSecurity, DevSpec, NODES_MAX, World};
+pub use spec::{ClientAccess, DevSecurity, DevSpec, IgnoredSettings, NODES_MAX, World};
 
 /// Why a cluster does not start.
 #[derive(Debug, thiserror::Error)]

@@ -27,7 +27,7 @@ use crate::node::StopScope;
 use crate::process::chaos::Chaos;
 use crate::process::cluster;
 use crate::runtime::clock::Clock;
-use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
+use crate::runtime::login_threads::{self, LoggedIn, LoginThreads, PeerKind};
 use access::HttpCaller;
 pub use api::ErrorResponse;
 
@@ -161,7 +161,7 @@ fn serve(
     guard
 }
 
-/// What the connections of a port share.
+/// The state shared by the connections of a port.
 struct Port {
     tls: Option<TlsContext>,
     threads: Arc<LoginThreads>,
@@ -195,7 +195,7 @@ impl Port {
         let connection = Box::pin(async move {
             match Box::pin(tls.accept(stream, HANDSHAKE_TIMEOUT)).await {
                 Ok((stream, _)) => {
-                    login_threads::leave(false).await;
+                    login_threads::leave(PeerKind::Client).await;
                     net::serve_http(stream, router, caller, limits).await;
                 }
                 Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),

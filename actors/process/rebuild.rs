@@ -100,7 +100,7 @@ pub struct Survivor {
     pub entropy: Entropy,
 }
 
-/// What a rebuild does, for the operator.
+/// A description of a rebuild, for the operator.
 #[derive(Debug, Default)]
 pub struct RebuildPlan {
     pub cluster_id: String,

@@ -150,7 +150,7 @@ impl Server {
     }
 }
 
-/// What keeps a node from being ready; `None` if it is.
+/// Why a node is not ready; `None` if it is.
 async fn waiting_for(host: &Host) -> Option<String> {
     if host.why_unavailable().is_none() {
         return host.backlog().map(|backlog| backlog.awaited().to_owned());
@@ -199,7 +199,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
     })
 }
 
-/// Whom a node waits for that knows only its bootstrap servers.
+/// Describes the controllers that a node waits for if it knows only its bootstrap servers.
 async fn missing_cluster(host: &Host) -> String {
     let states = voters::scan_bootstrap_servers(host).await;
     let described = states.iter().map(|(address, state)| match state {

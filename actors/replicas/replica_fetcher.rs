@@ -101,7 +101,7 @@ pub enum RoundOutcome {
     LinkFailed(String),
 }
 
-/// What one partition's part of a response did.
+/// The effect of a response on one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Applied {
     /// There were no records.
@@ -112,7 +112,7 @@ pub enum Applied {
     Truncated,
 }
 
-/// What a fetcher is started with.
+/// A fetcher's start arguments.
 #[derive(Debug, Clone)]
 pub struct ReplicaFetcherArgs {
     pub host: Arc<Host>,
@@ -186,7 +186,7 @@ struct Follower {
     /// Whether the last records are known to be the leader's.
     is_compared: bool,
     retries: Retries,
-    /// It stays in the session until then, because its streaming has ended.
+    /// The partition stays in the session until then, because its streaming has ended.
     streams_from: Option<Instant>,
 }
 

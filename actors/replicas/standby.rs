@@ -1,6 +1,6 @@
-//! What the supervisor of the replicas does only for a standby. Above all, it keeps the replicas
-//! of staging topics and their live topics in step with the image. The log directory seeds a log,
-//! or takes one over, when the replica requests its lease.
+//! The standby's part of the supervisor of the replicas. Above all, it keeps the replicas of
+//! staging topics and their live topics in step with the image. The log directory seeds a log, or
+//! takes one over, when the replica requests its lease.
 //!
 //! Everything here depends on the image alone, so a node that was down, or that installs a
 //! snapshot, does the same as one that replays each record.
@@ -19,7 +19,7 @@ use crate::partition::PartitionShared;
 use crate::partition::standby::lost_tail::{self, LostTail};
 use crate::runtime::runtimes::AbortOnDrop;
 
-/// What the supervisor of the replicas keeps only for a standby.
+/// The state that the supervisor of the replicas keeps only for a standby.
 #[derive(Debug, Default)]
 pub(super) struct ReplicasStandby {
     /// Whether a staging log may have lost its purpose since the last check.

@@ -14,6 +14,7 @@ use super::context::RequestContext;
 use super::listener_purpose::ListenerPurpose;
 use super::session::Session;
 use crate::limits::log_limit::Shortened;
+use crate::runtime::login_threads::PeerKind;
 
 /// How many topics a connection's cache holds. Further ones are looked up every time.
 const CACHED_TOPICS_MAX: usize = 256;
@@ -140,6 +141,10 @@ impl CallerAccess<'_> {
         self.allows_on_cluster(Operation::ClusterAction)
     }
 
+    pub(crate) fn peer_kind(&self) -> PeerKind {
+        if self.is_node() { PeerKind::Node } else { PeerKind::Client }
+    }
+
     /// Whether an operation is allowed. It logs nothing: for listings, and for optional
     /// permissions.
     pub fn allows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
@@ -168,12 +173,12 @@ impl CallerAccess<'_> {
     pub(crate) fn allows_on_prefix(
         &self,
         operation: Operation,
-        of: ResourceType,
+        resource_type: ResourceType,
         prefix: &str,
     ) -> bool {
-        let allows = |name: &str| self.allows(operation, of, name);
+        let allows = |name: &str| self.allows(operation, resource_type, name);
         let image = self.image();
-        let names = image.acls.names_with_prefix(of, prefix);
+        let names = image.acls.names_with_prefix(resource_type, prefix);
         // The longer name stands for those that only a prefix matches.
         [prefix].into_iter().chain(names).all(|name| allows(name) && allows(&format!("{name}\0")))
     }

@@ -25,9 +25,9 @@ use crate::partition::RunningPartitions;
 /// A node as request handlers see it.
 #[derive(Debug)]
 pub struct Broker {
-    /// What all parts of the node share.
+    /// The state shared by all parts of the node.
     pub host: Arc<Host>,
-    /// Its part in the metadata quorum.
+    /// The node's part in the metadata quorum.
     pub controller: ControllerHandle,
     /// The partitions that run here.
     pub partitions: RunningPartitions,

@@ -1,4 +1,4 @@
-//! What a handler knows about the caller. It grants no permissions by itself.
+//! A handler's information about the caller. It grants no permissions by itself.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ pub struct RequestContext {
     /// The node that the caller on a socket claims to be. That decides which faults hit it, and
     /// grants nothing to a caller without CLUSTER_ACTION.
     pub claimed_node: Option<NodeId>,
-    /// Who is calling.
+    /// The caller's identity.
     pub session: Arc<Session>,
     /// Cancelled when the connection's next request arrives, which has to wait for this response.
     /// On a link between nodes nothing waits, and only a fetch is superseded, by the next fetch.
@@ -145,12 +145,13 @@ impl RequestContext {
         RequestContext { version, client_id, ..self.clone() }
     }
 
-    /// The same context; `superseded` is cancelled when the connection's next request arrives.
+    /// Returns a copy with the token `superseded`, which is cancelled when the connection's next
+    /// request arrives.
     pub fn with_superseded(&self, superseded: CancellationToken) -> RequestContext {
         RequestContext { superseded, ..self.clone() }
     }
 
-    /// What the controller learns of the caller when its request is forwarded.
+    /// The information about the caller that the controller gets when its request is forwarded.
     pub fn forwarding(&self) -> ForwardingInfo {
         ForwardingInfo {
             principal: (!self.session.internal).then(|| self.session.principal.to_string()),

@@ -52,7 +52,7 @@ impl PartitionRef {
     }
 }
 
-/// What a fetcher requests from one partition.
+/// A fetcher's request for one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchSpec {
     /// The fetch offset.
@@ -86,7 +86,7 @@ pub struct LastReported {
 pub struct SessionPartition {
     /// Which partition.
     pub partition: PartitionRef,
-    /// What the fetcher requests.
+    /// The fetcher's request for this partition.
     pub spec: FetchSpec,
     /// `None` before the first response and after an error or a divergence, so that the next
     /// response includes the partition in any case.
@@ -118,11 +118,11 @@ struct Entry {
 /// A partition that may have new data or offsets to report.
 #[derive(Debug, Clone)]
 pub struct DuePartition {
-    /// Its number in the session.
+    /// The partition's number in the session.
     pub number: u64,
-    /// Its position in the read order.
+    /// The partition's position in the read order.
     pub turn: u64,
-    /// What to read.
+    /// The partition to read.
     pub partition: SessionPartition,
     /// Shows the partition's leader whether this follower still fetches.
     pub session: FollowerSession,

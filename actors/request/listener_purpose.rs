@@ -1,4 +1,4 @@
-//! What a listener is for. The settings decide that; the purpose decides which APIs it serves.
+//! The purpose of a listener. The settings decide it; the purpose decides which APIs it serves.
 
 /// Who may connect to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,7 @@ use crate::runtime::clock::millis;
 /// Clients overflow when they convert a much longer lifetime to nanoseconds.
 const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What the logins on one listener share.
+/// The state shared by the logins on one listener.
 #[derive(Debug)]
 pub struct SaslListener {
     pub(crate) config: SaslListenerConfig,

@@ -1,4 +1,4 @@
-//! Who is calling: the identity that ACLs and quotas apply to.
+//! The caller's identity, which ACLs and quotas apply to.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

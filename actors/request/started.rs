@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use protocol::api::Response;
 
-/// What is sent back to the client.
+/// The reply to the client.
 #[derive(Debug)]
 pub enum ClientReply {
     /// A response.

@@ -260,8 +260,8 @@ impl<'a> FetchQuota<'a> {
 }
 
 impl RequestContext {
-    /// Who pays for the time that a coordinator spends on a command of this request. The cluster's
-    /// own nodes pay nothing.
+    /// The sender that is charged for the time that a coordinator spends on a command of this
+    /// request. The cluster's own nodes pay nothing.
     pub(crate) fn sender(&self) -> Option<CommandSender> {
         if self.session.internal || self.is_from_node() {
             return None;

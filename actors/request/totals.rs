@@ -42,7 +42,7 @@ impl Latencies {
     }
 }
 
-/// What was transferred for one API.
+/// The traffic totals for one API.
 #[derive(Debug, Default)]
 pub struct ApiTotals {
     /// Requests received.

@@ -25,8 +25,8 @@ const THREADS_MAX: usize = 4;
 const QUEUES: usize = 1 << u8::BITS;
 
 tokio::task_local! {
-    /// Whether the connection's peer is another node. It is `None` until [`leave`] sets it.
-    static IS_NODE: Cell<Option<bool>>;
+    /// The kind of the connection's peer. It is `None` until [`leave`] sets it.
+    static PEER_KIND: Cell<Option<PeerKind>>;
 }
 
 /// The login threads of one port. They are started for its first connection.
@@ -43,10 +43,17 @@ struct ThreadPool {
     queues: Vec<Arc<Semaphore>>,
 }
 
+/// The other end of a connection, as its login shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PeerKind {
+    /// Another node of the cluster.
+    Node,
+    Client,
+}
+
 /// A connection that has left the login threads.
 pub(crate) struct LoggedIn<F> {
-    /// Whether the peer is another node of the cluster.
-    pub(crate) is_node: bool,
+    pub(crate) peer_kind: PeerKind,
     /// The future that serves the rest of the connection.
     pub(crate) rest: F,
 }
@@ -70,15 +77,15 @@ impl LoginThreads {
             // The lowest byte of the hash selects the queue.
             let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
             let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
-            AbortOnDropHandle::new(runtime.spawn(IS_NODE.scope(Cell::new(None), polled)))
+            AbortOnDropHandle::new(runtime.spawn(PEER_KIND.scope(Cell::new(None), polled)))
         };
-        let LoggedIn { is_node, rest } = task.await.ok()??;
+        let LoggedIn { peer_kind, rest } = task.await.ok()??;
         let rest = async move {
             rest.await;
             // Keep the runtime alive until now: it drives timers created before the login.
             drop(self);
         };
-        Some(LoggedIn { is_node, rest })
+        Some(LoggedIn { peer_kind, rest })
     }
 }
 
@@ -91,8 +98,8 @@ impl Drop for LoginThreads {
 }
 
 /// Moves the calling connection off the login threads, if it is on them.
-pub(crate) async fn leave(is_node: bool) {
-    if IS_NODE.try_with(|cell| cell.set(Some(is_node))).is_ok() {
+pub(crate) async fn leave(peer_kind: PeerKind) {
+    if PEER_KIND.try_with(|cell| cell.set(Some(peer_kind))).is_ok() {
         yield_now().await;
     }
 }
@@ -124,9 +131,11 @@ async fn poll_in_turns(
         yield_now().await;
         let polled = connection.as_mut().poll(&mut Context::from_waker(&waker));
         drop(permit);
-        match (polled, IS_NODE.with(Cell::get)) {
+        match (polled, PEER_KIND.with(Cell::get)) {
             (Poll::Ready(()), _) => return None,
-            (Poll::Pending, Some(is_node)) => return Some(LoggedIn { is_node, rest: connection }),
+            (Poll::Pending, Some(peer_kind)) => {
+                return Some(LoggedIn { peer_kind, rest: connection });
+            }
             (Poll::Pending, None) => signal.woken.notified().await,
         }
     }
@@ -154,7 +163,7 @@ mod tests {
             yield_now().await;
             assert!(is_on_login_thread());
             let timer = tokio::time::sleep(std::time::Duration::from_millis(20));
-            leave(false).await;
+            leave(PeerKind::Client).await;
             assert!(!is_on_login_thread());
             timer.await;
         });

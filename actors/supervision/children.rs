@@ -42,7 +42,7 @@ enum ChildEvent {
     PauseEnded,
 }
 
-/// What happened to a child.
+/// A change in a child's state.
 #[derive(Debug)]
 pub enum ChildChange<K> {
     /// The child is running, for the first time or again.
@@ -58,7 +58,7 @@ pub enum ChildChange<K> {
 pub struct EndedChild<K> {
     pub key: K,
     pub ending: Ending,
-    /// What the supervision policy decided.
+    /// The decision of the supervision policy.
     pub verdict: SupervisorAction,
 }
 
@@ -119,7 +119,7 @@ struct Entry {
     incarnation: Arc<Incarnation>,
     /// Number of the latest start.
     start: u64,
-    /// It failed too often and has not run since.
+    /// The child failed too often and has not run since.
     offline: bool,
     history: RestartHistory,
     /// The value of [`Branch::resets`] when the child last ended.

@@ -14,7 +14,7 @@ macro_rules! parts {
             /// Every part, in the order in which they start.
             pub const ALL: &[Part] = &[$(Part::$part),*];
 
-            /// Its name in the supervision tree.
+            /// The part's name in the supervision tree.
             pub fn name(self) -> &'static str {
                 match self {
                     $(Part::$part => $name,)*

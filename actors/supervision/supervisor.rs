@@ -1,5 +1,6 @@
-//! What every supervisor in a node does: it passes the starts and ends of its children through its
-//! [`Children`], restarts them when they are due, and fails if one of them ends too often.
+//! The behaviour of every supervisor in a node: it passes the starts and ends of its children
+//! through its [`Children`], restarts them when they are due, and fails if one of them ends too
+//! often.
 
 use std::fmt::Debug;
 use std::marker::PhantomData;

@@ -1,4 +1,4 @@
-//! Who may inject faults through the HTTP API.
+//! Access control for fault injection through the HTTP API.
 
 use super::timing::Profile;
 use crate::error::ConfigFault;

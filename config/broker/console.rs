@@ -1,4 +1,4 @@
-//! Who may use the console.
+//! Access control for the console.
 
 use super::chaos::{ChaosConfig, read_token};
 use super::timing::Profile;

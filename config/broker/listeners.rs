@@ -63,7 +63,7 @@ pub(super) const KEYS: &[SettingKey] = &[
     ),
 ];
 
-/// Who connects to a listener.
+/// The kind of peer that connects to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListenerKind {
     /// Clients and, on the inter-broker listener, brokers.
@@ -81,7 +81,7 @@ pub struct ListenerConfig {
     pub bind: HostPort,
     /// Address given to clients. An empty host means the machine's name, port 0 the bound port.
     pub advertised: HostPort,
-    /// Who connects to it.
+    /// The kind of peer that connects to it.
     pub kind: ListenerKind,
     /// From `listener.security.protocol.map`, or the protocol of the same name.
     pub protocol: SecurityProtocol,

@@ -163,13 +163,13 @@ impl SaslListenerConfig {
 pub struct EnabledMechanism {
     /// Its name in SASL.
     pub name: String,
-    /// What a login is checked against.
+    /// The way in which a login is verified.
     pub check: LoginCheck,
     /// `connections.max.reauth.ms`; `None` for no limit.
     pub session_max: Option<Duration>,
 }
 
-/// What a login is checked against.
+/// The way in which a login is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LoginCheck {
     /// Passwords by user, from the options `user_NAME` of `sasl.jaas.config`.

@@ -147,7 +147,7 @@ impl SaltedPassword {
         self.mechanism.sign(&self.hash, b"Client Key")
     }
 
-    /// What a broker stores.
+    /// Derives the credential that a broker stores.
     pub fn credential(&self) -> ScramCredential {
         ScramCredential {
             iterations: self.iterations,
@@ -158,7 +158,8 @@ impl SaltedPassword {
     }
 }
 
-/// What a broker needs to check a password. The metadata log stores the fields in this order.
+/// The data that a broker needs to check a password. The metadata log stores the fields in this
+/// order.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramCredential {
     /// Rounds of PBKDF2.

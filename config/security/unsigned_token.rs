@@ -18,7 +18,7 @@ pub struct UnsignedToken {
     pub lifetime_seconds: u32,
 }
 
-/// What is wrong with the options of the login module.
+/// An error in the options of the login module.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error("unsecuredLoginLifetimeSeconds must be a number")]

@@ -7,7 +7,7 @@
 
 use super::type_config::{LogId, Vote};
 
-/// What a member has durably accepted.
+/// The state that a member has durably accepted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Accepted {
     pub(crate) vote: Option<Vote>,

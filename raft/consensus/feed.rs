@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::member::QuorumMember;
-use super::options::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
+use super::options::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, Threading};
 use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::snapshot::off_thread;
@@ -105,16 +105,15 @@ struct State {
     observers: BTreeMap<NodeId, ObserverProgress>,
 }
 
-/// What a member keeps for observers.
+/// The metadata that a member keeps for observers to fetch.
 pub(super) struct Feed {
     state: Mutex<State>,
     appended: Notify,
-    /// Whether everything runs on the caller's thread, as in a simulation.
-    in_place: bool,
+    threading: Threading,
 }
 
 impl Feed {
-    pub(super) fn new(in_place: bool) -> Feed {
+    pub(super) fn new(threading: Threading) -> Feed {
         let state = State {
             last: EntryPosition::START,
             image: Arc::default(),
@@ -123,7 +122,7 @@ impl Feed {
             snapshot: None,
             observers: BTreeMap::new(),
         };
-        Feed { state: Mutex::new(state), appended: Notify::new(), in_place }
+        Feed { state: Mutex::new(state), appended: Notify::new(), threading }
     }
 
     /// Adds an entry that was applied, and the image that resulted.
@@ -220,7 +219,7 @@ impl Feed {
             }
             (state.last, Arc::clone(&state.image))
         };
-        let encoded = off_thread(self.in_place, move || encode(&image.to_records())).await;
+        let encoded = off_thread(self.threading, move || encode(&image.to_records())).await;
         let bytes = encoded.map_err(|error| FetchError::Encoding(error.to_string()))??;
         self.state.lock().snapshot = Some((position, bytes.clone()));
         Ok((position, bytes))

@@ -17,7 +17,7 @@ use super::type_config::TypeConfig;
 
 type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
 
-/// Who leads the metadata quorum, as far as this node knows.
+/// The leader of the metadata quorum, as far as this node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader's node, if known.

@@ -54,7 +54,7 @@ pub(crate) struct LogStorage {
     lost: Arc<watch::Sender<Option<LogId>>>,
 }
 
-/// What is known without a read from the store.
+/// The state that is cached in memory, to avoid reads from the store.
 #[derive(Default)]
 struct State {
     vote: Option<Vote>,
@@ -141,7 +141,7 @@ impl LogStorage {
         self.lost.subscribe()
     }
 
-    /// Returns a function that tells what has been accepted so far. It does not keep the store
+    /// Returns a function that reports what has been accepted so far. It does not keep the store
     /// open.
     pub(crate) fn accepted(&self) -> impl Fn() -> Accepted + Send + Sync + use<> {
         let state = Arc::clone(&self.state);

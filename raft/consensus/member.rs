@@ -4,7 +4,7 @@ use config::HostPort;
 use protocol::ids::{DirectoryId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// What the log records about a member.
+/// A member's entry in the quorum's membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuorumMember {
     /// The node that runs it.

@@ -10,7 +10,7 @@ use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
 
 use super::feed::{EntryPosition, UNKNOWN_TERM, VERSION, signed};
-use super::options::SNAPSHOT_BYTES_MAX;
+use super::options::{SNAPSHOT_BYTES_MAX, Threading};
 use super::published::Published;
 use super::snapshot::off_thread;
 use crate::envelope::{self, EnvelopeKind};
@@ -27,21 +27,20 @@ pub struct Observer {
     /// The index of the snapshot being received, and its chunks so far.
     snapshot_index: i64,
     chunks: Vec<u8>,
-    in_place: bool,
+    threading: Threading,
 }
 
 impl Observer {
-    /// Continues from `image`, which has the entries up to `index` or is empty. With `in_place` it
-    /// uses no other thread, as a simulation requires.
+    /// Continues from `image`, which has the entries up to `index` or is empty.
     #[must_use]
-    pub fn new(image: Arc<MetadataImage>, index: u64, in_place: bool) -> Observer {
+    pub fn new(image: Arc<MetadataImage>, index: u64, threading: Threading) -> Observer {
         let last = match image.cluster.id() {
             Some(_) => EntryPosition { term: UNKNOWN_TERM, index: signed(index) },
             None => EntryPosition::START,
         };
         let unpublished = None;
         let chunks = Vec::new();
-        Observer { last, published: image, unpublished, snapshot_index: -1, chunks, in_place }
+        Observer { last, published: image, unpublished, snapshot_index: -1, chunks, threading }
     }
 
     /// The next request. The leader holds it for up to `wait` if there is nothing new.
@@ -116,7 +115,7 @@ impl Observer {
         mut image: MetadataImage,
         bytes: Bytes,
     ) -> io::Result<(MetadataImage, MetadataDelta)> {
-        off_thread(self.in_place, move || {
+        off_thread(self.threading, move || {
             let records: Vec<MetadataRecord> =
                 envelope::decode(EnvelopeKind::Records, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
                     .map_err(io::Error::other)?;
@@ -144,7 +143,7 @@ mod tests {
 
     impl Leader {
         fn new(instance: u128) -> Leader {
-            let feed = Feed::new(true);
+            let feed = Feed::new(Threading::InPlace);
             let image = MetadataImage::default();
             let mut leader = Leader { feed, image, term: 1, index: -1 };
             leader.commit(crate::bootstrap_records("same", Uuid::from_u128(instance)));
@@ -165,7 +164,7 @@ mod tests {
     }
 
     async fn caught_up(leader: &Leader) -> Observer {
-        let mut observer = Observer::new(Arc::default(), 0, true);
+        let mut observer = Observer::new(Arc::default(), 0, Threading::InPlace);
         assert_eq!(*leader.serve(&mut observer).await.unwrap().unwrap().image, leader.image);
         assert!(leader.serve(&mut observer).await.unwrap().is_none());
         observer
@@ -191,7 +190,7 @@ mod tests {
         let mut leader = Leader::new(1);
         leader.term = 2;
         leader.commit(vec![record("later", 1)]);
-        let restarted = Observer::new(Arc::new(leader.image.clone()), 1, true);
+        let restarted = Observer::new(Arc::new(leader.image.clone()), 1, Threading::InPlace);
         for mut observer in [caught_up(&leader).await, restarted] {
             assert_eq!(deposed.serve(&mut observer).await.unwrap_err(), FetchError::NotLeader);
         }

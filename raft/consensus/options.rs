@@ -121,6 +121,15 @@ impl ConsensusOptions {
     }
 }
 
+/// Where slow work runs, such as encoding a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Threading {
+    /// On the caller's thread, as a simulation requires.
+    InPlace,
+    /// On tokio's blocking threads.
+    BlockingPool,
+}
+
 /// Where a member keeps its state.
 #[derive(Clone, Debug)]
 pub enum StoreLocation {

@@ -14,7 +14,7 @@ use crate::{MetadataDelta, MetadataImage};
 pub struct Published {
     /// The image after the change.
     pub image: Arc<MetadataImage>,
-    /// What changed since this receiver's last `Published`. The first one covers the whole image.
+    /// The changes since this receiver's last `Published`. The first one covers the whole image.
     pub delta: MetadataDelta,
     /// The Raft index of the image; -1 if no entry has been applied yet.
     pub index: i64,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::error::Error;
 use super::frozen::{self, Frozen};
 use super::log_storage::{decode_value, encode_value};
-use super::options::SNAPSHOT_BYTES_MAX;
+use super::options::{SNAPSHOT_BYTES_MAX, Threading};
 use super::store::handle::StoreHandle;
 use super::store::{MetadataStore, StoreKey, StoreWrite};
 use super::type_config::{LogId, Snapshot, SnapshotMeta, TypeConfig};
@@ -76,8 +76,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let file = FileRef { meta: Frozen(meta), image: &image };
             envelope::encode(EnvelopeKind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
         };
-        let bytes =
-            off_thread(self.store.is_in_place(), encode).await?.map_err(io::Error::other)?;
+        let bytes = off_thread(self.store.threading(), encode).await?.map_err(io::Error::other)?;
         let bytes = Bytes::from(bytes);
         save(&self.store, &self.meta, bytes.clone()).await?;
         tracing::info!(meta = %self.meta, bytes = bytes.len(), "built a metadata snapshot");
@@ -94,7 +93,7 @@ pub(crate) async fn decode(
     let decode = move || {
         envelope::decode::<File>(EnvelopeKind::Snapshot, VERSION, &bytes, SNAPSHOT_BYTES_MAX)
     };
-    let file = off_thread(store.is_in_place(), decode).await?.map_err(io::Error::other)?;
+    let file = off_thread(store.threading(), decode).await?.map_err(io::Error::other)?;
     if file.meta == *meta {
         Ok(file.image)
     } else {
@@ -173,12 +172,13 @@ fn checksum(bytes: &[u8]) -> u32 {
 /// Encoding a large image takes milliseconds: keep it off a thread that must respond to
 /// heartbeats, unless everything runs in place.
 pub(super) async fn off_thread<T: Send + 'static>(
-    in_place: bool,
+    threading: Threading,
     act: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if in_place {
-        Ok(act())
-    } else {
-        tokio::task::spawn_blocking(act).await.map_err(io::Error::other)
+    match threading {
+        Threading::InPlace => Ok(act()),
+        Threading::BlockingPool => {
+            tokio::task::spawn_blocking(act).await.map_err(io::Error::other)
+        }
     }
 }

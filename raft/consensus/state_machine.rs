@@ -36,7 +36,7 @@ impl StateMachine {
     pub(crate) fn new(publisher: Arc<Publisher>, store: StoreHandle) -> StateMachine {
         StateMachine {
             publisher,
-            feed: Arc::new(Feed::new(store.is_in_place())),
+            feed: Arc::new(Feed::new(store.threading())),
             store,
             last_applied: None,
             membership: StoredMembership::default(),
@@ -50,7 +50,7 @@ impl StateMachine {
         Arc::clone(&self.snapshot_due)
     }
 
-    /// What observers fetch from.
+    /// The feed that observers fetch from.
     pub(super) fn feed(&self) -> Arc<Feed> {
         Arc::clone(&self.feed)
     }

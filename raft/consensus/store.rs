@@ -49,7 +49,7 @@ pub(crate) enum StoreWrite {
     RemoveEntries(u64, u64),
 }
 
-/// What a member persists. It has one owner; every call may block.
+/// A member's persistent storage. It has one owner; every call may block.
 ///
 /// The changes of one `write` are visible when it returns and durable after the next `flush`.
 /// Unflushed changes are lost from the end: a later one never survives an earlier one.

@@ -13,7 +13,7 @@ use super::raft_id::RaftId;
 use super::runtime::OrderedRuntime;
 use crate::MetadataRecord;
 
-/// What one Raft entry carries: the records of one decision, applied together or not at all.
+/// The payload of one Raft entry: the records of one decision, applied together or not at all.
 /// Shared, because the log, the replication and the state machine each hold it.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct MetadataBatch {

@@ -58,7 +58,7 @@ macro_rules! coded {
 }
 
 coded! {
-    /// What an ACL protects. Mirrors are from KIP-1279.
+    /// The type of resource that an ACL protects. Mirrors are from KIP-1279.
     ResourceType {
         2 => Topic "TOPIC",
         3 => Group "GROUP",
@@ -79,7 +79,7 @@ coded! {
 }
 
 coded! {
-    /// What a caller does with a resource.
+    /// An operation on a resource.
     Operation {
         2 => All "ALL",
         3 => Read "READ",
@@ -119,7 +119,7 @@ pub struct Acl {
     pub principal: String,
     /// An IP address, a network in CIDR notation, or `*`. Anything else matches no caller.
     pub host: String,
-    /// What is allowed or denied.
+    /// The operation that is allowed or denied.
     pub operation: Operation,
     /// Whether the operation is allowed or denied.
     pub permission: Permission,
@@ -179,7 +179,7 @@ impl Operations {
         Operations(operations.iter().fold(0, |bits, operation| bits | 1 << operation.code()))
     }
 
-    /// What an ACL covers. Only a permission implies further operations.
+    /// The operations that an ACL covers. Only a permission implies further operations.
     fn covered_by(operation: Operation, permission: Permission) -> Operations {
         use Operation::*;
         match (operation, permission) {

@@ -23,7 +23,7 @@ use crate::metadata::records::{
 };
 use crate::metadata::standby;
 
-/// What the controller knows about a registering broker beyond its request.
+/// The inputs to a broker's registration that are not in its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegistrationArgs {
     /// The log directory the broker runs on.

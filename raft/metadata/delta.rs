@@ -11,7 +11,7 @@ use crate::metadata::image::{ConfigResource, MetadataImage, MirrorImage, TopicIm
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{MetadataRecord, ResourceKind};
 
-/// What changed between two images. Deltas of consecutive batches merge into one.
+/// The changes between two images. Deltas of consecutive batches merge into one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataDelta {
     /// The cluster id or a feature level.
@@ -43,7 +43,7 @@ impl MetadataDelta {
         *self == Self::default()
     }
 
-    /// What changes when `snapshot` replaces the image `before`.
+    /// The changes when `snapshot` replaces the image `before`.
     pub(crate) fn of_snapshot(before: &MetadataImage, snapshot: &MetadataImage) -> Self {
         Self { from_snapshot: true, ..Self::between(before, snapshot) }
     }

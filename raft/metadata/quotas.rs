@@ -13,7 +13,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-pub use mutations::MutationAllowance;
+pub use mutations::{MutationAllowance, QuotaEnforcement};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
@@ -24,7 +24,7 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
-/// What a quota limits.
+/// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QuotaKey {
     /// Bytes per second that a broker accepts in Produce requests.
@@ -60,7 +60,7 @@ impl QuotaKey {
     }
 }
 
-/// What an entity says about one of user, client id and address.
+/// One component of a quota entity: its user, client id or address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityName {
     /// Nothing: all names share the quota.
@@ -101,7 +101,7 @@ impl Eq for QuotaValue {}
 pub struct ClientQuota {
     /// The entity that it applies to.
     pub entity: QuotaEntity,
-    /// What the quota limits.
+    /// The quantity that the quota limits.
     pub key: QuotaKey,
     /// `None` removes it.
     pub value: Option<QuotaValue>,
@@ -117,7 +117,7 @@ pub struct MirrorQuota {
 /// The quota that applies to a caller.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quota<'a> {
-    /// What the quota limits.
+    /// The quantity that the quota limits.
     pub key: QuotaKey,
     /// The limit, in the unit of the key.
     pub value: f64,

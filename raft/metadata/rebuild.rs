@@ -27,7 +27,7 @@ const EPOCH_STEP: i32 = 50_000;
 /// How far each generation raises the incarnations of mirror topics.
 const INCARNATION_STEP: i64 = 1 << 32;
 
-/// What a rebuild needs besides the image.
+/// The inputs to a rebuild besides the image.
 #[derive(Clone, Debug)]
 pub struct RebuildArgs {
     pub survivor: NodeId,

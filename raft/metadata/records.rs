@@ -84,11 +84,11 @@ pub enum MetadataRecord {
     MirrorSourceTopicId(MirrorSourceTopicId),
     /// Which cluster a mirror's bootstrap port directs clients to.
     MirrorClientsRedirected(MirrorClientsRedirected),
-    /// What brokers have seen of a mirror.
+    /// A mirror's status, as brokers have observed it.
     MirrorStatus(MirrorStatus),
     /// A rebuild of the quorum holds a mirror, or an operator has released it.
     MirrorHold(MirrorHold),
-    /// What the source has lost of a topic.
+    /// A topic's loss at the source.
     MirrorTopicLoss(MirrorTopicLoss),
     /// The patterns that stops have removed from a mirror.
     MirrorStoppedPatterns(MirrorStoppedPatterns),
@@ -106,8 +106,8 @@ pub enum MetadataRecord {
     MirrorTopicListing(MirrorTopicListing),
     /// The response to a forwarded request, which every retry gets too.
     RequestCompleted(RequestCompleted),
-    /// What must be remembered about deleted mirror topics. Only in snapshots: in a log it follows
-    /// from the other records.
+    /// The state that outlives deleted mirror topics. Only in snapshots: in a log it follows from
+    /// the other records.
     DeletedMirrorTopics(DeletedMirrorTopics),
     /// The history of a mirror partition changed.
     MirrorPartitionHistory(MirrorPartitionHistory),
@@ -148,7 +148,7 @@ pub struct FeatureLevel {
     pub level: i16,
 }
 
-/// What a broker reported when it registered, and its status since.
+/// A broker's registration, and its status since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerRegistration {
     /// The broker's node id.
@@ -374,7 +374,7 @@ impl ResourceKind {
 /// One configuration key of one resource.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigRecord {
-    /// What kind of resource.
+    /// The type of the resource.
     pub resource: ResourceKind,
     /// The resource's name; empty for the default of all brokers.
     pub name: String,
@@ -425,7 +425,7 @@ pub struct MirrorSourceClusterId {
     pub cluster_id: String,
 }
 
-/// What an operator can request for a mirror topic.
+/// The states that an operator can request for a mirror topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MirrorDesired {
     /// Copy from the source.
@@ -460,7 +460,8 @@ pub struct MirrorTopicState {
     pub is_automatic: bool,
 }
 
-/// What must outlive deleted mirror topics, because they may be recreated under the same id.
+/// The state that must outlive deleted mirror topics, because they may be recreated under the same
+/// id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletedMirrorTopics {
     /// The highest incarnation of any topic so far, deleted or not.

@@ -139,8 +139,13 @@ impl ScramImage {
         }
         let mut decision = Decision::unchanged(AlterUserScramCredentialsResponse::default());
         for (user, change) in changes {
-            let error =
-                change.map(|record| decision.records.push(MetadataRecord::Scram(record))).err();
+            let error = match change {
+                Ok(record) => {
+                    decision.records.push(MetadataRecord::Scram(record));
+                    None
+                }
+                Err(error) => Some(error),
+            };
             let user = user.clone();
             let (error_code, error_message) = outcome(error);
             let result = AlterUserScramCredentialsResult { user, error_code, error_message };

@@ -1,6 +1,6 @@
-//! What the controller records and decides only for a standby: forwarding, automatic failover, and
-//! the backfill, the staging topics and the swap of a failback or a restore. KIP-1279 needs none
-//! of it; its commands are in `mirrors/`.
+//! The controller's records and decisions that exist only for a standby: forwarding, automatic
+//! failover, and the backfill, the staging topics and the swap of a failback or a restore.
+//! KIP-1279 needs none of it; its commands are in `mirrors/`.
 
 pub mod error;
 pub mod records;

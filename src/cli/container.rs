@@ -78,7 +78,7 @@ const SINGLE_NODE: [(&str, &str); 5] = [
     ("transaction.state.log.replication.factor", "1"),
 ];
 
-/// What an unset `listener.security.protocol.map` means.
+/// The default of `listener.security.protocol.map`.
 const STANDARD_PROTOCOLS: &str =
     "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
 
@@ -303,7 +303,9 @@ fn add_defaults(settings: &mut Properties, root: &Path) {
     let mut defaults = vec![("controller.listener.names", "CONTROLLER".to_owned())];
     if is_alone {
         defaults.extend(SINGLE_NODE.map(|(name, value)| (name, value.to_owned())));
-        defaults.extend((!is_set("broker.id")).then(|| ("node.id", "1".to_owned())));
+        if !is_set("broker.id") {
+            defaults.push(("node.id", "1".to_owned()));
+        }
     } else if is_set("advertised.listeners") {
         defaults.push(("listeners", on_every_interface(&settings["advertised.listeners"])));
     }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use actors::host::kafka_release::KafkaRelease;
 use actors::host::peers::LinkMode;
-use actors::process::dev::{ClientAccess, DevCluster, DevSpec, World};
+use actors::process::dev::{ClientAccess, DevCluster, DevSpec, IgnoredSettings, World};
 use actors::runtime::crash_point::crash_point;
 use anyhow::{Context, Result, anyhow};
 use client::text::plural;
@@ -189,7 +189,7 @@ struct Advertised {
     port: Option<u16>,
 }
 
-/// What remains to be done once the nodes run.
+/// The setup that remains to be done once the nodes run.
 struct Setup {
     file: ClusterFile,
     registry: Option<registry::Options>,
@@ -245,8 +245,9 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     let nodes = file.node_count(dir, arguments.first_node_id.into())?;
     ports::check(arguments, nodes)?;
     let mut spec = spec(arguments, nodes);
-    let (directory, security, warnings) =
-        file.prepare(&mut spec, (dir, "dev"), arguments.strict)?;
+    let on_ignored =
+        if arguments.strict { IgnoredSettings::Refuse } else { IgnoredSettings::Warn };
+    let (directory, security, warnings) = file.prepare(&mut spec, (dir, "dev"), on_ignored)?;
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
@@ -428,7 +429,7 @@ fn declaration(arguments: &Arguments) -> Result<ClusterFile> {
     Ok(if arguments.without_contents { file.without_contents() } else { file })
 }
 
-/// What [`ClusterFile::prepare`] does not fill in.
+/// Builds the parts of the spec that [`ClusterFile::prepare`] does not fill in.
 fn spec(arguments: &Arguments, nodes: usize) -> DevSpec {
     DevSpec {
         name: "dev".to_owned(),

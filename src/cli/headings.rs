@@ -46,20 +46,23 @@ pub fn add(heliograph: Command) -> Command {
 
 fn grouped(command: Command, groups: &[Group]) -> Command {
     let style = *command.get_styles().get_header();
-    let section = |(heading, names): &Group| {
-        let members = names.split(' ').filter_map(|name| command.find_subcommand(name));
-        let members =
-            members.enumerate().map(|(place, member)| member.clone().display_order(place));
-        // A command that has only these members lets clap align and wrap them as usual.
-        let list = Command::new("group").subcommands(members).disable_help_subcommand(true);
-        let list = list.help_template("{subcommands}").render_help();
-        format!("{style}{heading}:{style:#}\n{}", list.ansi())
-    };
-    let sections = groups.iter().map(section).collect::<Vec<_>>().join("\n");
+    let sections =
+        groups.iter().map(|group| section(&command, group)).collect::<Vec<_>>().join("\n");
     command.help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{sections}\n\
          {style}Options:{style:#}\n{{options}}{{after-help}}"
     ))
+}
+
+/// A heading, and the list of its subcommands.
+fn section(command: &Command, (heading, names): &Group) -> String {
+    let style = *command.get_styles().get_header();
+    let members = names.split(' ').filter_map(|name| command.find_subcommand(name));
+    let members = members.enumerate().map(|(place, member)| member.clone().display_order(place));
+    // A command that has only these members lets clap align and wrap them as usual.
+    let list = Command::new("group").subcommands(members).disable_help_subcommand(true);
+    let list = list.help_template("{subcommands}").render_help();
+    format!("{style}{heading}:{style:#}\n{}", list.ansi())
 }
 
 #[cfg(test)]

@@ -87,13 +87,6 @@ impl Ready {
     /// Describes nodes that took `elapsed` to become ready.
     pub fn of(nodes: &BTreeMap<NodeId, Arc<Broker>>, elapsed: Duration) -> Ready {
         let hosts = || nodes.values().map(|node| &*node.host);
-        let describe = |host: &Host| {
-            let listener = || Some(host.config.listeners.first()?.advertised.clone());
-            let as_voter = || host.peers.controller_address(host.node_id());
-            let address = host.client_address().or_else(as_voter).or_else(listener)?;
-            let http = host.http_url();
-            Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
-        };
         let brokers: Vec<_> =
             hosts().filter_map(Host::client_address).map(|address| address.to_string()).collect();
         let admin: Vec<_> =
@@ -115,6 +108,15 @@ impl Ready {
             http_token: None,
         }
     }
+}
+
+/// `None` if the node has no address.
+fn describe(host: &Host) -> Option<ReadyNode> {
+    let listener = || Some(host.config.listeners.first()?.advertised.clone());
+    let as_voter = || host.peers.controller_address(host.node_id());
+    let address = host.client_address().or_else(as_voter).or_else(listener)?;
+    let http = host.http_url();
+    Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
 }
 
 /// Removes the file, of an earlier run or at the end of this one: it exists only while the cluster

@@ -306,29 +306,29 @@ fn missing_features(file: &Path, config: &BrokerConfig) -> Vec<String> {
 }
 
 /// Checks that two nodes can share a process.
-fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
-    let id = one.node_id;
-    ensure!(id != other.node_id, "both describe node {id}: give each its own 'node.id'");
+fn check_pair(first: &BrokerConfig, second: &BrokerConfig) -> Result<()> {
+    let id = first.node_id;
+    ensure!(id != second.node_id, "both describe node {id}: give each its own 'node.id'");
     let controllers = |config: &BrokerConfig| -> BTreeSet<_> {
         let voters = config.voters.iter().map(|voter| voter.address.clone());
         voters.chain(config.discovery.bootstrap_servers.clone()).collect()
     };
     ensure!(
-        controllers(one) == controllers(other),
+        controllers(first) == controllers(second),
         "name different controllers, but a process serves one cluster: give both the same \
          'controller.quorum.voters' or 'controller.quorum.bootstrap.servers'"
     );
     ensure!(
-        one.chaos == other.chaos,
+        first.chaos == second.chaos,
         "differ in 'chaos.enable' or 'chaos.token', which apply to the whole process"
     );
     ensure!(
-        one.console == other.console,
+        first.console == second.console,
         "differ in 'console.token' or 'console.readonly.token', which apply to the whole process"
     );
-    let path = directory::path_of(one);
+    let path = directory::path_of(first);
     ensure!(
-        path != directory::path_of(other),
+        path != directory::path_of(second),
         "both use the directory {}: give each its own 'log.dirs'",
         path.display()
     );
@@ -336,13 +336,14 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
         let listeners = config.listeners.iter().map(|listener| listener.bind.clone());
         listeners.chain(config.http_listener.clone()).filter(|address| address.port != 0).collect()
     };
-    if let Some(shared) = addresses(one).iter().find(|address| addresses(other).contains(address))
+    if let Some(shared) =
+        addresses(first).iter().find(|address| addresses(second).contains(address))
     {
         bail!("both listen on {shared}: give each its own ports");
     }
-    let mut advertised = one.listeners.iter().map(|listener| &listener.advertised);
+    let mut advertised = first.listeners.iter().map(|listener| &listener.advertised);
     let is_shared =
-        |address| other.listeners.iter().any(|listener| &listener.advertised == address);
+        |address| second.listeners.iter().any(|listener| &listener.advertised == address);
     if let Some(shared) = advertised.find(|address| address.port != 0 && is_shared(*address)) {
         bail!("both advertise {shared}: give each its own 'advertised.listeners'");
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use client::topic::{Isolation, PartitionReader, Topic};
-use client::{Error, Result, upper_snake_case};
+use client::{Error, Result, error_code_name};
 use protocol::batch::{BatchBuilder, RecordBatch};
 
 /// The offset of a record, and its number in the order in which its producer sent it.
@@ -71,7 +71,7 @@ impl WorkloadWriter {
         match &written {
             Ok(offset) => self.history.acknowledged.extend((*offset..).zip(batch.numbers.clone())),
             Err(error) => {
-                let name = error.code().map(|code| upper_snake_case(&format!("{code:?}")));
+                let name = error.code().map(error_code_name);
                 let name = name.unwrap_or_else(|| "no response".to_owned());
                 *self.history.write_errors.entry(name).or_default() += 1;
             }
@@ -99,18 +99,25 @@ pub async fn read_back(
 
 /// The records of a batch. One that is damaged or foreign yields a number that is never sent.
 pub fn entries(partition: i32, value_bytes: usize, batch: &RecordBatch) -> Vec<WorkloadEntry> {
-    let decode = || -> Option<Vec<WorkloadEntry>> {
-        batch.verify_crc().ok()?;
-        let entries = batch.records().ok()?.map(|record| {
-            let record = record.ok()?;
-            let found = record.value.as_deref()?;
-            let number = found.split(|byte| b"/ ".contains(byte)).nth(1)?;
-            let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
-            (found == value(partition, number, value_bytes)).then_some((record.offset.0, number))
-        });
-        entries.collect()
-    };
-    decode().unwrap_or_else(|| vec![(batch.header.base_offset.0, u64::MAX)])
+    decode_entries(partition, value_bytes, batch)
+        .unwrap_or_else(|| vec![(batch.header.base_offset.0, u64::MAX)])
+}
+
+/// `None` if the batch is damaged, or has a record that the workload has not written.
+fn decode_entries(
+    partition: i32,
+    value_bytes: usize,
+    batch: &RecordBatch,
+) -> Option<Vec<WorkloadEntry>> {
+    batch.verify_crc().ok()?;
+    let entries = batch.records().ok()?.map(|record| {
+        let record = record.ok()?;
+        let found = record.value.as_deref()?;
+        let number = found.split(|byte| b"/ ".contains(byte)).nth(1)?;
+        let number: u64 = std::str::from_utf8(number).ok()?.parse().ok()?;
+        (found == value(partition, number, value_bytes)).then_some((record.offset.0, number))
+    });
+    entries.collect()
 }
 
 /// `partition/number`, padded to `bytes` with a space and incompressible bytes derived from both.

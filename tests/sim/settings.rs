@@ -268,7 +268,7 @@ impl Bench<'_> {
         let mut batches = Vec::new();
         let mut next = view.log_start();
         while next < view.log_end() {
-            let read = view.read(next, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock).unwrap();
+            let read = view.read(next, 1, ReadUpTo::LogEnd, ReadMode::MayBlock).unwrap();
             next = read.next_offset;
             let header = protocol::batch::BatchHeader::parse(&read.bytes).unwrap();
             let compression = header.compression().unwrap();

@@ -15,6 +15,7 @@ use protocol::messages::{
 use raft::{MetadataImage, PartitionImage};
 
 use super::{forward, wait_until_seen};
+use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
 /// Handles an AlterPartitionReassignments request.
@@ -23,19 +24,25 @@ pub async fn alter(
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let response: AlterPartitionReassignmentsResponse = forward(context, request.clone()).await;
-    // The results are in the order of the request.
-    let is_applied = |image: &MetadataImage| {
-        request.topics.iter().zip(&response.responses).all(|(requested, results)| {
-            let Some(topic) = image.topics.by_name(&requested.name) else { return true };
-            let pairs = requested.partitions.iter().zip(&results.partitions);
-            pairs.filter(|(_, result)| result.error_code == 0).all(|(requested, _)| {
-                let partition = topic.partitions.get(&PartitionIndex(requested.partition_index));
-                partition.is_some_and(|partition| shows(partition, requested.replicas.as_deref()))
-            })
-        })
-    };
-    wait_until_seen(&context.broker.host, is_applied).await;
+    wait_until_seen(&context.broker.host, |image| is_applied(image, &request, &response)).await;
     response
+}
+
+/// Whether the image shows every reassignment that the controller has accepted.
+fn is_applied(
+    image: &MetadataImage,
+    request: &AlterPartitionReassignmentsRequest,
+    response: &AlterPartitionReassignmentsResponse,
+) -> bool {
+    // The results are in the order of the request.
+    request.topics.iter().zip(&response.responses).all(|(requested, results)| {
+        let Some(topic) = image.topics.by_name(&requested.name) else { return true };
+        let pairs = requested.partitions.iter().zip(&results.partitions);
+        pairs.filter(|(_, result)| result.error_code == 0).all(|(requested, _)| {
+            let partition = topic.partitions.get(&PartitionIndex(requested.partition_index));
+            partition.is_some_and(|partition| shows(partition, requested.replicas.as_deref()))
+        })
+    })
 }
 
 /// Whether a partition has this target, or no reassignment after a cancellation.
@@ -55,22 +62,13 @@ pub fn alter_log_dirs(
     let broker = &context.broker;
     let image = context.broker.host.image();
     let own = broker.host.log_dir().ok().and_then(|dir| std::path::absolute(dir.path()).ok());
-    let code_of = |is_own: bool, topic: &str, partition| {
-        let id =
-            image.topics.id_of(topic).map(|topic_id| TopicIdPartition { topic_id, partition });
-        match (&own, id.filter(|id| image.topics.partition(*id).is_some())) {
-            (None, _) => ErrorCode::KafkaStorageError,
-            (Some(_), _) if !is_own => ErrorCode::LogDirNotFound,
-            (_, None) => ErrorCode::UnknownTopicOrPartition,
-            (_, Some(id)) if broker.partitions.get(&id).is_none() => {
-                ErrorCode::ReplicaNotAvailable
-            }
-            (_, Some(_)) => ErrorCode::None,
-        }
-    };
     let mut response = AlterReplicaLogDirsResponse::default();
     for dir in &request.dirs {
-        let is_own = own.as_deref() == Some(Path::new(&dir.path));
+        let code_of = |topic: &str, index: i32| match &own {
+            None => ErrorCode::KafkaStorageError,
+            Some(own) if own != Path::new(&dir.path) => ErrorCode::LogDirNotFound,
+            Some(_) => replica_code(broker, &image, topic, PartitionIndex(index)),
+        };
         for topic in &dir.topics {
             response.results.push(AlterReplicaLogDirTopicResult {
                 topic_name: topic.name.clone(),
@@ -79,11 +77,26 @@ pub fn alter_log_dirs(
                     .iter()
                     .map(|index: &i32| AlterReplicaLogDirPartitionResult {
                         partition_index: *index,
-                        error_code: code_of(is_own, &topic.name, PartitionIndex(*index)).code(),
+                        error_code: code_of(&topic.name, *index).code(),
                     })
                     .collect(),
             });
         }
     }
     response
+}
+
+/// The result of moving a replica to the directory that it is already in.
+fn replica_code(
+    broker: &Broker,
+    image: &MetadataImage,
+    topic: &str,
+    partition: PartitionIndex,
+) -> ErrorCode {
+    let id = image.topics.id_of(topic).map(|topic_id| TopicIdPartition { topic_id, partition });
+    match id.filter(|id| image.topics.partition(*id).is_some()) {
+        None => ErrorCode::UnknownTopicOrPartition,
+        Some(id) if broker.partitions.get(&id).is_none() => ErrorCode::ReplicaNotAvailable,
+        Some(_) => ErrorCode::None,
+    }
 }

@@ -422,16 +422,21 @@ fn as_literal(pattern: &str) -> Option<String> {
 /// Whether the caller could commit offsets for each group that the settings may include. A pattern
 /// counts as all groups unless it is a name, or a prefix and `.*`.
 fn may_commit_offsets(access: &CallerAccess<'_>, settings: &ExplicitSettings) -> bool {
-    let operation = Operation::Read;
-    let is_allowed = |pattern: &String| match pattern.strip_suffix(".*") {
-        Some(prefix) => as_literal(prefix)
-            .is_some_and(|text| access.allows_on_prefix(operation, ResourceType::Group, &text)),
-        None => as_literal(pattern)
-            .is_some_and(|name| access.allows(operation, ResourceType::Group, &name)),
-    };
     access.allows_on_cluster(Operation::Alter)
-        || access.allows_on_all(operation, ResourceType::Group)
-        || list(settings, GROUPS_INCLUDE).iter().all(is_allowed)
+        || access.allows_on_all(Operation::Read, ResourceType::Group)
+        || list(settings, GROUPS_INCLUDE).iter().all(|pattern| may_read_groups(access, pattern))
+}
+
+/// Whether the caller may read all groups that `pattern` matches. Only a literal name or a literal
+/// prefix can be checked.
+fn may_read_groups(access: &CallerAccess<'_>, pattern: &str) -> bool {
+    match pattern.strip_suffix(".*") {
+        Some(prefix) => as_literal(prefix).is_some_and(|text| {
+            access.allows_on_prefix(Operation::Read, ResourceType::Group, &text)
+        }),
+        None => as_literal(pattern)
+            .is_some_and(|name| access.allows(Operation::Read, ResourceType::Group, &name)),
+    }
 }
 
 /// Checks ALTER on the cluster, which is needed for this reason.

@@ -53,12 +53,7 @@ pub fn api_versions(
     // Kafka may yet define the KIP's versions differently, which would break its new clients.
     let offers_mirroring = is_heliograph || context.is_on_admin_listener();
     let listed = served.iter().copied().filter(|key| is_heliograph || !key.is_private());
-    let offered = |key| match net::last_version_without_mirroring(key) {
-        Some(max_version) if !offers_mirroring => {
-            ApiVersion { max_version, ..supported_versions(key) }
-        }
-        Some(_) | None => supported_versions(key),
-    };
+    let offered = if offers_mirroring { supported_versions } else { versions_without_mirroring };
     let epoch = context.broker.host.image_version();
     let response = ApiVersionsResponse {
         api_keys: listed.map(offered).collect(),
@@ -119,6 +114,14 @@ fn supported_versions(key: ApiKey) -> ApiVersion {
         api_key: key.as_i16(),
         min_version: *versions.start(),
         max_version: *versions.end(),
+    }
+}
+
+/// The supported versions of an API, without those that KIP-1279 adds.
+fn versions_without_mirroring(key: ApiKey) -> ApiVersion {
+    match net::last_version_without_mirroring(key) {
+        Some(max_version) => ApiVersion { max_version, ..supported_versions(key) },
+        None => supported_versions(key),
     }
 }
 

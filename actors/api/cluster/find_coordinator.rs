@@ -61,15 +61,17 @@ pub async fn find_coordinator(
         awaited.get_or_init(|| await_new_coordinators(&context.broker, *kind)).await;
     }
     let image = context.broker.host.image();
-    let look_up = |key: &String| {
-        let found = match (&kind, &available) {
-            (Err(error), _) => Err(error.clone()),
-            (Ok(_), Err(refusal)) => Err(refusal.clone().into()),
-            (Ok(kind), Ok(())) => find(context, &image, *kind, key),
-        };
-        found.unwrap_or_else(|error| refused(key, &error))
-    };
-    let mut coordinators: Vec<Coordinator> = keys.iter().map(look_up).collect();
+    let mut coordinators: Vec<Coordinator> = keys
+        .iter()
+        .map(|key| {
+            let found = match (&kind, &available) {
+                (Err(error), _) => Err(error.clone()),
+                (Ok(_), Err(refusal)) => Err(refusal.clone().into()),
+                (Ok(kind), Ok(())) => find(context, &image, *kind, key),
+            };
+            found.unwrap_or_else(|error| refused(key, &error))
+        })
+        .collect();
     if many {
         return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
     }

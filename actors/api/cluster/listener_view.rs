@@ -45,7 +45,7 @@ pub struct ListenerView<'a> {
 pub struct VisiblePartition {
     /// Why there is no reachable leader, if so.
     pub error: ErrorCode,
-    /// Its index.
+    /// The partition's index.
     pub index: i32,
     /// The leader; −1 if there is none that this listener reaches.
     pub leader_id: i32,

@@ -12,7 +12,7 @@ use super::DELETE;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 
-/// What a change does to the settings that it does not name.
+/// Whether a change keeps the settings that it does not name.
 #[derive(Clone, Copy)]
 pub(super) enum AlterMode {
     /// AlterConfigs removes them, so the change is judged by its own values alone.

@@ -1,5 +1,5 @@
-//! What the handlers for consumer groups, share groups and streams groups have in common: whether
-//! the kind of group is enabled, the caller's access to topics, and the responses for errors.
+//! Code shared by the handlers for consumer groups, share groups and streams groups: whether the
+//! kind of group is enabled, the caller's access to topics, and the responses for errors.
 
 use coordinator::groups::{GroupKind, ShareCommand};
 use coordinator::{GroupCommand, GroupResponse};

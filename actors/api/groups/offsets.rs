@@ -47,15 +47,15 @@ pub async fn commit(
 ) -> OffsetCommitResponse {
     let api_version = context.version;
     let by_id = context.version >= TOPIC_IDS_VERSION;
-    let command = |request| {
+    let topics = commit_existing(context, by_id, request, |request| {
         disconnect_if_displaced(context, &request);
         ready(Ok(if is_from_mirror(context) {
             GroupCommand::CopyOffsets(request)
         } else {
             GroupCommand::CommitOffsets { request, api_version }
         }))
-    };
-    let topics = commit_existing(context, by_id, request, command).await;
+    })
+    .await;
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 

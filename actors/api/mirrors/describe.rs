@@ -441,13 +441,8 @@ async fn query_broker(
         only_protection: options.only_protection,
         ..DescribeMirrorDetailsRequest::default()
     };
-    let leads = |image: &MetadataImage| {
-        mirrors.iter().any(|mirror| {
-            locate::mirror_coordinator(image, mirror) == Some(node)
-                || image.mirror_topics(mirror).any(|topic| topic.led_by(node).next().is_some())
-        })
-    };
     let request = Request::from(request);
+    let leads = |image: &MetadataImage| works_for_any(image, node, mirrors);
     match leader_client::call(&broker.host, node, request, LEADER_TIMEOUT, leads).await {
         Ok(Response::DescribeMirrorDetails(response)) => flatten_response(response),
         Ok(other) => {
@@ -459,6 +454,14 @@ async fn query_broker(
             (DescribedRows::new(), Overviews::new())
         }
     }
+}
+
+/// Whether `node` coordinates one of the mirrors, or leads one of their partitions.
+fn works_for_any(image: &MetadataImage, node: NodeId, mirrors: &[String]) -> bool {
+    mirrors.iter().any(|mirror| {
+        locate::mirror_coordinator(image, mirror) == Some(node)
+            || image.mirror_topics(mirror).any(|topic| topic.led_by(node).next().is_some())
+    })
 }
 
 /// Fills in rows from the coordinators' stored states, for partitions that no leader reported or

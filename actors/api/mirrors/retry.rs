@@ -18,7 +18,7 @@ use crate::request::context::RequestContext;
 /// Timeout for notifying another leader.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a retry does with records that keep a partition from following its source.
+/// How a retry treats records that keep a partition from following its source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LocalRecords {
     /// The records stay, and so the partition remains FAILED.

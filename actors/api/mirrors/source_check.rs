@@ -22,7 +22,7 @@ use super::admin_listener::{self, WrongListener};
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, leader_client};
 use crate::mirrors::source_check::SourceChecker;
-use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
+use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 
@@ -195,13 +195,13 @@ async fn query_source(
     Ok(status)
 }
 
-fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<CopyPurpose, Error> {
+fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<OffsetSyncReason, Error> {
     if !request.is_drain {
-        return Ok(CopyPurpose::Start);
+        return Ok(OffsetSyncReason::Start);
     }
     let check = &request.source_check;
     let patterns = PatternSet::new(&check.patterns)?;
-    Ok(CopyPurpose::Drain { names: check.topics.iter().cloned().collect(), patterns })
+    Ok(OffsetSyncReason::Drain { names: check.topics.iter().cloned().collect(), patterns })
 }
 
 #[cfg(test)]

@@ -143,36 +143,43 @@ async fn scan_local_logs(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRe
         );
     }
     let led = join_many(led).await;
-    let read = move || {
-        let mut removals = StopRemovals::default();
-        let mut sought = Sought::new();
-        for transaction in &scan.transactions {
-            sought.entry(ProducerId(transaction.producer_id)).or_default().push(transaction);
-        }
-        let oldest = scan.transactions.iter().map(|transaction| transaction.first_timestamp).min();
-        for partition in led {
-            let result = match (partition, oldest) {
-                (None, _) => Err(Problem::CountLeaderNotReady),
-                (Some(partition), None) => partition.count(deadline, &mut removals),
-                (Some(partition), Some(oldest)) => {
-                    partition.search(&sought, oldest, deadline, &mut removals)
-                }
-            };
-            removals.errors.extend(result.err().as_ref().map(Problem::encode));
-        }
-        removals.errors.dedup();
-        removals
-    };
     broker
         .host
         .mirror_permits
         .record_counts
-        .run(net::BudgetOwner::Process, read)
+        .run(net::BudgetOwner::Process, move || read_logs(led, &scan, deadline))
         .await
         .unwrap_or_else(|| StopRemovals {
             errors: vec![Problem::CountInterrupted.encode()],
             ..StopRemovals::default()
         })
+}
+
+/// Counts the removed records of each log or, if `scan` names transactions, searches for their
+/// commits. A partition is `None` if its leader is not ready. Blocks on the disk.
+fn read_logs(
+    led: Vec<Option<LedPartition>>,
+    scan: &ScanMirrorLogsRequest,
+    deadline: Instant,
+) -> StopRemovals {
+    let mut removals = StopRemovals::default();
+    let mut sought = Sought::new();
+    for transaction in &scan.transactions {
+        sought.entry(ProducerId(transaction.producer_id)).or_default().push(transaction);
+    }
+    let oldest = scan.transactions.iter().map(|transaction| transaction.first_timestamp).min();
+    for partition in led {
+        let result = match (partition, oldest) {
+            (None, _) => Err(Problem::CountLeaderNotReady),
+            (Some(partition), None) => partition.count(deadline, &mut removals),
+            (Some(partition), Some(oldest)) => {
+                partition.search(&sought, oldest, deadline, &mut removals)
+            }
+        };
+        removals.errors.extend(result.err().as_ref().map(Problem::encode));
+    }
+    removals.errors.dedup();
+    removals
 }
 
 async fn led_partition(

@@ -1,5 +1,5 @@
-//! What a description says about whole topics: when their offsets were copied, and problems that
-//! last beyond a stop.
+//! The topic-level parts of a mirror's description: when their offsets were copied, and problems
+//! that last beyond a stop.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::mirrors::sync_status::TopicStatus;
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
 
-/// What this node knows: topics without their partitions, in order of their names. Only a mirror's
-/// coordinator knows about settings and offsets.
+/// The notes that this node has: topics without their partitions, in order of their names. Only a
+/// mirror's coordinator knows about settings and offsets.
 pub(super) fn local_notes(
     host: &Host,
     image: &MetadataImage,
@@ -78,7 +78,7 @@ pub(super) fn has_notes(topic: &DescribedMirrorTopic) -> bool {
     topic.offsets_copied_ms != -1 || !topic.problems.is_empty()
 }
 
-/// What the last copy of offsets has found out about the topic's groups.
+/// The problems that the last copy of offsets found with the topic's groups.
 fn group_problems(status: &TopicStatus) -> Vec<Problem> {
     let behind = &status.groups_behind_start;
     // Their offsets are higher here only because they were raised to the log's start.

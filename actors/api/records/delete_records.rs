@@ -16,7 +16,7 @@ use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::standby;
 use crate::request::context::RequestContext;
 
-/// What this node has made of the request for one partition.
+/// The outcome of the request for one partition on this node.
 enum Deletion {
     /// The log now starts at this offset.
     Done(Offset),

@@ -100,7 +100,7 @@ fn response_account(context: &RequestContext) -> net::Account {
     context.broker.budgets.response_bytes.account(context.session.owner())
 }
 
-/// What happens to the session of a request.
+/// The kind of fetch session that a request uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionKind {
     /// The fetcher wants no session or emptied it: it ends with the response.

@@ -1,4 +1,4 @@
-//! What a leader checks and sends for a follower, both in a Fetch and on a replication stream.
+//! The leader's rules for serving a follower, both in a Fetch and on a replication stream.
 
 use std::time::Duration;
 
@@ -51,7 +51,7 @@ pub(super) enum FetchStart {
     OutOfRange,
 }
 
-/// Who fetches from a log.
+/// The kind of client that fetches from a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetcherKind {
     Replica,

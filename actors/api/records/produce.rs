@@ -121,7 +121,7 @@ fn find_topic<'a>(
     }
 }
 
-/// What all batches of a request with valid `acks` have in common.
+/// The parameters shared by all batches of a request with valid `acks`.
 #[derive(Clone, Copy)]
 struct Terms<'a> {
     acks: Acks,
@@ -140,7 +140,7 @@ enum Pending {
     Refused(Box<PartitionProduceResponse>),
     /// Part of a transaction, and not verified yet.
     Unverified(Box<TransactionalBatch>),
-    /// Its verification has failed.
+    /// The transaction's verification has failed.
     Failed(ProducerId, Box<Error>),
     /// The partition is still appending.
     Append(ProducerId, PendingAppend),
@@ -290,12 +290,12 @@ async fn append_transactional(
     let mut guards = transactional::verify(context, transactional_id, &batches).await.into_iter();
     for topic in topics {
         for (_, pending) in &mut topic.partitions {
-            if let Pending::Unverified(it) = pending
+            if let Pending::Unverified(unverified) = pending
                 && let Some(guard) = guards.next()
             {
                 *pending = match guard {
                     Ok(guard) => {
-                        let original = it.original.take().map(|records| OriginalBatch {
+                        let original = unverified.original.take().map(|records| OriginalBatch {
                             records,
                             is_only_for_source: true,
                             transactional_id: Some(transactional_id.into()),
@@ -303,10 +303,19 @@ async fn append_transactional(
                         });
                         // No commit may be requested for records that are not copied yet.
                         let acks = if original.is_some() { Acks::All } else { acks };
-                        append(context, &it.partition, it.batch.clone(), original, acks, guard)
-                            .await
+                        append(
+                            context,
+                            &unverified.partition,
+                            unverified.batch.clone(),
+                            original,
+                            acks,
+                            guard,
+                        )
+                        .await
                     }
-                    Err(error) => Pending::Failed(it.batch.header.producer_id, Box::new(error)),
+                    Err(error) => {
+                        Pending::Failed(unverified.batch.header.producer_id, Box::new(error))
+                    }
                 };
             }
         }

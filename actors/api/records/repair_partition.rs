@@ -179,8 +179,8 @@ async fn plan_repair(
     .await
 }
 
-/// What a mirror's source has at these offsets, also after a stop. Returns `None` if the topic has
-/// a source that does not respond, or if its mirror is restarting.
+/// Reads the batches that a mirror's source has at these offsets, also after a stop. Returns
+/// `None` if the topic has a source that does not respond, or if its mirror is restarting.
 async fn copies_from_source(
     broker: &Broker,
     id: TopicIdPartition,
@@ -199,8 +199,8 @@ async fn copies_from_source(
     }
 }
 
-/// What another replica has at these offsets. That includes records above its high watermark,
-/// which is stale after a kill. Returns `None` if the replica cannot be read.
+/// Reads the batches that another replica has at these offsets. That includes records above its
+/// high watermark, which is stale after a kill. Returns `None` if the replica cannot be read.
 async fn copies_from_replica(
     host: &Host,
     replica: NodeId,

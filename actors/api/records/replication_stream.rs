@@ -74,14 +74,14 @@ pub(crate) async fn serve(context: RequestContext, stream: BoxedStream) {
     }
 }
 
-/// What the partitions of a stream share.
+/// The state shared by the partitions of a stream.
 struct StreamContext {
     context: RequestContext,
     hello: Hello,
     moved: Arc<MovedPartitions>,
     /// Shows the partitions' leaders that the follower is there, although they are idle.
     last_message: SharedMoment,
-    /// Its drop shows them that the stream has closed.
+    /// Dropping this shows the leaders that the stream has closed.
     open: Arc<()>,
 }
 

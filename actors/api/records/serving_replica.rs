@@ -23,9 +23,9 @@ pub enum AllowedReplicas {
 /// A replica on this node that may serve a read.
 #[derive(Debug)]
 pub struct ServingReplica {
-    /// Its partition.
+    /// The replica's partition.
     pub handle: PartitionHandle,
-    /// Its log.
+    /// The replica's log.
     pub view: Arc<ReadView>,
     /// The role and epoch that were checked. If the view reports others after a read, the data may
     /// be from another leader's log.
@@ -60,18 +60,20 @@ pub fn serving_replica(
 /// The code for a failed read of this node's replica. Clients give up at CORRUPT_MESSAGE, so they
 /// are sent to look for the leader as long as another replica can take over.
 pub fn read_error_code(host: &Host, id: TopicIdPartition, error: &storage::Error) -> ErrorCode {
-    let has_successor = || {
-        let image = host.image();
-        image.topics.partition(id).is_some_and(|partition| {
-            let mut others = partition.isr.iter().filter(|member| **member != host.node_id());
-            others.any(|other| partition.is_healthy(*other) && image.cluster.is_active(*other))
-        })
-    };
-    if error.is_damage() && has_successor() {
+    if error.is_damage() && has_successor(host, id) {
         ErrorCode::NotLeaderOrFollower
     } else {
         error.error_code()
     }
+}
+
+/// Whether another replica in the ISR could take over as the leader.
+fn has_successor(host: &Host, id: TopicIdPartition) -> bool {
+    let image = host.image();
+    image.topics.partition(id).is_some_and(|partition| {
+        let mut others = partition.isr.iter().filter(|member| **member != host.node_id());
+        others.any(|other| partition.is_healthy(*other) && image.cluster.is_active(*other))
+    })
 }
 
 /// Whether a replica may respond. The epoch is checked before the role, so that an outdated client

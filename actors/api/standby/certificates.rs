@@ -52,19 +52,22 @@ pub async fn expiring_on_this_broker(
     let now_seconds = host.clock.wall_time().0 / 1_000;
     let mut expiring = certificates::of_node(host).await;
     expiring.retain(|certificate| certificate.validity.needs_renewal(now_seconds));
-    let describe = |certificate: &Certificate| ExpiringCertificate {
-        broker_id: host.node_id().0,
-        store: certificate.to_string(),
-        expiry_ms: certificate.validity.not_after * 1_000,
-        is_needed: certificate.used_by != CertificateUse::Http,
-    };
     let mirrors = mirrors.into_iter().map(|mirror_name| {
         let relevant = expiring.iter().filter(|certificate| match &certificate.used_by {
             CertificateUse::Mirror(name) => *name == mirror_name,
             CertificateUse::Listener(_) | CertificateUse::Http => true,
         });
-        let certificates = relevant.map(describe).collect();
+        let certificates = relevant.map(|certificate| describe(host, certificate)).collect();
         DescribedMirror { mirror_name, certificates, ..DescribedMirror::default() }
     });
     DescribeMirrorDetailsResponse { mirrors: mirrors.collect(), ..Default::default() }
+}
+
+fn describe(host: &Host, certificate: &Certificate) -> ExpiringCertificate {
+    ExpiringCertificate {
+        broker_id: host.node_id().0,
+        store: certificate.to_string(),
+        expiry_ms: certificate.validity.not_after * 1_000,
+        is_needed: certificate.used_by != CertificateUse::Http,
+    }
 }

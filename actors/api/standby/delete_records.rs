@@ -40,7 +40,7 @@ impl SourceResults {
     }
 }
 
-/// What the source has to delete; `None` if the topic's writes are not forwarded.
+/// The deletion to forward to the source; `None` if the topic's writes are not forwarded.
 pub async fn for_source(
     context: &RequestContext,
     image: &MetadataImage,

@@ -1,4 +1,4 @@
-//! What the description of a mirror has only on a standby.
+//! The parts of a mirror's description that exist only on a standby.
 
 use chrono::{DateTime, SecondsFormat};
 use futures_util::future::join;

@@ -10,17 +10,18 @@
 
 use protocol::api::ApiKey;
 
-/// What a request does to something that a forwarding mirror copies. Whatever the mirror leaves
-/// out belongs to this cluster, and is changed here.
+/// The effect of a request on something that a forwarding mirror copies. Whatever the mirror
+/// leaves out belongs to this cluster, and is changed here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestEffect {
-    /// It changes the source, after this cluster has checked the caller's permissions.
+    /// The request changes the source, after this cluster has checked the caller's permissions.
     Forwarded,
-    /// It is refused. If the response has a place for a message, that points to the source.
+    /// The request is refused. If the response has a place for a message, that points to the
+    /// source.
     Refused,
-    /// It changes only this cluster, and no sync undoes that.
+    /// The request changes only this cluster, and no sync undoes that.
     Local,
-    /// It changes nothing.
+    /// The request changes nothing.
     None,
     /// Clients cannot send it.
     BetweenNodes,

@@ -1,4 +1,4 @@
-//! What the requests of groups do differently while a mirror's source owns their offsets.
+//! How group requests are handled while a mirror's source owns their offsets.
 
 use protocol::api::Request;
 use protocol::error_code::ErrorCode;

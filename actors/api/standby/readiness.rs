@@ -114,7 +114,7 @@ async fn compare(
     Ok(fresh)
 }
 
-/// What a finding's remedy needs from the mirror's settings, if the caller may see that.
+/// The value from the mirror's settings that a finding's remedy needs, if the caller may see it.
 fn remedy_argument(
     access: &CallerAccess<'_>,
     image: &raft::MetadataImage,

@@ -1,4 +1,4 @@
-//! What a failback changes for the requests that read a log.
+//! How a failback affects the requests that read a log.
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;

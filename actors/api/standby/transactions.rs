@@ -1,4 +1,4 @@
-//! What the requests of producers do differently if their transactions are forwarded.
+//! How producers' requests are handled if their transactions are forwarded.
 
 use std::sync::Arc;
 

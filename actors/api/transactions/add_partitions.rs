@@ -78,16 +78,10 @@ async fn add(
                 forwarding_mirror =
                     standby::transactions::on_added(&context.broker.host, id, response);
             }
-            let code_of = |topic: &str, index| match &outcome {
-                Ok(TransactionResponse::Verified { missing })
-                    if missing.contains(&TopicPartition::new(topic, index)) =>
-                {
-                    ErrorCode::TransactionAbortable
-                }
-                Ok(_) => ErrorCode::None,
-                Err(code) => versioned(*code, context.version >= FENCED_FROM),
-            };
-            results(&topics_of(&transaction), |topic| move |index| code_of(topic, index).code())
+            let outcome = &outcome;
+            results(&topics_of(&transaction), |topic| {
+                move |index| partition_code(outcome, topic, index, context.version).code()
+            })
         }
         Err(refusals) => Box::pin(allow_retries(context, refusals)).await,
     };
@@ -180,6 +174,24 @@ async fn add_or_verify(
     };
     let request = ProducerRequest::AddPartitions { producer, partitions, protocol };
     call_coordinator(context, id, TransactionCommand::Change { transactional_id, request }).await
+}
+
+/// The error code of one partition, given the coordinator's response for the whole transaction.
+fn partition_code(
+    outcome: &Result<TransactionResponse, ErrorCode>,
+    topic: &str,
+    index: i32,
+    version: i16,
+) -> ErrorCode {
+    match outcome {
+        Ok(TransactionResponse::Verified { missing })
+            if missing.contains(&TopicPartition::new(topic, index)) =>
+        {
+            ErrorCode::TransactionAbortable
+        }
+        Ok(_) => ErrorCode::None,
+        Err(code) => versioned(*code, version >= FENCED_FROM),
+    }
 }
 
 /// A result for each partition. `codes_of` is called once for each topic.

@@ -32,12 +32,12 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 /// longer, and send its records again.
 const CONCURRENT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What the version of a request says about its producer.
+/// The producer's transaction protocol, as the version of its request shows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TransactionProtocol {
-    /// It adds its partitions itself, and does not know TRANSACTION_ABORTABLE.
+    /// The producer adds its partitions itself, and does not know TRANSACTION_ABORTABLE.
     Original,
-    /// It adds its partitions itself.
+    /// The producer adds its partitions itself.
     Abortable,
     /// `transaction.version` 2: a write adds its partition.
     ImplicitAdd,
@@ -63,7 +63,7 @@ pub(crate) struct Transaction<'a> {
     pub(crate) protocol: TransactionProtocol,
 }
 
-/// What a write in a transaction needs.
+/// The guard for a transactional write, and whether its coordinator must be asked first.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Verification {
     /// Passed to the log with the write.

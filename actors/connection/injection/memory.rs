@@ -49,11 +49,16 @@ fn awaited_hold(context: &RequestContext, request: &Request) -> Option<Arc<Activ
     if context.claimed_node.is_some() || !context.broker.host.peers.injected().rules.are_armed() {
         return None;
     }
-    let matches = |rule: &Arc<ActiveRule>| {
-        let faults = || Faults::new(context.clone(), request.clone(), None);
-        rule.hold.is_some()
-            && (!has_filter(&rule.spec)
-                || faults().select(&rule.spec, Selection::Matching).is_some())
-    };
-    context.held_requests.hold().or_else(|| candidates(context, request).into_iter().find(matches))
+    context.held_requests.hold().or_else(|| {
+        candidates(context, request).into_iter().find(|rule| would_hold(rule, context, request))
+    })
+}
+
+/// Whether `rule` is a hold whose filters select something of the request.
+fn would_hold(rule: &ActiveRule, context: &RequestContext, request: &Request) -> bool {
+    rule.hold.is_some()
+        && (!has_filter(&rule.spec)
+            || Faults::new(context.clone(), request.clone(), None)
+                .select(&rule.spec, Selection::Matching)
+                .is_some())
 }

@@ -3,7 +3,7 @@
 
 use protocol::error_code::ErrorCode;
 
-/// What really happens besides the response.
+/// The real effect that accompanies an injected error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consequence {
     /// The code means "perhaps done", so the request is executed first.
@@ -85,7 +85,7 @@ timeout can also mean that nothing was done.
             page += &format!("\n{text}\n\n{}", row("Code", "The real fault"));
             page += &format!("|{}|{}|\n", "-".repeat(36), "-".repeat(38));
             for (code, _, fault) in TABLE.iter().filter(|row| row.1 == consequence) {
-                let name = client::upper_snake_case(&format!("{code:?}"));
+                let name = client::error_code_name(code);
                 page += &row(&format!("`{name}`"), fault);
             }
         }

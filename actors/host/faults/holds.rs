@@ -12,7 +12,7 @@ const REQUESTS_MAX: usize = 10_000;
 /// How a hold has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HoldEnd {
-    /// Its requests continue.
+    /// The held requests continue.
     Released,
     /// The connections of its requests are closed.
     Dropped,

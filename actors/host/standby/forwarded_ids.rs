@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// The most bytes of names in one [`RecentNames`]. Clients can invent names.
 const NAME_BYTES_MAX: usize = 256 << 10;
 
-/// What one broker knows about forwarded transactional ids.
+/// One broker's state for forwarded transactional ids.
 #[derive(Debug)]
 pub(crate) struct ForwardedIds {
     /// The scope, and the image that it is from. Finding it is too slow for every request.

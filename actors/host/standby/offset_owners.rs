@@ -31,7 +31,7 @@ struct Owner {
     has_truncated_swap: bool,
 }
 
-/// What one broker knows about forwarded offsets.
+/// One broker's state for forwarded offsets.
 #[derive(Debug)]
 pub(crate) struct OffsetOwners {
     /// The owners, and the image that they are from. Finding them is too slow for a request.

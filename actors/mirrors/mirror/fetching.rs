@@ -48,13 +48,14 @@ struct FetchedPartition {
     partition: SourcePartition,
     /// The leader epoch here.
     leader_epoch: LeaderEpoch,
-    /// Its fetcher and the source's leader epoch; `None` while its leader there is not known.
+    /// The partition's fetcher and the source's leader epoch; `None` while its leader there is not
+    /// known.
     placement: Option<(FetcherId, LeaderEpoch)>,
     /// Whether its last notification was that the source is unreachable.
     notified_unreachable: bool,
 }
 
-/// What a reassignment does with a partition whose leader at the source has not changed.
+/// How a reassignment treats a partition whose leader at the source has not changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum IfUnchanged {
     /// Fetching starts over at the log end.

@@ -1,5 +1,5 @@
-//! What a mirror's actor does for a standby: it passes writes to the forwarders, runs the tasks
-//! that watch the source, and keeps a staging topic and its live topic from being fetched at once.
+//! The standby's part of a mirror's actor: it passes writes to the forwarders, runs the tasks that
+//! watch the source, and keeps a staging topic and its live topic from being fetched at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ fn restart_automatic_failover(mirror: &mut MirrorState) {
     }
 }
 
-/// Also forgets the outages, which may be those of another address.
+/// Restarts the probes and forgets the outages, which may be those of another address.
 fn restart_probes(mirror: &mut MirrorState) {
     if let Some(task) = mirror.standby.probes.take() {
         task.abort();

@@ -24,7 +24,7 @@ use crate::mirrors::offsets::copy::copy_offsets;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::sync;
-use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
+use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use crate::partition::RunningPartitions;
 use crate::partition::mirror::MirrorInput;
 use crate::runtime::mailbox::{respond, send_after};
@@ -238,7 +238,7 @@ impl MirrorState {
             self.offset_copy = Some(self.spawn(async move {
                 let began_at = Instant::now();
                 if let Some(context) = copy {
-                    drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
+                    drop(copy_offsets(&context, &OffsetSyncReason::Periodic).await);
                     let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
                     tokio::time::sleep(pause.min(sync_interval)).await;
                 }
@@ -250,7 +250,7 @@ impl MirrorState {
 
     pub(super) fn on_copy_offsets(
         &mut self,
-        purpose: CopyPurpose,
+        purpose: OffsetSyncReason,
         reply: RpcReplyPort<Result<UncopiedOffsets, Error>>,
     ) {
         if !self.shared.is_coordinated_by(&self.host) {

@@ -45,8 +45,8 @@ pub(super) fn request(checks: &[EpochCheck]) -> OffsetForLeaderEpochRequest {
     OffsetForLeaderEpochRequest { replica_id: CONSUMER_REPLICA_ID, topics: topics.collect() }
 }
 
-/// What a version 12 source would respond to a fetch of these positions, if it would refuse one of
-/// them; `None` if all may be fetched.
+/// The response that a version 12 source would give to a fetch of these positions, if it would
+/// refuse one of them; `None` if all may be fetched.
 pub(super) fn refusals(
     checks: &[EpochCheck],
     response: &OffsetForLeaderEpochResponse,

@@ -41,7 +41,7 @@ const IDLE_COMPARISONS_MAX: usize = 16;
 /// The progress of the comparison with the source's current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HistoryCheck {
-    /// It has not begun.
+    /// The comparison has not begun.
     Due,
     /// Waiting for the result of the query with this number.
     Running(u64),
@@ -49,7 +49,7 @@ pub(super) enum HistoryCheck {
     Done,
 }
 
-/// What the comparisons of one fetcher have in common.
+/// The state shared by the comparisons of one fetcher.
 #[derive(Debug)]
 pub(super) struct HistoryQueries {
     /// The number of the last query about a partition's history.

@@ -18,7 +18,7 @@ use protocol::messages::FetchRequest;
 pub(super) struct LostRequest {
     session_id: i32,
     session_epoch: i32,
-    /// Its number among the fetcher's requests.
+    /// The request's number among the fetcher's requests.
     number: u64,
 }
 

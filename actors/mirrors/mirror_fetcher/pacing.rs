@@ -24,10 +24,10 @@ const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The first pause after a failed request; it doubles up to `mirror.fetch.backoff.ms`.
 const LINK_BACKOFF_MIN_MS: i64 = 50;
 
-/// What delays a fetcher's requests, or limits their size and their wait.
+/// The state that delays a fetcher's requests, or limits their size and their wait.
 #[derive(Debug)]
 pub(super) struct Pacing {
-    /// Its shares of the mirror's and the node's memory budgets.
+    /// The fetcher's shares of the mirror's and the node's memory budgets.
     seats: [Seat; 2],
     /// The rate of all throttled fetchers of the node.
     rate: Arc<ThrottledRate>,

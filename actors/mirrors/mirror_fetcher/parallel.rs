@@ -105,12 +105,12 @@ struct Pool {
     gained_at: Option<Instant>,
 }
 
-/// What the next fetch can use.
+/// The connections and bytes that the next fetch can use.
 pub(super) struct Capacity {
     pub(super) connections: Vec<Connection>,
     /// How large a split fetch should be.
     pub(super) bytes: usize,
-    /// What one connection carries in a round trip. Less is not worth splitting.
+    /// The bytes that one connection carries in a round trip. Less is not worth splitting.
     pub(super) window_bytes: usize,
 }
 

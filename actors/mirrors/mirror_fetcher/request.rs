@@ -30,7 +30,7 @@ pub(super) struct Fetch {
     pub(super) lane: u16,
     pub(super) client_id: String,
     pub(super) request: FetchRequest,
-    /// What other connections fetch meanwhile.
+    /// The parts that other connections fetch meanwhile.
     pub(super) parts: Vec<PartFetch>,
     /// After a broken connection, the request whose session is looked for first.
     pub(super) lost: Option<LostRequest>,

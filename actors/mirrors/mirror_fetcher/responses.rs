@@ -67,7 +67,7 @@ impl Outstanding {
     }
 }
 
-/// What a response has for one partition.
+/// One partition's data from a response, to be appended.
 struct Append {
     leader_epoch: LeaderEpoch,
     fetched_from: Offset,
@@ -500,7 +500,7 @@ impl MirrorFetcherState {
     }
 }
 
-/// What to do about a failed append.
+/// The reaction to a failed append.
 #[derive(Debug, PartialEq, Eq)]
 enum Remedy {
     /// The partition is not MIRRORING, or its log is being truncated: its state machine starts

@@ -36,7 +36,7 @@ const PROBES: usize = 5;
 /// The time between measurements, after the first [`PROBES`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// What one fetcher has measured of its link.
+/// One fetcher's measurements of its link.
 #[derive(Debug, Default)]
 pub(super) struct Sizing {
     round_trips: VecDeque<Duration>,

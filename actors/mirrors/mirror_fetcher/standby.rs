@@ -1,4 +1,4 @@
-//! What a fetcher does for a standby.
+//! The standby's part of a fetcher.
 //!
 //! - `gap.rs` keeps the records that the source has deleted, and continues above them.
 //! - `offset_topics.rs` holds back the topics in which applications store their positions.

@@ -20,7 +20,7 @@ use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::history;
 use crate::mirrors::source::{CallError, SOURCE_TIMEOUT, check_cluster};
-use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
+use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
 type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
@@ -31,7 +31,7 @@ const WAIT_REPORTED_MS: i64 = 5_000;
 /// The result of a copy in which nothing failed.
 struct Copied {
     uncopied: UncopiedOffsets,
-    /// What the operator should know.
+    /// Remarks for the operator.
     remarks: Option<Problem>,
     /// When the offsets were read that are here now; `None` if all new ones wait for records.
     as_of: Option<TimestampMs>,
@@ -43,7 +43,7 @@ struct Copied {
 /// Why some offsets could not be read or committed.
 pub async fn copy_offsets(
     context: &MirrorContext,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> Result<UncopiedOffsets, Error> {
     let _permit = context.shared.offset_copies.acquire().await;
     let image = context.host.image();
@@ -78,7 +78,7 @@ async fn copy(
     context: &MirrorContext,
     image: &MetadataImage,
     began_at: TimestampMs,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> Result<Copied, Error> {
     let config = image.mirror_config(context.mirror())?;
     let (mut partitions, first_copies) = begin(context, image);
@@ -212,7 +212,7 @@ fn update_topic_statuses(
     source: &SourceGroups,
     committed: &Committed,
     as_of: Option<TimestampMs>,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) {
     let incomplete: BTreeSet<TopicId> =
         committed.incomplete.iter().map(|id| id.topic_id).collect();
@@ -233,7 +233,7 @@ fn update_topic_statuses(
     }
 }
 
-/// What a copy has left out although nothing failed.
+/// Describes the offsets that a copy has left out although nothing failed.
 fn remarks(
     image: &MetadataImage,
     holdup: Option<Problem>,

@@ -13,7 +13,7 @@ const SYNC_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The partitions in which the source has no offset, by group.
 pub(super) type MissingOffsets = BTreeMap<String, BTreeSet<TopicIdPartition>>;
 
-/// What the mirror's coordinator remembers from one check to the next.
+/// The state that the mirror's coordinator keeps from one check to the next.
 #[derive(Debug, Default)]
 pub(in crate::mirrors) struct Expiry {
     /// The time of the last sync, if that reached the source.
@@ -21,7 +21,7 @@ pub(in crate::mirrors) struct Expiry {
     /// For how long the source has been reachable since the last check.
     pub(super) reachable_for: Duration,
     pub(super) has_checked: bool,
-    /// What the last check found.
+    /// The missing offsets that the last check found.
     pub(super) missing: MissingOffsets,
 }
 

@@ -34,12 +34,13 @@ const SET_ON_GROUP: i8 = 8;
 /// The settings that decide which records a group gets. No broker setting changes their defaults.
 const DECISIVE: [&str; 2] = ["share.auto.offset.reset", "share.isolation.level"];
 
-/// What a copy of settings reports as errors.
+/// Selects the problems that a copy of settings reports as errors.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::mirrors) enum ErrorReporting {
     /// Only the requests that failed.
     Failures,
-    /// Also the values that still differ afterwards, so that the summary of a stop names them.
+    /// Failed requests, and the values that still differ afterwards, so that the summary of a stop
+    /// names them.
     Differences,
 }
 
@@ -50,7 +51,7 @@ pub(in crate::mirrors) struct SourceGroupSettings {
     pub(in crate::mirrors) settings: Result<ExplicitSettings, Error>,
 }
 
-/// What there is to copy for one group.
+/// The settings to copy for one group.
 struct CopyPlan {
     group: String,
     at_source: ExplicitSettings,

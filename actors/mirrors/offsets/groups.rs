@@ -221,7 +221,7 @@ async fn list(
     Ok(Listed { selected, has_any })
 }
 
-/// What groups committed in the wanted topics, from their coordinator.
+/// Fetches the offsets that groups committed in the wanted topics, from their coordinator.
 pub(in crate::mirrors) async fn fetch(
     client: &Client,
     broker: i32,

@@ -41,7 +41,8 @@ use crate::partition::mirror::services::SourcePartition;
 /// Groups per request, unless their response is too large.
 const GROUPS_MAX: usize = 1_000;
 
-/// What each group adds to the timeout of a request. Kafka can take 16 ms to describe a group.
+/// The time that each group adds to the timeout of a request. Kafka can take 16 ms to describe a
+/// group.
 const TIME_PER_GROUP: Duration = Duration::from_millis(50);
 
 /// These requests have their own connection. Kafka can take seconds to compute the groups' lag,

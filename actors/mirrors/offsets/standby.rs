@@ -1,4 +1,4 @@
-//! What a copy of offsets does for a standby. `rounds.rs` holds offsets back until their records
+//! The standby's part of a copy of offsets. `rounds.rs` holds offsets back until their records
 //! have arrived, and `versions.rs` keeps a copy from overwriting a commit that was forwarded.
 //! `rewinds.rs` has the exceptions to when a group may move back.
 

@@ -76,7 +76,7 @@ pub(super) struct Committed {
     pub(super) errors: Vec<Error>,
     /// Groups with members here: only they may commit.
     pub(super) in_use: BTreeSet<String>,
-    /// The same groups, by the topics in which their offsets were refused.
+    /// The groups of `in_use`, by the topics in which their offsets were refused.
     pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
     /// Groups that stay ahead of the source's, by topic.
     pub(super) ahead: BTreeMap<TopicId, BTreeSet<String>>,
@@ -175,7 +175,8 @@ pub(super) async fn current_offsets(
     read_stored(context, groups, &mut Refused::default()).await.offsets
 }
 
-/// What the groups have committed here. A group whose coordinator does not respond is left out.
+/// Reads the offsets that the groups have committed here. A group whose coordinator does not
+/// respond is left out.
 async fn read_stored(
     context: &MirrorContext,
     groups: Vec<GroupQuery<'_>>,

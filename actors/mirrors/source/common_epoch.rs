@@ -263,8 +263,7 @@ impl SourcePartitionLog {
 /// Whether the batch at `offset` exceeds a peek. The source most likely has the same batch.
 pub async fn has_large_batch(log: &Arc<ReadView>, offset: Offset) -> bool {
     let read = read_cached_first(log, move |log, mode| {
-        let at_least_one = false;
-        log.read(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, at_least_one, mode)
+        log.read_within_limit(offset, PEEK_BYTES.into(), ReadUpTo::LogEnd, mode)
     });
     offset < log.log_end() && read.await.is_ok_and(|read| read.bytes.is_empty())
 }

@@ -61,7 +61,7 @@ pub struct CopyRange {
     local_start: i64,
     /// The size of the log on the leader's disk, if the source reports it.
     local_bytes: Option<i64>,
-    /// What the first batches of the range show, if they were read.
+    /// A sample of the range's first batches, if they were read.
     pub sample: Option<RangeSample>,
 }
 

@@ -97,9 +97,9 @@ pub struct Missing {
 /// A topic as the source lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedTopic {
-    /// Its id; zero if the source has no topic ids.
+    /// The topic's id; zero if the source has no topic ids.
     pub topic_id: TopicId,
-    /// Its partition count.
+    /// The topic's partition count.
     pub partitions: i32,
     /// Whether it is internal to the source.
     pub internal: bool,

@@ -42,6 +42,12 @@ use crate::mirrors::source::temporary::{is_temporary, may_lack_leader};
 /// The protocol type of the workers of a Kafka Connect cluster.
 const CONNECT: &str = "connect";
 
+/// The state that DescribeGroups reports for a group that it does not know.
+const DEAD: &str = "Dead";
+
+/// The state of a group without members.
+pub(super) const EMPTY: &str = "Empty";
+
 /// The protocol types of groups that read topics. One that never had members has none.
 pub(super) const PROTOCOL_TYPES: [&str; 4] = ["", "consumer", "streams", "share"];
 
@@ -91,8 +97,8 @@ impl SourceChecker<'_> {
             }
         }
         // Sources before Kafka 2.6 list no states, so all their groups are described.
-        listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
-        let subscribed = self.subscribed(broker, listed, topics, Some(true)).await?;
+        listed.retain(|group| !group.group_state.eq_ignore_ascii_case(EMPTY));
+        let subscribed = self.subscribed(broker, listed, topics, Presumption::Reads).await?;
         let mut committed = fetch(&self.client, broker, &names, &|_| true, allowance).await?;
         let pending = self.with_pending_offsets(broker, &committed, metadata, topics).await?;
         let is_selected = |name: &str| topics.contains_key(name);
@@ -146,7 +152,7 @@ impl SourceChecker<'_> {
     ) -> Result<Vec<SourceGroupStatus>, Error> {
         let candidates = listed.iter().filter(|group| {
             group.protocol_type == CONNECT
-                && !group.group_state.eq_ignore_ascii_case("Empty")
+                && !group.group_state.eq_ignore_ascii_case(EMPTY)
                 && !excluded.matches(&group.group_id)
         });
         let groups: Vec<_> = candidates.map(|group| group.group_id.clone()).collect();
@@ -169,14 +175,18 @@ impl SourceChecker<'_> {
     }
 
     /// For each group, whether a member may read one of the topics, if that can be known.
-    /// `presumed` is the result for a group that is rebalancing, or whose description fails.
+    /// `presumption` decides for a group that is rebalancing, or whose description fails.
     pub(super) async fn subscribed(
         &self,
         broker: i32,
         listed: Vec<ListedGroup>,
         topics: &Topics,
-        presumed: Option<bool>,
+        presumption: Presumption,
     ) -> Result<BTreeMap<String, Option<bool>>, Error> {
+        let presumed = match presumption {
+            Presumption::Reads => Some(true),
+            Presumption::Unknown => None,
+        };
         let mut subscribed = BTreeMap::new();
         subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
         // Sources before Kafka 3.8 list no types.
@@ -224,6 +234,15 @@ impl SourceChecker<'_> {
     }
 }
 
+/// The result for a group whose subscriptions the source does not show.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Presumption {
+    /// The group counts as a reader of the topics.
+    Reads,
+    /// Whether the group reads the topics stays unknown.
+    Unknown,
+}
+
 fn ids_of_type(listed: &[ListedGroup], group_type: &str) -> Vec<String> {
     listed
         .iter()
@@ -245,7 +264,7 @@ fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
 /// Whether a member may read one of the topics; `None` if this is not a classic group.
 fn is_subscribed(group: &DescribedGroup, topics: &Topics, presumed: Option<bool>) -> Option<bool> {
     match ErrorCode::from_code(group.error_code) {
-        ErrorCode::None if group.group_state != "Dead" => {}
+        ErrorCode::None if group.group_state != DEAD => {}
         ErrorCode::None | ErrorCode::GroupIdNotFound => return None,
         _ => return presumed,
     }

@@ -16,14 +16,14 @@ use crate::mirrors::error::Error;
 use crate::mirrors::settings::MIN_ISR;
 use crate::mirrors::source::{TopicSettings, topic_configs};
 
-/// What is known of a partition that is, or may be, below its minimum ISR.
+/// The status of a partition that is, or may be, below its minimum ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::mirrors) enum Shortfall {
-    /// It is below the minimum.
+    /// The partition is below the minimum.
     Certain,
-    /// It lacks replicas, and the minimum could not be read.
+    /// The partition lacks replicas, and the minimum could not be read.
     Unknown,
-    /// It lacks replicas, and the mirror's user may not read the minimum.
+    /// The partition lacks replicas, and the mirror's user may not read the minimum.
     Denied,
 }
 

@@ -11,7 +11,7 @@ use protocol::messages::check_mirror_source_response::SourceStatus;
 use raft::acl::Operation;
 use tokio::time::timeout_at;
 
-use super::groups::PROTOCOL_TYPES;
+use super::groups::{EMPTY, PROTOCOL_TYPES, Presumption};
 use super::{SourceChecker, Topics};
 use crate::coordinators::standby::unfinished::check_everywhere;
 use crate::mirrors::error::Error;
@@ -94,9 +94,9 @@ impl SourceChecker<'_> {
         }
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
-                && !group.group_state.eq_ignore_ascii_case("Empty")
+                && !group.group_state.eq_ignore_ascii_case(EMPTY)
         });
-        let mut subscribed = self.subscribed(broker, listed, topics, None).await?;
+        let mut subscribed = self.subscribed(broker, listed, topics, Presumption::Unknown).await?;
         let readers = subscribed.iter().filter(|(_, reads)| **reads == Some(true));
         let readers: BTreeSet<_> = readers.map(|(group, _)| group.clone()).collect();
         if !readers.is_empty() {

@@ -78,7 +78,8 @@ enum FailoverMode {
 }
 
 impl Runner {
-    /// Also forgets the silence and the evidence, which no pause or failback may outlast.
+    /// Waits until the failover is in `mode`. Then forgets the silence and the evidence, which no
+    /// pause or failback may outlast.
     async fn wait_until(&self, mode: FailoverMode) {
         let is_reached = |image: &MetadataImage| {
             image.suspended_failover(&self.shared.name).is_some()

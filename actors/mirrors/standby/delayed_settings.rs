@@ -17,7 +17,7 @@ pub struct DelayedSettings {
     stopped_at: Option<TimestampMs>,
 }
 
-/// What decides whether a change waits.
+/// The inputs that decide whether a change waits.
 pub(in crate::mirrors) struct Delay<'a> {
     /// The values in force for the topic.
     pub(in crate::mirrors) ours: &'a ExplicitSettings,

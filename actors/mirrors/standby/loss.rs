@@ -34,7 +34,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// How long this broker's image may take to show a recorded loss.
 const IMAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What both clusters say about the topics that are not stopped, and whose loss may change.
+/// Both clusters' facts about the topics that are not stopped, and whose loss may change.
 #[derive(Default)]
 struct LossCheck {
     scan: MetadataScan,

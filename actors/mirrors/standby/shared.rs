@@ -1,4 +1,5 @@
-//! What a mirror's tasks share for a standby. It outlives the restarts of the mirror's actor.
+//! The state that a mirror's tasks share for a standby. It outlives the restarts of the mirror's
+//! actor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub(crate) struct MirrorStandbyShared {
     pub(crate) availability: Mutex<Availability>,
     /// The topics that have recently grown at the source, although they have failed over.
     pub(super) written_topics: Mutex<BTreeSet<String>>,
-    /// What this broker knows for an automatic failover.
+    /// This broker's observations for an automatic failover.
     pub(crate) failover: Mutex<Monitor>,
 }
 

@@ -1,4 +1,4 @@
-//! What the periodic sync remembers for a standby.
+//! The state that the periodic sync keeps for a standby.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the sync does for a mirror that forwards writes.
+//! The sync's extra work for a mirror that forwards writes.
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@ use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
-use crate::runtime::login_threads::{self, LoggedIn, LoginThreads};
+use crate::runtime::login_threads::{self, LoggedIn, LoginThreads, PeerKind};
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// How long a client may take for the handshake.
@@ -29,7 +29,7 @@ pub(super) async fn serve(
     let purpose = connection.listener;
     let address = connection.peer.ip();
     let mut serving: BoxFuture<'static, ()> = Box::pin(secure_and_run(connection));
-    let is_node = if host.security.tls(&name).is_some()
+    let peer_kind = if host.security.tls(&name).is_some()
         || broker.sasl_listeners.contains_key(&*name)
     {
         // Counted here, so that the limit holds however busy the login threads are.
@@ -38,14 +38,14 @@ pub(super) async fn serve(
             rest = threads.run(address, serving) => rest,
             () = broker.budgets.pending_logins.until_evicted(&name, address, &host.clock) => None,
         };
-        let Some(LoggedIn { is_node, rest }) = authenticated else { return };
+        let Some(LoggedIn { peer_kind, rest }) = authenticated else { return };
         serving = Box::pin(rest);
-        is_node
+        peer_kind
     } else {
-        is_node(&broker, purpose, &name, Session::anonymous(address))
+        peer_kind(&broker, purpose, &name, Session::anonymous(address))
     };
     // Only nodes may use the time of Raft's thread.
-    if purpose != ListenerPurpose::Controller || !is_node {
+    if purpose != ListenerPurpose::Controller || peer_kind != PeerKind::Node {
         serving.await;
     } else if let Err(error) = AbortOnDrop::new(host.runtimes.spawn_control(serving)).await {
         tracing::debug!(%error, "a connection to the controller listener was aborted");
@@ -67,8 +67,8 @@ async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
                 None => Session::anonymous(peer.ip()),
             };
             if !broker.sasl_listeners.contains_key(&*listener_name) {
-                let is_node = is_node(&broker, listener, &listener_name, session.clone());
-                login_threads::leave(is_node).await;
+                let peer_kind = peer_kind(&broker, listener, &listener_name, session.clone());
+                login_threads::leave(peer_kind).await;
             }
             let secured = Connection { broker, listener, listener_name, stream, peer, closed };
             Box::pin(secured.run_as(session)).await;
@@ -86,13 +86,13 @@ async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
     }
 }
 
-fn is_node(
+fn peer_kind(
     broker: &Arc<Broker>,
     listener: ListenerPurpose,
     name: &Arc<str>,
     session: Session,
-) -> bool {
+) -> PeerKind {
     let context =
         RequestContext::of_client(Arc::clone(broker), listener, Arc::clone(name), session.address);
-    RequestContext { session: Arc::new(session), ..context }.access().is_node()
+    RequestContext { session: Arc::new(session), ..context }.access().peer_kind()
 }

@@ -102,42 +102,49 @@ async fn accept(
         "accepting connections"
     );
     let limits = sockets.limits(&broker.host, socket.kind());
-    let closed = sockets.closed().clone();
     let kind = socket.kind();
-    let name = Arc::clone(socket.name());
     let make_room = |address| sockets.make_room(&broker, kind, address);
-    let serve = |accepted: Accepted| {
-        if let Some(bytes) = sizes::socket_buffer_bytes(broker.host.memory)
-            && let Err(error) = accepted.limit_buffers(bytes)
-        {
-            tracing::debug!(%error, "the buffers of a connection cannot be limited");
-        }
-        let runtimes = &broker.host.runtimes;
-        let accepted = match kind {
-            ListenerPurpose::Controller => accepted.move_to(&runtimes.control),
-            _ => Ok(accepted),
-        };
-        let Accepted { stream, peer, permit } = match accepted {
-            Ok(accepted) => accepted,
-            Err(error) => return tracing::debug!(%error, "a connection cannot be served"),
-        };
-        let connection = Connection {
-            broker: Arc::clone(&broker),
-            listener: kind,
-            listener_name: Arc::clone(&name),
-            stream,
-            peer,
-            closed: closed.clone(),
-        };
-        let gate = Arc::clone(&sockets.address_gate);
-        let threads = sockets.login_threads(&name);
-        runtimes.data.spawn(async move {
-            let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
-                return;
-            };
-            super::handshake::serve(connection, threads).await;
-            drop(permit);
-        });
-    };
+    let serve = |accepted| spawn_connection(&broker, sockets, socket, accepted);
     Ok(listener.accept(limits, make_room, serve).await)
+}
+
+/// Starts the task that serves an accepted connection.
+fn spawn_connection(
+    broker: &Arc<Broker>,
+    sockets: &Sockets,
+    socket: &ListeningSocket,
+    accepted: Accepted,
+) {
+    let kind = socket.kind();
+    if let Some(bytes) = sizes::socket_buffer_bytes(broker.host.memory)
+        && let Err(error) = accepted.limit_buffers(bytes)
+    {
+        tracing::debug!(%error, "the buffers of a connection cannot be limited");
+    }
+    let runtimes = &broker.host.runtimes;
+    let accepted = match kind {
+        ListenerPurpose::Controller => accepted.move_to(&runtimes.control),
+        _ => Ok(accepted),
+    };
+    let Accepted { stream, peer, permit } = match accepted {
+        Ok(accepted) => accepted,
+        Err(error) => return tracing::debug!(%error, "a connection cannot be served"),
+    };
+    let connection = Connection {
+        broker: Arc::clone(broker),
+        listener: kind,
+        listener_name: Arc::clone(socket.name()),
+        stream,
+        peer,
+        closed: sockets.closed().clone(),
+    };
+    let gate = Arc::clone(&sockets.address_gate);
+    let threads = sockets.login_threads(socket.name());
+    runtimes.data.spawn(async move {
+        let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
+            return;
+        };
+        super::handshake::serve(connection, threads).await;
+        drop(permit);
+    });
 }

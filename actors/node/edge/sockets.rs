@@ -76,7 +76,7 @@ impl ListeningSocket {
         &self.name
     }
 
-    /// Its purpose.
+    /// The listener's purpose.
     pub fn kind(&self) -> ListenerPurpose {
         self.kind
     }

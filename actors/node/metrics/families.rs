@@ -11,12 +11,12 @@ use protocol::ids::PartitionIndex;
 use super::topics::{Aggregation, Detail, PartitionSample, SeriesKey, TopicCounters};
 use crate::request::totals::Latencies;
 
-/// What a metric is called and means.
+/// A metric's name and description.
 #[derive(Debug)]
 pub struct MetricDefinition {
-    /// Its name. By Prometheus's convention, counters end with `_total`.
+    /// The metric's name. By Prometheus's convention, counters end with `_total`.
     pub name: &'static str,
-    /// What it means, for those who read the text.
+    /// The metric's help text.
     pub help: &'static str,
     /// The names of its labels.
     pub labels: &'static [&'static str],
@@ -25,9 +25,9 @@ pub struct MetricDefinition {
 /// A metric that is measured for each partition, and by default reported for each topic.
 #[derive(Debug)]
 pub struct PartitionMetric {
-    /// Its name.
+    /// The metric's name.
     pub name: &'static str,
-    /// What it means, for those who read the text.
+    /// The metric's help text.
     pub help: &'static str,
     /// The names of its labels, apart from `partition`.
     pub labels: &'static [&'static str],

@@ -49,7 +49,7 @@ const COMPLETE: MetricDefinition = MetricDefinition {
     labels: &[],
 };
 
-/// What is known of the groups that this node coordinates.
+/// The offsets of the groups that this node coordinates.
 pub struct Groups {
     groups: Vec<OffsetFetchResponseGroup>,
     is_complete: bool,

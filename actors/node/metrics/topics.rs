@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// How long a counter is remembered after its last partition has left the node.
 const COUNTER_RETENTION: Duration = Duration::from_secs(6 * 3_600);
 
-/// What a scrape has a series for.
+/// The granularity of a scrape's series.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Detail {

@@ -65,30 +65,41 @@ impl PartitionState {
         // epoch before.
         let epoch_start = leader.epoch_start.map(|start| start.min(view.log_end()));
         let log_start = view.log_start();
-        // Below min.insync.replicas the high watermark stands still, while writes with acks=1 go
-        // on. A follower that joined at the high watermark would drop them all when it is handed
-        // the leadership.
-        let has_min_isr = leader.replicas.isr().len() >= leader.min_isr.replicas;
-        let may_join = move |follower: NodeId, epoch_start: Offset| {
-            // No follower can copy past a damaged batch. One that is stuck there may join if it
-            // has all committed records, so that it can take over.
-            let is_at_damage =
-                leader.replicas.log_end(follower).is_some_and(|end| view.is_unreadable_at(end));
-            let needed = if is_at_damage && self.is_in_elr(follower) {
-                high_watermark
-            } else {
-                epoch_start
-            };
-            leader.replicas.may_join(follower, log_start, high_watermark, needed)
-                && (has_min_isr || is_at_damage || leader.replicas.is_near_end(follower))
-        };
         // Joining would end a follower's permission to truncate before it has needed it.
         let epoch_start = epoch_start.filter(|_| !self.shared.is_truncating());
         leader
             .replicas
             .outside_isr()
-            .filter(move |follower| epoch_start.is_some_and(|start| may_join(*follower, start)))
+            .filter(move |follower| {
+                epoch_start.is_some_and(|start| {
+                    self.may_join(leader, *follower, log_start, high_watermark, start)
+                })
+            })
             .filter(|follower| self.is_fit_for_isr(leader, *follower))
+    }
+
+    /// Whether a follower outside the ISR has copied enough to join it.
+    fn may_join(
+        &self,
+        leader: &LeaderState,
+        follower: NodeId,
+        log_start: Offset,
+        high_watermark: Offset,
+        epoch_start: Offset,
+    ) -> bool {
+        let view = &self.lease.view;
+        // Below min.insync.replicas the high watermark stands still, while writes with acks=1 go
+        // on. A follower that joined at the high watermark would drop them all when it is handed
+        // the leadership.
+        let has_min_isr = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        // No follower can copy past a damaged batch. One that is stuck there may join if it
+        // has all committed records, so that it can take over.
+        let is_at_damage =
+            leader.replicas.log_end(follower).is_some_and(|end| view.is_unreadable_at(end));
+        let needed =
+            if is_at_damage && self.is_in_elr(follower) { high_watermark } else { epoch_start };
+        leader.replicas.may_join(follower, log_start, high_watermark, needed)
+            && (has_min_isr || is_at_damage || leader.replicas.is_near_end(follower))
     }
 
     /// Whether the controller knows that a follower outside the ISR has all committed records.

@@ -1,4 +1,5 @@
-//! What a leader checks before a transaction's first batch is verified with its coordinator.
+//! The checks that a leader makes before a transaction's first batch is verified with its
+//! coordinator.
 //!
 //! A producer sends several batches at a time. If the verification of the first fails and that of
 //! the second succeeds, a log that does not know the producer would accept the second, and refuse

@@ -8,7 +8,7 @@ use protocol::ids::Offset;
 use super::MirrorRunner;
 use crate::partition::PartitionState;
 
-/// What the machine waits for.
+/// The conditions that the state machine waits for.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedConditions {
     /// No follower in the maximal ISR has a log end above this.

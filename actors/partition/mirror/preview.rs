@@ -18,7 +18,7 @@ use super::services::{MirrorServices, SourcePartition};
 use super::{own_log, removal};
 use crate::host::Host;
 
-/// What a start would remove from one partition.
+/// The records that a start would remove from one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreviewedTruncation {
     /// Where it would truncate the log, which may be at its end.
@@ -31,11 +31,11 @@ pub struct PreviewedTruncation {
 pub struct PreviewedPartition {
     /// The partition, as the source knows it.
     pub source: SourcePartition,
-    /// Its role once it has started.
+    /// The partition's role once it has started.
     pub role: MirrorRole,
     /// The epoch it is led in.
     pub leader_epoch: LeaderEpoch,
-    /// Its log.
+    /// The partition's log.
     pub view: Arc<ReadView>,
     /// Why it cannot follow its source, if it is mirroring already.
     pub blockage: Option<Blockage>,
@@ -65,10 +65,10 @@ impl From<Problem> for Obstacle {
     }
 }
 
-/// What a start would remove; `None` if nothing.
+/// Finds the records that a start would remove; `None` if there are none.
 ///
 /// # Errors
-/// What keeps the start from comparing the logs.
+/// The problem that keeps the start from comparing the logs.
 pub async fn preview(
     services: &dyn MirrorServices,
     host: &Host,

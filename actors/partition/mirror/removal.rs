@@ -34,8 +34,8 @@ pub struct StopRemoval {
     pub expired: i64,
 }
 
-/// What a start removes. Counting ends soon after `until`, but never with a count of 0 where there
-/// are records.
+/// Counts the records that a start removes. Counting ends soon after `until`, but never with a
+/// count of 0 where there are records.
 ///
 /// # Errors
 /// The log cannot be read.
@@ -52,7 +52,8 @@ pub async fn of_start(
     counted.ok_or(Problem::CountInterrupted)?.map_err(Problem::other)
 }
 
-/// What a start removes from an outdated copy: all its records. Counts like [`of_start`].
+/// Counts the records that a start removes from an outdated copy, which is all of them. Counts
+/// like [`of_start`].
 ///
 /// # Errors
 /// The log cannot be read.
@@ -120,9 +121,9 @@ impl MirrorLog {
         Ok(found.map_or(start, |found| found.offset.max(start)))
     }
 
-    /// What a stop removes when the log spans `start` to `end`. Once the stop is over, this gives
-    /// the same figures for the offsets of that time. Without `start`, it misses what retention
-    /// has deleted already.
+    /// Counts the records that a stop removes when the log spans `start` to `end`. Once the stop
+    /// is over, this gives the same figures for the offsets of that time. Without `start`, it
+    /// misses what retention has deleted already.
     ///
     /// # Errors
     /// The log cannot be read.

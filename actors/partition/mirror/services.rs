@@ -1,4 +1,4 @@
-//! What a mirror partition needs from others: the source (through its mirror), the coordinator
+//! The services that a mirror partition needs: the source (through its mirror), the coordinator
 //! that stores its state, and the controller. It defines the calls only; each returns once, within
 //! a timeout that the implementation sets.
 
@@ -26,10 +26,10 @@ use crate::partition::standby::forwarded_batch::ForwardedBatch;
 pub struct SourcePartition {
     /// The topic's name, the same on both sides.
     pub topic: TopicName,
-    /// Its id in this cluster.
+    /// The topic's id in this cluster.
     pub topic_id: TopicId,
-    /// Its id in requests to the source. That differs if the source's topic was created by a
-    /// failback or a restore, or had no id at first. The mirror corrects it when it scans the
+    /// The topic's id in requests to the source. That differs if the source's topic was created by
+    /// a failback or a restore, or had no id at first. The mirror corrects it when it scans the
     /// source's topics.
     pub source_id: TopicId,
     /// The partition's index.
@@ -44,7 +44,8 @@ impl SourcePartition {
         SourcePartition { topic, topic_id, source_id: topic_id, partition, staging_id: None }
     }
 
-    /// What a partition of `topic` copies. A staging topic goes by its live topic's name and id.
+    /// The source partition that a partition of `topic` copies. A staging topic goes by its live
+    /// topic's name and id.
     pub fn of(
         image: &MetadataImage,
         topic: &TopicImage,

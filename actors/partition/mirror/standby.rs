@@ -1,4 +1,4 @@
-//! What the runner of a mirror's state machine does only for a standby. Above all, a stop lets the
+//! The standby's part of the runner of a mirror's state machine. Above all, a stop lets the
 //! coordinators of forwarded transactions have their commits written before it aborts the rest.
 
 use std::sync::Arc;

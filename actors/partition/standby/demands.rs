@@ -1,4 +1,4 @@
-//! What a failback or a restore adds to the inputs of a partition's mirror state machine.
+//! The inputs that a failback or a restore adds to a partition's mirror state machine.
 
 use mirror::standby::backfill::BackfilledRange;
 use mirror::standby::failback::{CopyOrigin, FailbackRecord};

@@ -5,7 +5,7 @@ use mirror::standby::forwarding::events::{WriteId, WriteSender};
 use mirror::standby::forwarding::outcome::ForwardOutcome;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex};
 
-/// What [`crate::partition::PartitionMsg::Standby`] carries.
+/// The payload of [`crate::partition::PartitionMsg::Standby`].
 #[derive(Debug)]
 pub(crate) enum PartitionStandbyMsg {
     /// The source has responded to a forwarded write, or failed to.

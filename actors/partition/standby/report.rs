@@ -1,4 +1,4 @@
-//! What a leader reports about its mirror partition only for a standby.
+//! The standby's part of a leader's report about its mirror partition.
 
 use mirror::standby::backfill::BackfillPhase;
 use protocol::messages::describe_mirror_details_response::ForwardingStatus;

@@ -1,4 +1,4 @@
-//! What a partition's actor shares with the rest of the node only for a standby.
+//! The state that a partition's actor shares with the rest of the node only for a standby.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 

@@ -1,4 +1,4 @@
-//! What a replica owes to the last swap of its log: it keeps the records that were verified then.
+//! After a swap of its log, a replica keeps the records that were verified then.
 
 use std::sync::Arc;
 

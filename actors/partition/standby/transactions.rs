@@ -16,7 +16,7 @@ use crate::partition::PartitionHandle;
 use crate::partition::mirror::own_log;
 use crate::runtime::runtimes::run_blocking;
 
-/// What a ResolveTransaction request asks for, with its number on the wire.
+/// The action that a ResolveTransaction request asks for, with its number on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum ResolveAction {
@@ -31,7 +31,7 @@ impl ResolveAction {
     }
 }
 
-/// What one transaction has written to a partition that this node leads.
+/// The records that one transaction has written to a partition that this node leads.
 #[derive(Debug)]
 pub(crate) struct WrittenPart<'a> {
     pub(crate) host: &'a Host,
@@ -129,29 +129,33 @@ impl WrittenPart<'_> {
     /// Reads the marker from the log, because the producer has moved on or expired since.
     async fn search(&self, first: Offset) -> Option<PartState> {
         let view = Arc::clone(&self.view);
-        let Producer { id, epoch } = self.producer;
-        let search = move || {
-            let marker = own_log::find_batch(&view, first, |batch| {
-                let header = &batch.header;
-                let is_own = header.is_control() && header.producer_id == id;
-                is_own.then(|| (header.producer_epoch, ControlRecord::of_batch(batch)))
-            });
-            Some(match marker.ok()? {
-                Some((later, _)) if later.0 > epoch.0.saturating_add(1) => PartState::Removed,
-                Some((_, Ok(Some(ControlRecord::EndTransaction { end, .. })))) => match end {
-                    TransactionEnd::Commit => PartState::Committed,
-                    TransactionEnd::Abort => PartState::Aborted,
-                },
-                Some(_) | None => PartState::Removed,
-            })
-        };
+        let producer = self.producer;
         // Kafka may raise the epoch by more than one when it aborts a transaction itself.
         let mut aborted = self.view.aborted_transactions(first, first.next()).into_iter();
-        if aborted
-            .any(|transaction| transaction.producer_id == id && transaction.first_offset == first)
-        {
+        if aborted.any(|transaction| {
+            transaction.producer_id == producer.id && transaction.first_offset == first
+        }) {
             return Some(PartState::Aborted);
         }
-        run_blocking(search).await.ok()?
+        run_blocking(move || read_marker(&view, first, producer)).await.ok()?
     }
+}
+
+/// The state that the producer's first marker from `first` on shows; `None` if the log cannot be
+/// read. Blocks on the disk.
+fn read_marker(view: &ReadView, first: Offset, producer: Producer) -> Option<PartState> {
+    let Producer { id, epoch } = producer;
+    let marker = own_log::find_batch(view, first, |batch| {
+        let header = &batch.header;
+        let is_own = header.is_control() && header.producer_id == id;
+        is_own.then(|| (header.producer_epoch, ControlRecord::of_batch(batch)))
+    });
+    Some(match marker.ok()? {
+        Some((later, _)) if later.0 > epoch.0.saturating_add(1) => PartState::Removed,
+        Some((_, Ok(Some(ControlRecord::EndTransaction { end, .. })))) => match end {
+            TransactionEnd::Commit => PartState::Committed,
+            TransactionEnd::Abort => PartState::Aborted,
+        },
+        Some(_) | None => PartState::Removed,
+    })
 }

@@ -44,7 +44,7 @@ use crate::request::broker::Broker;
 /// Time limit for each step of a command.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a development cluster starts with, and returns to at a reset.
+/// The state that a development cluster starts with, and returns to at a reset.
 pub trait InitialState: std::fmt::Debug + Send + Sync {
     /// The topics to create again.
     fn topics(&self) -> Vec<CreatableTopic>;
@@ -111,10 +111,12 @@ impl Controls {
             Command::Reset {} => Box::pin(self.reset(chaos)),
             Command::Clear { topics, .. } => Box::pin(self.clear(topics, deadline)),
             Command::Produce { topic, records, base64 } => {
-                Box::pin(records::produce(client, topic, records, *base64))
+                let encoding = records::Encoding::from_option(*base64);
+                Box::pin(records::produce(client, topic, records, encoding))
             }
             Command::Consume { topic, count, base64, .. } => {
-                Box::pin(records::consume(client, topic, (*count, *base64), deadline))
+                let encoding = records::Encoding::from_option(*base64);
+                Box::pin(records::consume(client, topic, *count, encoding, deadline))
             }
             Command::AwaitRecords { topic, count, .. } => {
                 Box::pin(records::await_count(client, topic, *count, deadline))

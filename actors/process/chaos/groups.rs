@@ -27,6 +27,9 @@ use crate::coordinators::locate;
 use crate::error::ActorRefusal;
 use crate::journal::{self, Frequency, Journal, NO_MEMBERS};
 
+/// The type of a group that uses the classic protocol.
+const CLASSIC_TYPE: &str = "classic";
+
 /// How many records of each partition are redelivered by default.
 const REDELIVERED: u64 = 100;
 
@@ -67,7 +70,7 @@ impl<'a> TestedGroup<'a> {
         CoordinatorKey::Group(self.id).shard(&*self.client.image()?).ok_or_else(missing)?;
         let group = self.client.admin.group(self.id);
         let group = Box::pin(group.describe()).await.map_err(not_yet)?.ok_or_else(missing)?;
-        if !matches!(group.state.as_str(), "Stable" | "Empty") {
+        if !group.is_stable() && !group.is_empty() {
             let members = plural(group.members.len(), "member");
             return Err(self.lacks(format!(
                 "is rebalancing ({}, {members}). It may be waiting for a consumer that has \
@@ -95,7 +98,7 @@ impl<'a> TestedGroup<'a> {
         }
     }
 
-    /// Its committed offsets.
+    /// The group's committed offsets.
     pub async fn commits(&self, group: &GroupDescription) -> Result<OffsetMap, Error> {
         let handle = self.client.admin.group(self.id).of_type(group.group_type);
         let commits = Box::pin(handle.committed()).await.map_err(not_yet)?;
@@ -200,8 +203,8 @@ impl<'a> TestedGroup<'a> {
                 }
             }
         }
-        let is_done = unknown.is_empty() || group.group_type == "share";
-        is_done.then_some(()).ok_or_else(|| self.lacks("has not looked up its first offsets"))
+        let is_done = unknown.is_empty() || group.is_share_group();
+        if is_done { Ok(()) } else { Err(self.lacks("has not looked up its first offsets")) }
     }
 
     /// Fails at once for a mistaken name, and if another process has to execute the command.
@@ -255,14 +258,8 @@ impl<'a> TestedGroup<'a> {
 
     pub async fn rebalance(&self, deadline: Deadline) -> Result<Report, Error> {
         self.check_target().await?;
-        let attempt = || async {
-            let group = self.running(None).await?;
-            let is_streams = group.group_type == "classic" && group.assignor == STREAMS_ASSIGNOR;
-            let what = if is_streams { Disruption::Expire(None) } else { Disruption::Rebalance };
-            self.disrupt(what, deadline).await.map(|_| is_streams)
-        };
         let mut report = self.report();
-        if deadline.wait(attempt).await? {
+        if deadline.wait(|| self.start_rebalance(deadline)).await? {
             let why = "Kafka Streams cannot be made to revoke its tasks in the classic protocol, \
                        so its members were removed, and have lost them";
             report.warnings.push(why.to_owned());
@@ -270,6 +267,14 @@ impl<'a> TestedGroup<'a> {
         // Kafka Streams first assigns nothing, while it waits for its members' tasks to close.
         deadline.wait(|| self.running(None)).await?;
         Ok(report)
+    }
+
+    /// Returns whether the members were removed instead, as in a classic Kafka Streams group.
+    async fn start_rebalance(&self, deadline: Deadline) -> Result<bool, Error> {
+        let group = self.running(None).await?;
+        let is_streams = group.group_type == CLASSIC_TYPE && group.assignor == STREAMS_ASSIGNOR;
+        let disruption = if is_streams { Disruption::Expire(None) } else { Disruption::Rebalance };
+        self.disrupt(disruption, deadline).await.map(|_| is_streams)
     }
 
     pub async fn redeliver(
@@ -283,20 +288,7 @@ impl<'a> TestedGroup<'a> {
             return Err(ErrorKind::Invalid.because("the count must be at least 1"));
         }
         self.check_target().await?;
-        let attempt = || async {
-            let targets = self.rewind_targets(count).await?;
-            let began_ms = journal::now_ms();
-            let rewind = self.rewind(&targets)?;
-            let response = self.disrupt(rewind, deadline).await?;
-            let is_stored = matches!(&response, GroupResponse::CommitOffsets(commit)
-                if commit.topics.iter()
-                    .flat_map(|topic| &topic.partitions)
-                    .all(|partition| partition.error_code == 0));
-            is_stored.then_some((targets, began_ms)).ok_or_else(|| {
-                ErrorKind::Failed.because("the coordinator did not store the offsets")
-            })
-        };
-        let (targets, began_ms) = deadline.wait(attempt).await?;
+        let (targets, began_ms) = deadline.wait(|| self.lower_offsets(count, deadline)).await?;
         journal.add_request(self.rewind_entry(&targets, began_ms)?, Frequency::Ordinary);
         let awaited = Mutex::new((targets.clone(), 0));
         deadline.wait(|| self.check_redelivery(&awaited, began_ms, journal)).await?;
@@ -305,10 +297,31 @@ impl<'a> TestedGroup<'a> {
         Ok(positions.into())
     }
 
+    /// Moves the committed offsets back by `count` records. Returns the new offsets, and the time
+    /// just before the change.
+    async fn lower_offsets(
+        &self,
+        count: usize,
+        deadline: Deadline,
+    ) -> Result<(OffsetMap, f64), Error> {
+        let targets = self.rewind_targets(count).await?;
+        let began_ms = journal::now_ms();
+        let rewind = self.rewind(&targets)?;
+        let response = self.disrupt(rewind, deadline).await?;
+        let is_stored = matches!(&response, GroupResponse::CommitOffsets(commit)
+            if commit.topics.iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|partition| partition.error_code == 0));
+        if !is_stored {
+            return Err(ErrorKind::Failed.because("the coordinator did not store the offsets"));
+        }
+        Ok((targets, began_ms))
+    }
+
     /// For each partition, the first of the last `count` records that the group has committed.
     async fn rewind_targets(&self, count: usize) -> Result<OffsetMap, Error> {
         let group = self.running(None).await?;
-        if group.group_type == "share" {
+        if group.is_share_group() {
             return Err(ErrorKind::Invalid.because("a share group has no offsets to lower"));
         }
         let partitions: Vec<_> = assigned(&group).into_iter().collect();

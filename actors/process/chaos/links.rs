@@ -11,7 +11,7 @@ use super::resolve;
 use crate::host::faults::Party;
 use crate::process::cluster::ClusterHandle;
 
-/// What a command does to a link.
+/// A command's action on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkAction {
     Cut { reset: bool, dial: bool },
@@ -92,16 +92,10 @@ async fn directions(
     to: &Endpoint,
 ) -> Result<BTreeSet<(Party, Party)>, Error> {
     use Endpoint::{Clients, Mirror, Node, Source};
-    let no_link = || {
-        ErrorKind::Invalid.because(format!(
-            "there is no link between {from} and {to}: name two different nodes, a node and \
-             clients, or mirror:NAME and source"
-        ))
-    };
     match (from, to) {
         (Node(_), Node(_) | Clients) | (Clients, Node(_)) => {}
         (Mirror(_), Source) | (Source, Mirror(_)) => {}
-        _ => return Err(no_link()),
+        _ => return Err(no_link(from, to)),
     }
     let senders = parties(cluster, from).await?;
     let receivers = parties(cluster, to).await?;
@@ -110,7 +104,14 @@ async fn directions(
         let others = receivers.iter().filter(|receiver| **receiver != sender);
         directions.extend(others.map(|receiver| (sender.clone(), receiver.clone())));
     }
-    if directions.is_empty() { Err(no_link()) } else { Ok(directions) }
+    if directions.is_empty() { Err(no_link(from, to)) } else { Ok(directions) }
+}
+
+fn no_link(from: &Endpoint, to: &Endpoint) -> Error {
+    ErrorKind::Invalid.because(format!(
+        "there is no link between {from} and {to}: name two different nodes, a node and \
+         clients, or mirror:NAME and source"
+    ))
 }
 
 async fn parties(cluster: &ClusterHandle, endpoint: &Endpoint) -> Result<Vec<Party>, Error> {

@@ -47,7 +47,7 @@ impl CoordinatorKey<'_> {
         }
     }
 
-    /// Its coordinator's partition; `None` before the internal topic exists.
+    /// The partition of this key's coordinator; `None` before the internal topic exists.
     pub fn shard(self, image: &MetadataImage) -> Option<ShardId> {
         let partition = match self {
             CoordinatorKey::Group(id) => locate::group_partition(image, id),

@@ -17,7 +17,7 @@ use crate::process::cluster::{self, ClusterHandle, ClusterMember};
 /// How long a started node may take to register, beyond the session of its last incarnation.
 const REGISTRATION_WAIT: Duration = Duration::from_secs(5);
 
-/// What a command does to a node.
+/// A command's action on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeAction {
     Crash,
@@ -51,7 +51,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Its actions will run on the current runtime.
+    /// Node actions will run on the current runtime.
     pub fn new(cluster: ClusterHandle) -> Nodes {
         let turns = parking_lot::Mutex::default();
         Nodes { cluster, runtime: Handle::current(), turns, is_closed: AtomicBool::new(false) }

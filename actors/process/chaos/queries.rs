@@ -24,11 +24,7 @@ impl Chaos {
     /// # Errors
     /// The filter names an unknown API, or chaos is off.
     pub fn requests(&self, filter: &RequestFilter) -> Result<Page<RequestEntry>, Error> {
-        let spelled = |list: &String| {
-            let apis = list.split(',').map(|name| Ok(rules::find_api(name)?.name()));
-            Ok(apis.collect::<Result<Vec<_>, Error>>()?.join(","))
-        };
-        let api = filter.api.as_ref().map(spelled).transpose()?;
+        let api = filter.api.as_deref().map(canonical_api_names).transpose()?;
         let names_group =
             |name| rules::find_api(name).is_ok_and(|api| api.filters().contains(&"group"));
         if let (Some(list), Some(_)) = (&api, &filter.group)
@@ -72,4 +68,10 @@ impl Chaos {
             journal.add_event(event, Frequency::Ordinary);
         }
     }
+}
+
+/// Spells a comma-separated list of APIs as the journal does.
+fn canonical_api_names(list: &str) -> Result<String, Error> {
+    let apis = list.split(',').map(|name| Ok(rules::find_api(name)?.name()));
+    Ok(apis.collect::<Result<Vec<_>, Error>>()?.join(","))
 }

@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// Timeout for checking a node's contact with the controller.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is still wrong with a cluster.
+/// A reason why a cluster has not recovered yet.
 #[derive(Debug, thiserror::Error)]
 enum Problem {
     #[error("node {0} is down")]

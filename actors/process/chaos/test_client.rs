@@ -23,7 +23,7 @@ use crate::process::cluster::ClusterHandle;
 use crate::process::internal_client::{self, Routing};
 use crate::runtime::crash_point::crash_point;
 
-/// What the journal shows as the sender of a test's own writes and commits.
+/// The client id that the journal shows for a test's own writes and commits.
 pub const CLIENT_ID: &str = "heliograph-test";
 
 const TIMEOUT_MS: u32 = 30_000;
@@ -131,8 +131,9 @@ impl TestClient {
 
     /// The identity of a new idempotent producer.
     pub async fn new_producer(&self) -> Result<(ProducerId, ProducerEpoch), Error> {
-        let attempt = || async { Box::pin(self.admin.producer_id()).await.map_err(not_yet) };
-        Deadline::after(None).wait(attempt).await
+        Deadline::after(None)
+            .wait(|| async { Box::pin(self.admin.producer_id()).await.map_err(not_yet) })
+            .await
     }
 
     /// Writes a producer's first records to a partition with `acks=all`. Returns their offsets.
@@ -189,14 +190,14 @@ impl TestClient {
     /// An offset for every one of the partitions.
     pub async fn offsets(
         &self,
-        of: &[TopicPartition],
+        partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> Result<OffsetMap, Error> {
-        if of.is_empty() {
+        if partitions.is_empty() {
             return Ok(OffsetMap::new());
         }
-        let offsets = Box::pin(self.admin.offsets(of, spec)).await.map_err(not_yet)?;
-        match of.iter().find(|partition| !offsets.contains_key(partition)) {
+        let offsets = Box::pin(self.admin.offsets(partitions, spec)).await.map_err(not_yet)?;
+        match partitions.iter().find(|partition| !offsets.contains_key(partition)) {
             Some(partition) => Err(not_yet(format!("{partition} has no leader"))),
             None => Ok(offsets),
         }
@@ -247,15 +248,19 @@ impl TestClient {
         };
         let end = offsets.end;
         let unreadable = |error: client::Error| ErrorKind::Failed.because(error.to_string());
-        let mut each = |batch: &RecordBatch| {
-            for record in fetch::records(&position, batch).map_err(unreadable)? {
-                let record = record.map_err(unreadable)?;
-                if record.offset.0 >= end || !visit(record)? {
-                    return Ok(false);
+        self.visit_batches(
+            partition,
+            (offsets, Isolation::Committed),
+            &mut |batch: &RecordBatch| {
+                for record in fetch::records(&position, batch).map_err(unreadable)? {
+                    let record = record.map_err(unreadable)?;
+                    if record.offset.0 >= end || !visit(record)? {
+                        return Ok(false);
+                    }
                 }
-            }
-            Ok(true)
-        };
-        self.visit_batches(partition, (offsets, Isolation::Committed), &mut each).await
+                Ok(true)
+            },
+        )
+        .await
     }
 }

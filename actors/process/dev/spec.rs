@@ -44,7 +44,7 @@ const CONTROLLER_LISTENER: &str = "CONTROLLER";
 /// Options of a development cluster.
 #[derive(Debug, Clone)]
 pub struct DevSpec {
-    /// Its name within the process.
+    /// The cluster's name within the process.
     pub name: String,
     /// Number of nodes, at least 1.
     pub nodes: usize,
@@ -85,7 +85,7 @@ pub struct ClientAccess {
     /// The first node's port on loopback for changing mirrors, which the other listeners then
     /// refuse. The ports of the other nodes follow; 0 picks free ports.
     pub admin_port: Option<u16>,
-    /// What a client needs to get in.
+    /// How clients connect and log in.
     pub security: DevSecurity,
     /// Limits the API versions and features that clients are offered.
     pub kafka_release: Option<KafkaRelease>,
@@ -94,7 +94,7 @@ pub struct ClientAccess {
 /// The security of all listeners. By default there is none.
 #[derive(Debug, Clone, Default)]
 pub struct DevSecurity {
-    /// Also the name of the first listener for clients.
+    /// The security protocol, which is also the name of the first listener for clients.
     pub protocol: SecurityProtocol,
     /// Settings for every node, which [`DevSpec::overrides`] may replace.
     pub settings: Properties,
@@ -114,19 +114,22 @@ impl DevSpec {
     /// of nodes. Starts nothing. Returns the warning about ignored settings, if there are any.
     ///
     /// # Errors
-    /// Invalid settings and unknown names; if `strict`, also those that would be ignored.
+    /// Invalid settings and unknown names; with [`IgnoredSettings::Refuse`], also the settings
+    /// that would be ignored.
     pub fn check(
         &self,
         node: Option<NodeId>,
-        strict: bool,
+        on_ignored: IgnoredSettings,
     ) -> Result<Option<String>, config::Error> {
         let mut spec = self.clone();
         spec.node_overrides.retain(|id, _| Some(*id) == node);
         let config = node_config(&spec, node.unwrap_or(self.first_id), &self.dir)?;
         let mut faults = replication_faults(&config, self.nodes);
         if let Err(ignored) = config.check_strict() {
-            let is_refused =
-                |fault: &&ConfigFault| strict || matches!(fault, ConfigFault::UnknownKey { .. });
+            let is_refused = |fault: &&ConfigFault| {
+                on_ignored == IgnoredSettings::Refuse
+                    || matches!(fault, ConfigFault::UnknownKey { .. })
+            };
             faults.extend(ignored.faults().iter().filter(is_refused).cloned());
         }
         config::Error::from_faults(faults).map(|()| config.ignored_warning())
@@ -155,7 +158,16 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<ConfigFault> {
         .collect()
 }
 
-/// What a cluster runs on: the machine, or a simulation of it.
+/// How [`DevSpec::check`] treats known settings that have no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IgnoredSettings {
+    /// A warning names the settings.
+    Warn,
+    /// The check fails.
+    Refuse,
+}
+
+/// The environment of a cluster: the machine, or a simulation of it.
 #[derive(Debug, Clone)]
 pub enum World {
     /// Real files and real time. Each node has its own runtimes.
@@ -178,7 +190,7 @@ pub enum World {
     },
 }
 
-/// What the node with this id is started with.
+/// The start arguments of the node with this id.
 pub(in crate::process) fn node_args(
     spec: &DevSpec,
     id: NodeId,
@@ -268,14 +280,10 @@ fn node_config(
     );
     set("mirror.topic.replication.factor", replicas);
     let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;
-    let names = || {
-        listeners
-            .iter()
-            .map(|listener| listener.name)
-            .chain((!controller).then_some(CONTROLLER_LISTENER))
-    };
+    let mut names: Vec<&str> = listeners.iter().map(|listener| listener.name).collect();
+    names.extend((!controller).then_some(CONTROLLER_LISTENER));
     if let Some(users) = plain_users {
-        for name in names().map(str::to_lowercase) {
+        for name in names.iter().map(|name| name.to_lowercase()) {
             set(&format!("listener.name.{name}.plain.sasl.jaas.config"), users.reveal().into());
         }
     }
@@ -293,7 +301,8 @@ fn node_config(
     settings.extend(spec.overrides.clone());
     settings.extend(spec.node_overrides.get(&id).cloned().unwrap_or_default());
     // A map from the user does not know our listeners: it extends ours.
-    let protocols: Vec<_> = names().map(|name| format!("{name}:{}", protocol.name())).collect();
+    let protocols: Vec<_> =
+        names.iter().map(|name| format!("{name}:{}", protocol.name())).collect();
     let protocols = protocols.join(",");
     settings
         .entry("listener.security.protocol.map".to_owned())
@@ -389,7 +398,7 @@ mod tests {
     }
 
     fn faults(nodes: usize, overrides: &[(&str, &str)]) -> Vec<String> {
-        match spec(nodes, overrides).check(None, false) {
+        match spec(nodes, overrides).check(None, IgnoredSettings::Warn) {
             Ok(_) => Vec::new(),
             Err(error) => error.faults().iter().map(ToString::to_string).collect(),
         }

@@ -1,5 +1,6 @@
-//! Who may use the HTTP API. Without a token the port is on loopback, where the danger is a web
-//! page in the user's browser: it can send requests there, or point its own name at that address.
+//! Access control for the HTTP API. Without a token the port is on loopback, where the danger is a
+//! web page in the user's browser: it can send requests there, or point its own name at that
+//! address.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,7 @@ use config::{BrokerConfig, Secret};
 use subtle::ConstantTimeEq;
 use tokio_util::sync::CancellationToken;
 
-/// What a request to the console gets from a server without its token.
+/// The response to a request for the console on a server without its token.
 pub(super) const CONSOLE_IS_OFF: &str =
     "the console is off: start the process with 'console.token'";
 
@@ -29,7 +30,7 @@ pub fn is_read_only(config: &BrokerConfig, headers: &HeaderMap) -> bool {
     config.console.readonly_token.as_ref().is_some_and(|token| bears(headers, token))
 }
 
-/// Who sent a request, as far as its token shows.
+/// The sender of a request, as far as its token shows.
 pub(super) fn principal(config: &BrokerConfig, headers: &HeaderMap) -> &'static str {
     if config.chaos.token.iter().any(|token| bears(headers, token)) {
         "chaos.token"

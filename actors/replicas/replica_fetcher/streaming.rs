@@ -26,16 +26,16 @@ use crate::replicas::follower_throttle;
 use crate::replicas::leader_log::check_transfer;
 use crate::runtime::runtimes::AbortOnDrop;
 
-/// What happens on a stream.
+/// An event on a stream.
 #[derive(Debug)]
 pub enum StreamEvent {
-    /// The leader has accepted it.
+    /// The leader has accepted the stream.
     Opened(Arc<Outbox>),
     /// These messages have arrived together.
     Received(Vec<ToFollower>),
     /// A partition has not stored an append.
     AppendFailed(FollowNumber, Error),
-    /// It has ended, or could not be opened.
+    /// The stream has ended, or could not be opened.
     Closed(String),
 }
 
@@ -245,7 +245,6 @@ impl ReplicaFetcherState {
             }
         }
         self.return_to_session(ended);
-        replies.flush_if_last();
     }
 
     /// Fetches these partitions from where their logs end. If an append is still under way, the
@@ -293,9 +292,9 @@ fn bounds_of(view: &ReadView) -> LogBounds {
     LogBounds { start: view.log_start(), end: view.log_end() }
 }
 
-/// The replies to messages that have arrived together. The thread that adds the last one sends
-/// them all, which is usually the log's writer. If a partition hangs, the others' replies go out
-/// with the next messages, at the latest with a heartbeat.
+/// The replies to messages that have arrived together. The thread that drops the last reference
+/// sends them all, which is usually the log's writer. If a partition hangs, the others' replies go
+/// out with the next messages, at the latest with a heartbeat.
 struct Replies {
     outbox: Arc<Outbox>,
     fetcher: ReplicaFetcherHandle,
@@ -312,13 +311,12 @@ impl Replies {
         let event = StreamEvent::AppendFailed(number, error);
         self.fetcher.send(ReplicaFetcherMsg::Stream(self.stream, event));
     }
+}
 
-    /// Gives up one reference, and sends the queued replies if it was the last. Every holder must
-    /// call this.
-    fn flush_if_last(self: Arc<Self>) {
-        if let Some(replies) = Arc::into_inner(self) {
-            replies.outbox.flush();
-        }
+impl Drop for Replies {
+    /// Sends the queued replies when the last holder is done, however that holder ends.
+    fn drop(&mut self) {
+        self.outbox.flush();
     }
 }
 
@@ -354,7 +352,6 @@ impl PendingReply {
             AppendReply::NotNeeded => {}
             AppendReply::Failed(error) => replies.report_failure(self.number, error),
         }
-        replies.flush_if_last();
     }
 }
 

@@ -32,12 +32,13 @@ pub struct MovingConsumers {
     moves: Mutex<BTreeMap<ClientKey, Range<TimestampMs>>>,
 }
 
-/// What the requests on a connection have shown about its client.
+/// How a client has used its connection so far.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionUse {
     /// The client, once it has fetched.
     consumer: Option<ClientKey>,
-    /// What it has fetched. Every client that can be sent back names topics by their ids.
+    /// The topics that the client has fetched. Every client that can be sent back names topics by
+    /// their ids.
     topics: BTreeSet<TopicId>,
     /// Whether it is a producer, or one of our own mirrors and tools.
     is_exempt: bool,
@@ -75,7 +76,7 @@ impl MovingConsumers {
     ) -> bool {
         connection.usage.lock().on_request(client, request);
         let seeks_coordinator =
-            matches!(request, Request::FindCoordinator(it) if it.key_type == GROUP_KEY_TYPE);
+            matches!(request, Request::FindCoordinator(find) if find.key_type == GROUP_KEY_TYPE);
         self.end_of_move(connection, client, now)
             .is_some_and(|end| end <= now || seeks_coordinator)
     }

@@ -14,7 +14,7 @@ use std::thread;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use super::super::options::StoreLocation;
+use super::super::options::{StoreLocation, Threading};
 use super::super::progress::{Progress, ProgressFile, ProgressPath};
 use super::sled::{Durability, SledStore};
 use super::{Error, MetadataStore, StoreWrite};
@@ -285,9 +285,13 @@ impl StoreHandle {
         receiver.await.unwrap_or_else(|_| Err(thread_lost("it has ended")))
     }
 
-    /// Whether calls run in place, on the caller's thread.
-    pub(crate) fn is_in_place(&self) -> bool {
-        matches!(&*self.access, Access::InPlace(_))
+    /// Where slow work runs: on the caller's thread if the store's own calls do.
+    pub(crate) fn threading(&self) -> Threading {
+        if matches!(&*self.access, Access::InPlace(_)) {
+            Threading::InPlace
+        } else {
+            Threading::BlockingPool
+        }
     }
 
     fn run(&self, task: Task) {

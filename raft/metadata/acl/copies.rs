@@ -246,7 +246,7 @@ impl MetadataImage {
     }
 }
 
-/// What some ACLs allow each principal on any resource of a type.
+/// The operations that some ACLs allow each principal on any resource of a type.
 struct Grants<'a>(BTreeMap<(ResourceType, &'a str), Operations>);
 
 impl<'a> Grants<'a> {

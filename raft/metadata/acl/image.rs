@@ -68,7 +68,8 @@ impl AclsImage {
         own.is_some_and(|own| own.contains_key(acl))
     }
 
-    /// What the ACLs allow a caller on a resource; `None` if it has no ACL for anyone.
+    /// The operations that the ACLs allow a caller on a resource; `None` if the resource has no
+    /// ACL for anyone.
     pub fn operations(
         &self,
         caller: AclCaller<'_>,
@@ -175,7 +176,7 @@ fn prefixes_of<'a>(
     })
 }
 
-/// What is allowed and not denied; `None` without any entries.
+/// The operations that are allowed and not denied; `None` without any entries.
 fn allowed<'a>(
     caller: AclCaller<'_>,
     patterns: impl Iterator<Item = &'a Entries>,

@@ -1,4 +1,4 @@
-//! What full disks mean for a partition, which the controller and the brokers must agree on.
+//! The rules for a partition with full disks, which the controller and the brokers must agree on.
 //!
 //! While enough replicas with space are in sync, writes go on: a full one copies nothing, and its
 //! leader removes it from the ISR as soon as it is behind. Otherwise the partition refuses new

@@ -25,7 +25,7 @@ pub struct MirrorsImage {
     /// Maps a topic's local id to its id on the source, where the two differ. They outlast a stop
     /// and the mirror.
     source_topic_ids: OrdMap<TopicId, TopicId>,
-    /// What the sources have lost. It outlasts a stop, but not a swap.
+    /// The loss of each topic at its source. An entry outlasts a stop, but not a swap.
     losses: OrdMap<TopicId, TopicLoss>,
 }
 
@@ -89,7 +89,7 @@ impl MirrorsImage {
         &self.mirrors
     }
 
-    /// What must be remembered about deleted mirror topics.
+    /// The state that outlives deleted mirror topics.
     pub fn deleted_topics(&self) -> DeletedMirrorTopics {
         self.deleted_topics
     }
@@ -129,7 +129,7 @@ impl MirrorsImage {
         self.source_topic_ids.remove(&topic_id);
     }
 
-    /// What the source has lost of a topic.
+    /// A topic's loss at the source.
     pub fn loss(&self, topic_id: TopicId) -> Option<TopicLoss> {
         self.losses.get(&topic_id).copied()
     }

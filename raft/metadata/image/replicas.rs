@@ -21,7 +21,7 @@ impl PartitionImage {
         self.leader.unwrap_or(NodeId::NONE)
     }
 
-    /// What the broker has reported about its replica.
+    /// The fault that the broker has reported for its replica.
     pub fn fault_of(&self, broker: NodeId) -> Option<ReplicaFault> {
         self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
     }

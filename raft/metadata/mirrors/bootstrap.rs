@@ -21,8 +21,9 @@ impl MetadataImage {
         config::bootstrap_port(self.configs.mirror(mirror)?)
     }
 
-    /// What a broker adds to a bootstrap port: the number of brokers with lower ids that advertise
-    /// the same host. Fenced ones count, so that no port moves when a broker is down.
+    /// The amount that a broker adds to a bootstrap port: the number of brokers with lower ids
+    /// that advertise the same host. Fenced ones count, so that no port moves when a broker is
+    /// down.
     pub fn bootstrap_port_offset(&self, broker: NodeId, listener: &AdvertisedListener) -> usize {
         let lower = self.cluster.brokers.values().filter(|other| other.id < broker);
         let listeners = lower.filter_map(|other| other.listener(&listener.name));

@@ -54,9 +54,9 @@ impl Truncation {
         }
     }
 
-    /// What this truncation does to the records that a commit of `offset` refers to. A translation
-    /// does not say how the later records have shifted. The failback knows that, and the mirror
-    /// copies the metadata that it has left at the source.
+    /// The effect of this truncation on the records that a commit of `offset` refers to. A
+    /// translation does not say how the later records have shifted. The failback knows that, and
+    /// the mirror copies the metadata that it has left at the source.
     fn commit_move(&self, group: &str, offset: i64) -> CommitMove {
         let is_stop = self.time == TimestampMs::NONE;
         match &self.swap {
@@ -287,7 +287,9 @@ impl MetadataImage {
                         .entry(partition_id)
                         .or_insert_with(|| history.clone())
                         .add(kind, event);
-                    shortened.extend(kind.shortens_log().then_some(partition_id));
+                    if kind.shortens_log() {
+                        shortened.insert(partition_id);
+                    }
                     0
                 }
                 Err(error) => error.code(),

@@ -238,7 +238,9 @@ impl MetadataImage {
             keeps_local_records: start.keeps_local_records,
             ..active_state(topic_id, start.mirror, incarnation)
         }));
-        records.extend(source_id.is_zero().then(|| no_source_id(topic_id)));
+        if source_id.is_zero() {
+            records.push(no_source_id(topic_id));
+        }
         let offsets = start.copy_starts.get(&*requested.topic_name).copied().unwrap_or_default();
         let late = (0..requested.num_partitions).zip(offsets).filter(|(_, offset)| **offset > 0);
         records.extend(late.map(|(index, offset)| {

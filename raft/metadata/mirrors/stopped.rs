@@ -114,7 +114,9 @@ impl MetadataImage {
         let record = MirrorPartitionStopped { topic_id, partition, stop };
         let raised = open_for_writes(topic_id, partition, image);
         let mut records = vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)];
-        records.extend(image.restore.is_some().then(|| topic.restore_record(partition, None)));
+        if image.restore.is_some() {
+            records.push(topic.restore_record(partition, None));
+        }
         Ok(records)
     }
 }

@@ -171,7 +171,7 @@ impl MetadataImage {
     }
 }
 
-/// Who asks for the election.
+/// The initiator of an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Requester {
     Controller,
@@ -289,18 +289,22 @@ impl<'a> Draft<'a> {
         [Some(BrokerStatus::Unclean(id)), Some(BrokerStatus::Emptied(id))].contains(&self.status)
     }
 
-    fn elect(&mut self) {
-        let next = &self.next;
-        let should_step_down = |id| match next.fault_of(id) {
+    /// Whether a leader's fault is a reason to hand over to another replica.
+    fn should_step_down(&self, leader: NodeId) -> bool {
+        match self.next.fault_of(leader) {
             Some(ReplicaFault::Damaged) => {
-                self.electable(|id| next.is_healthy(id)).next().is_some()
+                self.electable(|id| self.next.is_healthy(id)).next().is_some()
             }
             Some(ReplicaFault::DiskFull) => self.healthy_members() > 0,
             Some(ReplicaFault::Offline | ReplicaFault::Incomplete) | None => false,
-        };
-        let current = next
-            .leader
-            .filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !should_step_down(*id));
+        }
+    }
+
+    fn elect(&mut self) {
+        let next = &self.next;
+        let current = next.leader.filter(|id| {
+            next.is_in_sync(*id) && self.can_lead(*id) && !self.should_step_down(*id)
+        });
         self.next.leader = current.or_else(|| self.best(|id| next.is_in_sync(id)));
         if self.next.isr.is_empty()
             && let Some(leader) = self.best_former_member()

@@ -4,28 +4,37 @@ use std::time::Duration;
 
 use crate::metadata::error::Error;
 
+/// How a client that has exceeded its quota is treated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaEnforcement {
+    /// Its topics are refused with THROTTLING_QUOTA_EXCEEDED.
+    Strict,
+    /// It is only throttled, because it is too old to know that error.
+    Permissive,
+}
+
 /// How many partitions a client may still create or delete. The last topic may overdraw it, so
 /// that a topic of any size can be created.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MutationAllowance {
     balance: f64,
     rate: f64,
-    is_strict: bool,
+    enforcement: QuotaEnforcement,
     has_refused: bool,
 }
 
 impl MutationAllowance {
     /// For a caller without a quota.
-    pub const UNLIMITED: MutationAllowance = MutationAllowance::new(f64::INFINITY, 1.0, false);
+    pub const UNLIMITED: MutationAllowance =
+        MutationAllowance::new(f64::INFINITY, 1.0, QuotaEnforcement::Permissive);
 
-    /// `balance` is in partitions and may be negative; it grows by `rate` each second. A strict
-    /// allowance refuses topics. Clients too old to know that error are only made to wait.
-    pub const fn new(balance: f64, rate: f64, is_strict: bool) -> MutationAllowance {
-        MutationAllowance { balance, rate, is_strict, has_refused: false }
+    /// `balance` is in partitions and may be negative; it grows by `rate` each second.
+    pub const fn new(balance: f64, rate: f64, enforcement: QuotaEnforcement) -> MutationAllowance {
+        MutationAllowance { balance, rate, enforcement, has_refused: false }
     }
 
     pub(crate) fn spend(&mut self, partitions: usize) -> Result<(), Error> {
-        if self.is_strict && self.balance < 0.0 {
+        if self.enforcement == QuotaEnforcement::Strict && self.balance < 0.0 {
             self.has_refused = true;
             return Err(Error::MutationQuotaExceeded);
         }
@@ -35,7 +44,8 @@ impl MutationAllowance {
 
     /// The response's throttle time.
     pub(crate) fn throttle_time_ms(&self) -> i32 {
-        if self.balance >= 0.0 || (self.is_strict && !self.has_refused) {
+        let is_strict = self.enforcement == QuotaEnforcement::Strict;
+        if self.balance >= 0.0 || (is_strict && !self.has_refused) {
             return 0;
         }
         let wait = Duration::try_from_secs_f64(-self.balance / self.rate).unwrap_or(Duration::MAX);

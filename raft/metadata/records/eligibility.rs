@@ -15,7 +15,7 @@ pub struct Eligibility {
     pub last_known_elr: Vec<LastKnownReplica>,
     /// The replicas whose brokers came back with another disk, until they are in sync again.
     pub emptied: Vec<NodeId>,
-    /// What brokers report about their replicas.
+    /// The faults that brokers report for their replicas.
     pub faults: Vec<(NodeId, ReplicaFault)>,
     /// The replicas that may still have committed records which the partition has given up,
     /// until a leader has seen their logs match its own. Any other replica that has committed
@@ -78,7 +78,7 @@ pub struct LastKnownReplica {
     pub directory_id: DirectoryId,
 }
 
-/// What is wrong with a replica whose broker runs. The numbers are those in a heartbeat.
+/// A fault of a replica whose broker is running. The numbers are those in a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFault {
     /// It does not run, but has lost nothing: it leaves the ISR, and may stay eligible.

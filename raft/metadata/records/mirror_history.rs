@@ -17,7 +17,7 @@ pub struct MirrorPartitionHistory {
     pub history: MirrorHistory,
 }
 
-/// What mirroring has done to a partition, across leaders, stops and mirrors.
+/// A partition's history of mirroring, across leaders, stops and mirrors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorHistory {
     /// The latest truncations, oldest first. A stop counts as one at the log end: the log may have

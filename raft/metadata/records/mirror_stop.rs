@@ -34,7 +34,7 @@ pub struct MirrorStop {
     pub failover: Failover,
     /// Whether the log is known to have had all of the source's records.
     pub is_complete: bool,
-    /// What has been backfilled to the source since.
+    /// The backfill to the source since this stop.
     pub backfill: Option<Box<Backfill>>,
 }
 

@@ -71,8 +71,9 @@ impl MetadataImage {
             // A topic that was deleted earlier is restored only if the operator asks for it.
             if !self.is_deleted_copy(topic) {
                 records.extend(topic.freezing_records());
-                let loss = loss_record(topic.id, Some(TopicLoss::Lost));
-                records.extend(self.tracks_losses(mirror).then_some(loss));
+                if self.tracks_losses(mirror) {
+                    records.push(loss_record(topic.id, Some(TopicLoss::Lost)));
+                }
             }
             // Without a source id, it would be taken for any topic of its name.
             if self.mirrors.source_topic_id(topic.id).is_zero() {

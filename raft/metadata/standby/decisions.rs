@@ -1,4 +1,4 @@
-//! What the core's decisions about a topic add for a failback or a restore that is under way.
+//! Extends the core's decisions about a topic for a failback or a restore that is under way.
 
 use super::error::StandbyError;
 use crate::metadata::error::Error;

@@ -1,4 +1,4 @@
-//! What is recorded only for a standby: the backfill, the staging topics and the swap of a
+//! The records that exist only for a standby: the backfill, the staging topics and the swap of a
 //! failback, and the facts behind a verdict. `records/numbers.rs` has these records' numbers too.
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct StagingRecord {
     pub staging: Staging,
 }
 
-/// What distinguishes a staging topic: a hidden mirror topic that copies the source during a
+/// The extra state of a staging topic: a hidden mirror topic that copies the source during a
 /// failback or a restore, while clients still see the stopped or frozen *live* topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staging {
@@ -68,7 +68,7 @@ pub struct Swap {
     pub run_id: i64,
 }
 
-/// What the swap of a partition's log means for the groups that read it.
+/// The effect of the swap of a partition's log on the groups that read it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogSwap {
     /// Where they resume in the new log.
@@ -86,7 +86,7 @@ pub struct Backfill {
     pub phase: BackfillPhase,
     /// The records that a start may discard without consent.
     pub backfilled: BackfilledRange,
-    /// What else the tool needs to continue.
+    /// Further state that the tool needs in order to resume.
     pub checkpoint: String,
 }
 
@@ -108,7 +108,7 @@ pub struct MirrorStatus {
     pub comparison: Option<Vec<u8>>,
 }
 
-/// What the source has lost of a mirror topic.
+/// Records a mirror topic's loss at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopicLoss {
     pub topic_id: TopicId,

@@ -15,6 +15,7 @@ use operations::count::Count;
 use operations::description::OffsetsCopy;
 use operations::stop::report::StopSummary;
 use operations::{bootstrap, stop};
+use raft::MetadataImage;
 use serde::Serialize;
 use utoipa::ToSchema;
 use wording::line::{lay_out, printed};
@@ -120,17 +121,6 @@ pub fn standby_endpoint(broker: &Broker) -> String {
 
 pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
     let image = broker.host.image();
-    let describe = |listener: &ListenerConfig| {
-        let advertised = image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
-        let servers = advertised
-            .filter(|endpoint| endpoint.name == listener.name)
-            .map(|endpoint| HostPort::new(&endpoint.host, endpoint.port).to_string());
-        ClientListener {
-            name: listener.name.clone(),
-            protocol: listener.protocol.name(),
-            servers: servers.collect::<Vec<_>>().join(","),
-        }
-    };
     let config = &broker.host.config;
     let mut listeners: Vec<_> =
         config.listeners.iter().filter(|listener| listener.kind == ListenerKind::Broker).collect();
@@ -138,7 +128,19 @@ pub fn client_listeners(broker: &Broker) -> Vec<ClientListener> {
     if listeners.len() > 1 {
         listeners.retain(|listener| config.inter_broker_listener.as_ref() != Some(&listener.name));
     }
-    listeners.into_iter().map(describe).collect()
+    listeners.into_iter().map(|listener| client_listener(&image, listener)).collect()
+}
+
+fn client_listener(image: &MetadataImage, listener: &ListenerConfig) -> ClientListener {
+    let advertised = image.cluster.brokers.values().flat_map(|broker| &broker.listeners);
+    let servers = advertised
+        .filter(|endpoint| endpoint.name == listener.name)
+        .map(|endpoint| HostPort::new(&endpoint.host, endpoint.port).to_string());
+    ClientListener {
+        name: listener.name.clone(),
+        protocol: listener.protocol.name(),
+        servers: servers.collect::<Vec<_>>().join(","),
+    }
 }
 
 impl From<&StopSummary> for LossReport {

@@ -169,7 +169,7 @@ pub async fn describe(
         committed: commits.get(partition).map(|commit| commit.offset),
         end_offset: ends.get(partition).copied(),
         lag: lag(partition, &commits, &ends),
-        member: owner.filter(|_| group.group_type != "share").cloned(),
+        member: owner.filter(|_| !group.is_share_group()).cloned(),
     });
     let members = group.members.iter().map(|member| GroupMember {
         id: member.id.clone(),
@@ -209,7 +209,7 @@ pub async fn by_topic(scan: &ClusterScan<'_>) -> Option<BTreeMap<String, Vec<Str
     Some(by_topic)
 }
 
-/// Those of the groups that read a topic, with only their offsets in that topic.
+/// The groups that read a topic, with only their offsets in that topic.
 async fn readers_of(
     scan: &ClusterScan<'_>,
     mut groups: Vec<GroupListing>,

@@ -98,7 +98,7 @@ struct Console {
     shared: Arc<Shared>,
 }
 
-/// What all ports of a cluster share.
+/// The state that all ports of a cluster share.
 struct Shared {
     siblings: Option<Siblings>,
     registry: Arc<OnceLock<Registry>>,

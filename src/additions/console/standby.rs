@@ -15,7 +15,7 @@ use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
 use serde::{Deserialize, Serialize};
 use standby::codes::StandbyNotice;
-use standby::failover::{Assessment, Standby, allows_switchover};
+use standby::failover::{Assessment, Standby, allows_switchover, switchover_needs_force};
 use utoipa::ToSchema;
 use wording::line::lay_out;
 
@@ -230,7 +230,7 @@ impl Takeover {
         let is_allowed = allows_switchover(readiness.verdict, self.is_forced);
         Ok(StandbyOutcome {
             ok: is_allowed,
-            needs_force: !is_allowed && allows_switchover(readiness.verdict, true),
+            needs_force: !is_allowed && switchover_needs_force(readiness.verdict),
             headline: headline.to_owned(),
             lines: vec![
                 standby::wording::switchover::plan(switchover::TIMEOUT, Clusters::MIRROR).into(),

@@ -112,7 +112,7 @@ impl SwitchoverProgress {
     }
 }
 
-/// What the operator must do once a switchover has begun.
+/// The instruction to the operator once a switchover has begun.
 pub fn instruction() -> String {
     format!("{}.", Clusters::MIRROR.fill(standby::wording::switchover::STOP_APPLICATIONS))
 }

@@ -1,4 +1,4 @@
-//! Who may use the registry's port. Without users, the danger is a web page in the developer's
+//! Access control for the registry. Without users, the danger is a web page in the developer's
 //! browser: it can send requests to the port, or point its own name at this machine.
 
 use std::net::IpAddr;

@@ -38,6 +38,8 @@ pub struct Error {
     /// An HTTP status, which two more digits may follow, as in 40401.
     pub code: u32,
     pub message: String,
+    /// The parser's error, if the schema was refused because it cannot be parsed.
+    pub parse_error: Option<Box<schemas::Error>>,
 }
 
 impl From<schemas::Error> for Error {
@@ -48,7 +50,7 @@ impl From<schemas::Error> for Error {
 
 impl Error {
     pub fn new(code: u32, message: impl Into<String>) -> Error {
-        Error { code, message: message.into() }
+        Error { code, message: message.into(), parse_error: None }
     }
 
     /// The HTTP status of the response.

@@ -24,7 +24,7 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 const REPLICAS_MAX: i16 = 3;
 
-/// What the metadata says about the topic. After a change, the same offsets may hold other
+/// The topic's state in the metadata. After a change, the same offsets may hold other
 /// records.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct LogStatus {

@@ -34,7 +34,7 @@ pub struct Reference {
     pub version: i32,
 }
 
-/// What a record means. Where a subject is `None`, the change applies to the whole registry.
+/// The change that a record makes. A subject of `None` stands for the whole registry.
 pub(crate) enum RegistryChange {
     PutVersion(Version),
     RemoveVersion { subject: String, version: i32 },

@@ -222,17 +222,8 @@ impl Handler<'_> {
     /// The versions that `subjectPrefix` selects. A prefix that begins with `:*:` spans contexts.
     fn versions_with_prefix(&self, soft_deleted: SoftDeleted) -> Vec<&Version> {
         let prefix = self.request.parameter("subjectPrefix");
-        let (context, start) = split_context(&prefix);
-        let is_selected = |version: &&Version| {
-            let name = split_context(&version.subject).1;
-            match prefix.strip_prefix(":*:") {
-                Some(start) => name.starts_with(start),
-                None => {
-                    prefix.is_empty() || version.context() == context && name.starts_with(start)
-                }
-            }
-        };
-        self.state.all_versions(soft_deleted).filter(is_selected).collect()
+        let versions = self.state.all_versions(soft_deleted);
+        versions.filter(|version| has_subject_prefix(version, &prefix)).collect()
     }
 
     fn list_schemas(&self) -> Response {
@@ -293,13 +284,13 @@ impl Handler<'_> {
     }
 
     fn delete_subject(&mut self, subject: &str) -> Response {
-        let is_permanent = self.request.flag("permanent")?;
-        Ok(self.write(self.state.decide_delete_subject(subject, is_permanent)?).into())
+        let deletion = self.request.deletion()?;
+        Ok(self.write(self.state.decide_delete_subject(subject, deletion)?).into())
     }
 
     fn delete_version(&mut self, subject: &str, number: i32) -> Response {
-        let is_permanent = self.request.flag("permanent")?;
-        Ok(self.write(self.state.decide_delete_version(subject, number, is_permanent)?).into())
+        let deletion = self.request.deletion()?;
+        Ok(self.write(self.state.decide_delete_version(subject, number, deletion)?).into())
     }
 
     fn write<T>(&mut self, decision: RegistryDecision<T>) -> T {
@@ -381,6 +372,16 @@ impl Handler<'_> {
         self.records.push(Record::mode(scope, None));
         self.get_mode(scope)
     }
+}
+
+/// A prefix that begins with `:*:` matches in every context, and so does an empty one.
+fn has_subject_prefix(version: &Version, prefix: &str) -> bool {
+    let name = split_context(&version.subject).1;
+    if let Some(start) = prefix.strip_prefix(":*:") {
+        return name.starts_with(start);
+    }
+    let (context, start) = split_context(prefix);
+    prefix.is_empty() || (version.context() == context && name.starts_with(start))
 }
 
 fn not_configured(code: u32, subject: &str, setting: &str) -> Error {

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::error::{Error, SCHEMA_NOT_FOUND};
 use crate::record::{Object, Record, Reference, RegistryChange};
+pub(crate) use deletion::Deletion;
 pub(crate) use registration::Submission;
 
 /// The version number that stands for a subject's latest version.

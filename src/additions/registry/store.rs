@@ -56,7 +56,7 @@ pub struct Job {
     pub reply: oneshot::Sender<Result<(), Error>>,
 }
 
-/// What the incarnations of the actor share.
+/// The state that outlives a restart of the actor.
 #[derive(Default)]
 pub struct Writer {
     /// The identity in the latest batch.
@@ -74,7 +74,7 @@ pub struct Store {
     cache: Cache,
 }
 
-/// What has been read of the topic.
+/// The state built from the records that have been read so far.
 #[derive(Default)]
 struct Cache {
     state: RegistryState,

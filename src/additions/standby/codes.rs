@@ -195,7 +195,7 @@ codes! {
 }
 
 impl FailbackFailure {
-    /// What has gone wrong, without the failures around it that only say where.
+    /// The innermost failure, without the wrappers that only say where it occurred.
     #[must_use]
     pub fn root_cause(&self) -> &FailbackFailure {
         self.cause().map_or(self, FailbackFailure::root_cause)

@@ -36,7 +36,7 @@ pub(super) async fn committing_groups(
     let deadline = Instant::now() + TIMEOUT;
     let mut lookups = Vec::new();
     for group in groups {
-        let commits = group.has_offsets() && group.group_type != "share";
+        let commits = group.has_offsets() && !group.is_share_group();
         if commits && group.has_members() && included.matches(&group.id) {
             lookups.push(id_if_reading(admin.admin.group(&group.id), topics, deadline));
         }

@@ -149,9 +149,13 @@ pub async fn plan(
     let tool_topics =
         tool_topics::exclude(&mut settings, &stored, topics.as_ref(), &available, &rows)?;
     let mut exposures = Vec::new();
-    exposures.extend((source_has_login && !standby_has_login).then_some(Exposure::NoLogins));
+    if source_has_login && !standby_has_login {
+        exposures.push(Exposure::NoLogins);
+    }
     let source_has_acls = may_restrict_access(authorizer, source_has_login);
-    exposures.extend((source_has_acls && !standby_has_acls).then_some(Exposure::NoAcls));
+    if source_has_acls && !standby_has_acls {
+        exposures.push(Exposure::NoAcls);
+    }
     let are_source_settings_unknown = Box::pin(lacks_describe_configs(source)).await;
     let mut plan = CreatePlan {
         mirror,
@@ -299,7 +303,11 @@ impl CreatePlan {
 
     /// Whether the standby's clients may get access to more topics, or to the source itself.
     pub fn widens_access(&self) -> bool {
-        let widens = |change: &Difference| match change.key.as_str() {
+        !self.new_topics.is_empty() || self.differences.iter().any(|change| self.widens(change))
+    }
+
+    fn widens(&self, change: &Difference) -> bool {
+        match change.key.as_str() {
             INCLUDE => true,
             EXCLUDE => {
                 let old = split_list(change.old.as_deref().unwrap_or(INTERNAL_TOPICS));
@@ -310,8 +318,7 @@ impl CreatePlan {
                 config::standby::forwards_writes(&self.settings)
             }
             _ => false,
-        };
-        !self.new_topics.is_empty() || self.differences.iter().any(widens)
+        }
     }
 
     /// Whether the standby forwards writes now, and will refuse them.

@@ -49,7 +49,7 @@ pub struct Assessment {
     pub preview: Stopped,
 }
 
-/// What is wrong with the source. Of several things, it is the first.
+/// The source's condition. If several variants apply, the first one is chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceHealth {
     LostData,
@@ -76,10 +76,14 @@ impl Assessment {
 
 /// Whether a switchover may begin with this verdict.
 pub fn allows_switchover(verdict: Verdict, is_forced: bool) -> bool {
+    verdict == Verdict::Ready || (is_forced && switchover_needs_force(verdict))
+}
+
+/// Whether this verdict allows a switchover only if that is forced.
+pub fn switchover_needs_force(verdict: Verdict) -> bool {
     match verdict {
-        Verdict::Ready => true,
-        Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => is_forced,
-        Verdict::FailedOver | Verdict::FailingBack => false,
+        Verdict::NotReady | Verdict::KafkaUnavailable | Verdict::KafkaLostData => true,
+        Verdict::Ready | Verdict::FailedOver | Verdict::FailingBack => false,
     }
 }
 

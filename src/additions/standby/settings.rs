@@ -67,8 +67,8 @@ impl StoredSettings {
         split_list(self.0.get(EXCLUDE).and_then(Option::as_deref).unwrap_or(INTERNAL_TOPICS))
     }
 
-    /// What has to change. `wanted` describes the connection completely, but a `mirror.` setting
-    /// that it leaves out keeps its value.
+    /// The settings to change. `wanted` describes the connection completely, but a `mirror.`
+    /// setting that it leaves out keeps its value.
     pub fn differences(&self, wanted: &Properties) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (key, new) in wanted {

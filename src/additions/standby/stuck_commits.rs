@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
-use client::admin::transactions;
+use client::admin::{Admin, transactions};
 use operations::admin::MirrorAdmin;
 
 /// The filter with which Heliograph lists the forwarded commits that await their outcome.
@@ -20,22 +20,14 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The topics in which such commits have records, or in which their groups' offsets wait for them.
 pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
     let standby = admin.patient();
-    let list = async || -> Result<BTreeMap<_, _>> {
-        let found = Box::pin(transactions::in_state(&standby, AWAITING_SOURCE)).await?.into_iter();
-        Ok(found
-            .map(|transaction| {
-                ((transaction.producer_id, transaction.producer_epoch), transaction.topics)
-            })
-            .collect())
-    };
-    let earlier = list().await?;
+    let earlier = awaiting_source(&standby).await?;
     if earlier.is_empty() {
         return Ok(BTreeSet::new());
     }
     tokio::time::sleep(COMMIT_TIMEOUT).await;
-    let mut stuck = list().await?;
+    let mut stuck = awaiting_source(&standby).await?;
     stuck.retain(|producer, _| earlier.contains_key(producer));
-    let mut topics: BTreeSet<_> = stuck.into_values().flatten().map(|topic| topic.topic).collect();
+    let mut topics: BTreeSet<_> = stuck.into_values().flatten().collect();
     if topics.remove(crate::backfill::OFFSETS_TOPIC) {
         for listing in standby.groups().await? {
             let group = standby.group(&listing.id).of_type(&listing.group_type);
@@ -44,4 +36,14 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
         }
     }
     Ok(topics)
+}
+
+/// The topics of the commits that await their outcome, by producer id and epoch.
+async fn awaiting_source(standby: &Admin) -> Result<BTreeMap<(i64, i16), Vec<String>>> {
+    let mut topics_by_producer = BTreeMap::new();
+    for transaction in Box::pin(transactions::in_state(standby, AWAITING_SOURCE)).await? {
+        let topics = transaction.topics.into_iter().map(|topic| topic.topic).collect();
+        topics_by_producer.insert((transaction.producer_id, transaction.producer_epoch), topics);
+    }
+    Ok(topics_by_producer)
 }

@@ -17,7 +17,7 @@ use crate::backfill::{Error, group_patterns, is_progress};
 use crate::failback::new_topics::NewTopics;
 use crate::settings::{EXCLUDE, StoredSettings};
 
-/// What a standby has got since its failover. The status and the plan of a failback both use this.
+/// Whether a standby has been used since its failover, for the status and for a failback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
     /// Only such a standby can follow the source again while applications keep running there.

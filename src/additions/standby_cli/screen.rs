@@ -25,7 +25,7 @@ impl Screen {
         Screen { rows: rows - RESERVED_ROWS, columns: columns.into() }
     }
 
-    /// What remains free beside `texts`.
+    /// The space that remains once `texts` are printed.
     pub fn without(self, texts: &[String]) -> Screen {
         Screen { rows: self.rows.saturating_sub(self.height(texts)), ..self }
     }

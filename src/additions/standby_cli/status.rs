@@ -141,7 +141,7 @@ async fn watch(dialog: &Dialog, connection: &StandbyConnection, arguments: &Argu
 pub(super) struct StandbyStatus<'a> {
     readiness: Readiness,
     paste: Paste<'a>,
-    /// What the standby has got since its failover; `None` if that is unknown.
+    /// Whether the standby has been used since its failover; `None` if that is unknown.
     usage: Option<Usage>,
     /// The topics whose restore would be refused, because a forwarded commit cannot end; `None` if
     /// they are unknown.
@@ -444,15 +444,6 @@ impl StandbyStatus<'_> {
         let cause = self.readiness.protection.cause;
         let reason = &self.readiness.protection.reason;
         let is_down = self.is_automatic_failover(State::Refused);
-        let continue_failback = || {
-            format!(
-                "A failback has begun. Do not start applications on Kafka until it tells you to. \
-                 If the failback is no longer running, continue it:\n{}\nIf Kafka has failed \
-                 again, go back to the standby:\n{}",
-                command("failback"),
-                command("failover")
-            )
-        };
         match self.verdict() {
             Verdict::Ready => self.next_step_while_ready(),
             Verdict::KafkaUnavailable => Some(self.next_step_in_outage()),
@@ -472,7 +463,7 @@ impl StandbyStatus<'_> {
                 ))
             }
             Verdict::NotReady if !is_down && self.readiness.is_failing_back() => {
-                Some(continue_failback())
+                Some(self.next_step_during_failback())
             }
             Verdict::NotReady if !is_down && cause == Some(Cause::PartlyStopped) => Some(format!(
                 "To return the stopped topics to Kafka with their new records, run:\n{}",
@@ -486,8 +477,19 @@ impl StandbyStatus<'_> {
                 command("failover")
             )),
             Verdict::FailedOver => Some(self.next_step_after_failover()),
-            Verdict::FailingBack => Some(continue_failback()),
+            Verdict::FailingBack => Some(self.next_step_during_failback()),
         }
+    }
+
+    fn next_step_during_failback(&self) -> String {
+        let command = |arguments| self.paste.connection.command(arguments);
+        format!(
+            "A failback has begun. Do not start applications on Kafka until it tells you to. \
+             If the failback is no longer running, continue it:\n{}\nIf Kafka has failed \
+             again, go back to the standby:\n{}",
+            command("failback"),
+            command("failover")
+        )
     }
 }
 

@@ -184,36 +184,39 @@ impl Admin {
 
     /// Tries the nodes in turn until the request may have reached one of them.
     pub async fn deliver(&self, request: Request) -> Result<Response> {
+        let attempt = || self.deliver_once(&request);
+        self.retry_if(Error::is_safe_to_repeat, attempt).await
+    }
+
+    /// Tries the nodes in turn, until the request may have had an effect on one.
+    async fn deliver_once(&self, request: &Request) -> Result<Response> {
         // Kafka's standby controllers forward nothing.
         let controller_first = FOR_CONTROLLER.contains(&request.api_key())
             || self.client.endpoint_type() == EndpointType::Controllers;
-        let attempt = || async {
-            // A patient caller learns of changes when it retries.
-            if !self.is_patient || self.client.view().brokers.is_empty() {
-                self.client.refresh(self.timeout.min(CONNECT_TIMEOUT)).await?;
+        // A patient caller learns of changes when it retries.
+        if !self.is_patient || self.client.view().brokers.is_empty() {
+            self.client.refresh(self.timeout.min(CONNECT_TIMEOUT)).await?;
+        }
+        let view = self.client.view();
+        let mut nodes: Vec<i32> = view.brokers.keys().copied().collect();
+        nodes.sort_by_key(|node| controller_first && Some(*node) != view.controller_id);
+        let peer = "The cluster".to_owned();
+        let mut last = net::Error::Unreachable { peer, reason: "it lists no brokers".into() };
+        for node in nodes {
+            let client = &self.client;
+            let request = request.clone();
+            // A preview compares logs over the link to the source, which may be slow.
+            let outcome = if request.api_key() == ApiKey::PreviewMirrorStart {
+                Box::pin(client.call_while_alive(node, request, self.timeout)).await
+            } else {
+                client.call(node, request, self.timeout).await
+            };
+            match outcome {
+                Err(error) if error.had_no_effect() => last = error,
+                outcome => return Ok(outcome?),
             }
-            let view = self.client.view();
-            let mut nodes: Vec<i32> = view.brokers.keys().copied().collect();
-            nodes.sort_by_key(|node| controller_first && Some(*node) != view.controller_id);
-            let peer = "The cluster".to_owned();
-            let mut last = net::Error::Unreachable { peer, reason: "it lists no brokers".into() };
-            for node in nodes {
-                let client = &self.client;
-                let request = request.clone();
-                // A preview compares logs over the link to the source, which may be slow.
-                let outcome = if request.api_key() == ApiKey::PreviewMirrorStart {
-                    Box::pin(client.call_while_alive(node, request, self.timeout)).await
-                } else {
-                    client.call(node, request, self.timeout).await
-                };
-                match outcome {
-                    Err(error) if error.had_no_effect() => last = error,
-                    outcome => return Ok(outcome?),
-                }
-            }
-            Err(Error::Net(last))
-        };
-        self.retry_if(Error::is_safe_to_repeat, attempt).await
+        }
+        Err(Error::Net(last))
     }
 
     /// The APIs and features of any broker.
@@ -223,17 +226,18 @@ impl Admin {
 
     /// A new identity for an idempotent producer.
     pub async fn producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
-        let attempt = || async {
-            let request = InitProducerIdRequest {
-                transactional_id: None,
-                transaction_timeout_ms: i32::MAX,
-                ..InitProducerIdRequest::default()
-            };
-            let response: InitProducerIdResponse = self.call_any(request).await?;
-            check("the request for a producer id", response.error_code, None)?;
-            Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
+        self.retry(|| self.request_producer_id()).await
+    }
+
+    async fn request_producer_id(&self) -> Result<(ProducerId, ProducerEpoch)> {
+        let request = InitProducerIdRequest {
+            transactional_id: None,
+            transaction_timeout_ms: i32::MAX,
+            ..InitProducerIdRequest::default()
         };
-        self.retry(attempt).await
+        let response: InitProducerIdResponse = self.call_any(request).await?;
+        check("the request for a producer id", response.error_code, None)?;
+        Ok((ProducerId(response.producer_id), ProducerEpoch(response.producer_epoch)))
     }
 
     /// The version in which a broker gets this API, for requests whose shape depends on it.

@@ -154,10 +154,16 @@ fn text(
     let text = message.as_deref().filter(|message| !message.is_empty()).unwrap_or(meaning);
     let subject = escape(subject);
     let text = escape(text);
-    format!("{subject}{separator}{} ({code}): {text}", upper_snake_case(&format!("{name:?}")))
+    format!("{subject}{separator}{} ({code}): {text}", error_code_name(name))
 }
 
-/// The name of an error code as Kafka writes it.
+/// The name of an error code as Kafka writes it, such as `NOT_CONTROLLER`. `code` is an
+/// [`ErrorCode`] or a [`MirrorErrorCode`].
+pub fn error_code_name(code: impl Debug) -> String {
+    upper_snake_case(&format!("{code:?}"))
+}
+
+/// Converts a name from `CamelCase` to `UPPER_SNAKE_CASE`.
 pub fn upper_snake_case(name: &str) -> String {
     let mut out = String::new();
     for letter in name.chars() {

@@ -15,4 +15,6 @@ pub mod settings;
 pub mod text;
 pub mod wait;
 
-pub use self::error::{Error, Result, check, check_code, check_mirror, only, upper_snake_case};
+pub use self::error::{
+    Error, Result, check, check_code, check_mirror, error_code_name, only, upper_snake_case,
+};

@@ -27,7 +27,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a topic that the consumer has requested may take to be created.
 const CREATION_MAX: Duration = Duration::from_secs(1);
 
-/// What the consumer wants to read.
+/// The topics, or the single partition, that the consumer reads.
 #[derive(Debug)]
 pub enum Subscription {
     Topic { name: String, auto_create: bool },

@@ -1,4 +1,4 @@
-//! What a client calls itself, and how it logs in.
+//! A client's id and its security settings.
 
 use config::SourceSecurity;
 use net::{Client, ClientOptions};

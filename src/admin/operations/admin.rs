@@ -96,7 +96,7 @@ pub struct TopicOutcome {
 
 /// Why committed offsets are copied ahead of their periodic sync.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum CopyPurpose {
+pub(super) enum OffsetCopyOccasion {
     /// Started topics have caught up.
     CatchUp,
     /// A drain is about to end.
@@ -242,7 +242,7 @@ impl MirrorAdmin {
         Ok(topics.into_iter().map(|topic| outcome!(topic).with_notes(&topic.notes)).collect())
     }
 
-    /// What [`MirrorAdmin::start`] would do. Starts nothing.
+    /// Previews [`MirrorAdmin::start`]. Starts nothing.
     pub async fn preview_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
         self.send_preview(start_request(request).into_preview()).await
     }
@@ -268,7 +268,7 @@ impl MirrorAdmin {
         self.send_stop(stop_request(request)).await
     }
 
-    /// What [`MirrorAdmin::stop`] would do. Stops nothing.
+    /// Previews [`MirrorAdmin::stop`]. Stops nothing.
     pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
         let request = stop_request(request).into_preview();
         let response = self.send::<PreviewMirrorStopResponse>(request.into()).await?;
@@ -408,13 +408,13 @@ impl MirrorAdmin {
         &self,
         request: &TopicRequest<'_>,
         check: SourceCheck,
-        purpose: CopyPurpose,
+        purpose: OffsetCopyOccasion,
     ) -> Result<SourceStatus> {
         let TopicSelector { literals: topics, patterns } = request.topics.clone();
         let request = CopyMirrorOffsetsRequest {
             mirror_name: request.mirror.to_owned(),
             is_relayed: false,
-            is_drain: purpose == CopyPurpose::Drain,
+            is_drain: purpose == OffsetCopyOccasion::Drain,
             source_check: SourceCheck { topics, patterns, ..check },
         };
         let problem = match self.send::<CopyMirrorOffsetsResponse>(request.into()).await {

@@ -39,10 +39,14 @@ pub(super) async fn stop_notes(
         return vec![Notice::PortStillLeadsToSource { requested: request.redirect_clients }];
     };
     let mut notes = vec![direction];
-    notes.extend(is_source_alive.then_some(Notice::SourceKeepsClients));
+    if is_source_alive {
+        notes.push(Notice::SourceKeepsClients);
+    }
     let whole_mirror = describe_or_default(admin, request.mirror).await;
     notes.extend(port_warnings(&whole_mirror));
-    notes.extend(whole_mirror.port(request.mirror).is_none().then_some(Notice::PortUnchecked));
+    if whole_mirror.port(request.mirror).is_none() {
+        notes.push(Notice::PortUnchecked);
+    }
     let running = whole_mirror.rows.iter().filter(|row| row.is_running()).map(|row| &*row.topic);
     let stopped: BTreeSet<_> = description.rows.iter().map(|row| &*row.topic).collect();
     let other_topics: Vec<_> =

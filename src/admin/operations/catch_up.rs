@@ -9,7 +9,7 @@ use mirror::problem::Problem;
 use protocol::messages::check_mirror_source_request::SourceCheck;
 use tokio::time::Instant;
 
-use super::admin::{CopyPurpose, MirrorAdmin};
+use super::admin::{MirrorAdmin, OffsetCopyOccasion};
 use super::count::Count;
 use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
@@ -82,7 +82,7 @@ pub async fn copy_group_offsets(
     let topics = TopicSelector::names(topics.to_vec());
     let request = TopicRequest::new(mirror, &topics);
     let check = SourceCheck { timeout_ms, ..Default::default() };
-    match admin.copy_offsets(&request, check, CopyPurpose::CatchUp).await {
+    match admin.copy_offsets(&request, check, OffsetCopyOccasion::CatchUp).await {
         Ok(status) => status.errors.iter().map(Problem::decode).collect(),
         // Other implementations copy offsets only periodically.
         Err(Error::NeedsHeliograph(_)) => Vec::new(),

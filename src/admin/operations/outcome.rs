@@ -20,7 +20,7 @@ pub struct TopicsOutcome {
     pub notes: Vec<Note>,
 }
 
-/// What the cluster has recorded, and for which topics, sorted by name.
+/// The change that the cluster has recorded, and for which topics, sorted by name.
 #[derive(Debug)]
 pub enum RecordedChange {
     Started(Vec<String>),

@@ -126,9 +126,9 @@ pub struct DestinationLog {
     pub records_truncated: i64,
     /// Where the log was last truncated.
     pub truncation_offset: Option<i64>,
-    /// What the source has deleted, and `mirror.deletion.delay.ms` keeps.
+    /// The deletion at the source that `mirror.deletion.delay.ms` holds back.
     pub delayed_deletion: Option<DelayedDeletion>,
-    /// What the source deleted before it was copied, while older records are kept.
+    /// The records that the source deleted before they were copied, while older records are kept.
     pub gaps: Option<Gaps>,
 }
 

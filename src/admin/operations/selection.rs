@@ -76,7 +76,7 @@ pub fn unmatched(topics: &TopicSelector, rows: &[PartitionRow]) -> Result<Vec<St
     Ok(unmatched)
 }
 
-/// What `--describe` shows; everything by default.
+/// Selects the rows that `--describe` shows; all by default.
 #[derive(Clone, Copy)]
 pub struct Filter<'a> {
     pub mirror: Option<&'a str>,

@@ -170,7 +170,7 @@ fn keep_gap_reasons(before: &[PartitionRow], rows: &mut [PartitionRow]) {
     }
 }
 
-/// What [`run`] would do, and whether applications would work here. Changes nothing.
+/// Previews [`run`], and checks whether applications would work here. Changes nothing.
 pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Stopped> {
     let mut stopped = Box::pin(preview_losses(admin, request)).await?;
     let Some(report) = &stopped.report else { return Ok(stopped) };

@@ -44,7 +44,7 @@ pub(crate) struct AvroSchema {
     definitions: HashMap<String, Definition>,
 }
 
-/// What the layout of a record, an enum or a fixed type leaves out.
+/// The attributes of a record, an enum or a fixed type that its layout leaves out.
 #[derive(Default, PartialEq)]
 struct Definition {
     full_name: String,
@@ -206,8 +206,8 @@ pub fn without_comments(text: &str) -> String {
         return text.to_owned();
     }
     // The library also replaces the line breaks within a comment, and errors name lines.
-    for (at, line_break) in text.match_indices('\n') {
-        stripped.replace_range(at..=at, line_break);
+    for (index, line_break) in text.match_indices('\n') {
+        stripped.replace_range(index..=index, line_break);
     }
     stripped
 }

@@ -1,4 +1,4 @@
-//! What the tools share that manage a running cluster: its addresses, the client's settings, and
+//! Shared by the tools that manage a running cluster: its addresses, the client's settings, and
 //! how a tool runs. Knows no particular request.
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use client::admin::Admin;
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 
 use self::entity_names::EntityNames;
-use self::plan::{ConfigsAction, Entity};
+use self::plan::{ConfigScope, ConfigsAction, Entity};
 use crate::{cluster, say};
 
 const EXAMPLES: &str = "\
@@ -167,25 +167,25 @@ async fn perform(admin: &Admin, action: ConfigsAction) -> Result<()> {
                 say(&credentials::describe(admin, user.as_deref()).await?);
             }
         }
-        ConfigsAction::Describe { kind, name: Some(name), all } => {
-            describe(admin, &Entity { kind, name }, all).await?;
+        ConfigsAction::Describe { kind, name: Some(name), scope } => {
+            describe(admin, &Entity { kind, name }, scope).await?;
         }
-        ConfigsAction::Describe { kind, name: None, all } => {
+        ConfigsAction::Describe { kind, name: None, scope } => {
             let entities = entities::list(admin, kind).await?;
             if entities.is_empty() {
                 say(&format!("No {} found\n", kind.plural()));
             }
             for entity in entities {
-                describe(admin, &entity, all).await?;
+                describe(admin, &entity, scope).await?;
             }
         }
     }
     Ok(())
 }
 
-async fn describe(admin: &Admin, entity: &Entity, all: bool) -> Result<()> {
+async fn describe(admin: &Admin, entity: &Entity, scope: ConfigScope) -> Result<()> {
     say(&match entities::describe(admin, entity).await? {
-        Some(settings) => described(entity, settings, all),
+        Some(settings) => described(entity, settings, scope),
         None => format!(
             "The {} '{}' doesn't exist and doesn't have dynamic config.\n",
             entity.kind.singular(),
@@ -204,17 +204,26 @@ fn altered(plural: &str, name: &str) -> String {
 }
 
 /// A heading, and a line for each setting, sorted by name.
-fn described(entity: &Entity, settings: Vec<DescribeConfigsResourceResult>, all: bool) -> String {
+fn described(
+    entity: &Entity,
+    settings: Vec<DescribeConfigsResourceResult>,
+    scope: ConfigScope,
+) -> String {
     let kind = entity.kind;
     let name = &entity.name;
     let mut text = if name.is_empty() {
         format!("Default configs for {} in the cluster are:\n", kind.plural())
     } else {
-        let which = if all { "All" } else { "Dynamic" };
+        let which = match scope {
+            ConfigScope::Dynamic => "Dynamic",
+            ConfigScope::All => "All",
+        };
         format!("{which} configs for {} {name} are:\n", kind.singular())
     };
     let mut shown = settings;
-    shown.retain(|setting| all || setting.config_source == entity.dynamic_source());
+    if scope == ConfigScope::Dynamic {
+        shown.retain(|setting| setting.config_source == entity.dynamic_source());
+    }
     shown.sort_by(|a, b| a.name.cmp(&b.name));
     for setting in shown {
         let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "null".to_owned());
@@ -271,14 +280,16 @@ mod tests {
             || vec![setting("b", Some("1"), 5), setting("c", None, 2), setting("a", Some("x"), 2)];
         let mirror = Entity { kind: EntityType::Mirrors, name: "dr".to_owned() };
         assert_eq!(
-            described(&mirror, settings(), false),
+            described(&mirror, settings(), ConfigScope::Dynamic),
             "Dynamic configs for mirror dr are:\n\
              \x20 a=x sensitive=false synonyms={DYNAMIC_BROKER_CONFIG:a=x}\n\
              \x20 c=null sensitive=true synonyms={DYNAMIC_BROKER_CONFIG:c=null}\n"
         );
-        assert!(described(&mirror, settings(), true).contains("\n  b=1 sensitive=false"));
+        assert!(
+            described(&mirror, settings(), ConfigScope::All).contains("\n  b=1 sensitive=false")
+        );
         let all_brokers = Entity { kind: EntityType::Brokers, name: String::new() };
-        let text = described(&all_brokers, settings(), false);
+        let text = described(&all_brokers, settings(), ConfigScope::Dynamic);
         assert_eq!(text, "Default configs for brokers in the cluster are:\n");
         let text = "Completed updating default config for brokers in the cluster.\n";
         assert_eq!(altered("brokers", ""), text);

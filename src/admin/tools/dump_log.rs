@@ -85,7 +85,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// What the tool prints: the contents of files, and separately what is wrong with them.
+/// The tool's output: the contents of files, and separately what is wrong with them.
 struct Output<'a> {
     text: &'a mut dyn Write,
     faults: &'a mut dyn Write,

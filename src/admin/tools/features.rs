@@ -121,10 +121,27 @@ impl UpgradeType {
     }
 }
 
+/// The subcommand that makes a change.
+#[derive(Clone, Copy)]
+enum Verb {
+    Upgrade,
+    Downgrade,
+    Disable,
+}
+
+impl Verb {
+    fn name(self) -> &'static str {
+        match self {
+            Verb::Upgrade => "upgrade",
+            Verb::Downgrade => "downgrade",
+            Verb::Disable => "disable",
+        }
+    }
+}
+
 /// A change of levels.
 struct Change<'a> {
-    /// `upgrade`, `downgrade` or `disable`.
-    verb: &'static str,
+    verb: Verb,
     levels: BTreeMap<&'a str, i16>,
     upgrade_type: UpgradeType,
     dry_run: bool,
@@ -148,19 +165,19 @@ pub async fn execute(admin: &Admin, arguments: &Arguments) -> Result<()> {
             return Ok(());
         }
         Action::Upgrade { features, dry_run } => Change {
-            verb: "upgrade",
+            verb: Verb::Upgrade,
             levels: levels(features)?,
             upgrade_type: UpgradeType::Upgrade,
             dry_run: *dry_run,
         },
         Action::Downgrade { features, r#unsafe, dry_run } => Change {
-            verb: "downgrade",
+            verb: Verb::Downgrade,
             levels: levels(features)?,
             upgrade_type: UpgradeType::downgrade(*r#unsafe),
             dry_run: *dry_run,
         },
         Action::Disable { features, r#unsafe, dry_run } => Change {
-            verb: "disable",
+            verb: Verb::Disable,
             levels: features.iter().map(|name| (name.trim(), 0)).collect(),
             upgrade_type: UpgradeType::downgrade(*r#unsafe),
             dry_run: *dry_run,
@@ -293,8 +310,7 @@ fn refusal(code: i16, message: Option<&str>) -> Option<String> {
 }
 
 impl Change<'_> {
-    /// What the cluster refused: since version 2 of the response all features or none, before that
-    /// each on its own.
+    /// The refused features. Since version 2 of the response, the cluster refuses all or none.
     fn refusals(&self, response: &UpdateFeaturesResponse) -> Refusals {
         if let Some(all) = refusal(response.error_code, response.error_message.as_deref()) {
             return self.levels.keys().map(|name| ((*name).to_owned(), all.clone())).collect();
@@ -309,16 +325,19 @@ impl Change<'_> {
 
     /// A line for each feature, and how many were refused.
     fn outcome(&self, refusals: &Refusals) -> (String, usize) {
-        let verb = self.verb;
+        let verb = self.verb.name();
         let (could, was) = if self.dry_run { ("Can not", "can be") } else { ("Could not", "was") };
-        let line = |(name, level): (&&str, &i16)| {
-            let to = if verb == "disable" { String::new() } else { format!(" to {level}") };
-            match refusals.get(*name) {
+        let mut text = String::new();
+        for (name, level) in &self.levels {
+            let to = match self.verb {
+                Verb::Upgrade | Verb::Downgrade => format!(" to {level}"),
+                Verb::Disable => String::new(),
+            };
+            text += &match refusals.get(*name) {
                 Some(refusal) => format!("{could} {verb} {name}{to}. {refusal}\n"),
                 None => format!("{name} {was} {verb}d{to}.\n"),
-            }
-        };
-        let text = self.levels.iter().map(line).collect();
+            };
+        }
         (text, refusals.len())
     }
 }
@@ -370,14 +389,14 @@ mod tests {
             dry_run,
         };
         let outcome = |change: Change<'_>, response| change.outcome(&change.refusals(&response));
-        let done = outcome(change("downgrade", false), UpdateFeaturesResponse::default());
+        let done = outcome(change(Verb::Downgrade, false), UpdateFeaturesResponse::default());
         assert_eq!(done, ("a was downgraded to 0.\nb was downgraded to 0.\n".to_owned(), 0));
-        let possible = outcome(change("disable", true), UpdateFeaturesResponse::default());
+        let possible = outcome(change(Verb::Disable, true), UpdateFeaturesResponse::default());
         assert_eq!(possible, ("a can be disabled.\nb can be disabled.\n".to_owned(), 0));
         let error_code = 42;
         let error_message = Some("No.".to_owned());
         let no = UpdateFeaturesResponse { error_code, error_message, ..Default::default() };
-        let refused = outcome(change("disable", false), no);
+        let refused = outcome(change(Verb::Disable, false), no);
         assert_eq!(refused.0, "Could not disable a. No.\nCould not disable b. No.\n");
         assert_eq!(refused.1, 2);
         // Versions 0 and 1.
@@ -388,7 +407,7 @@ mod tests {
         };
         let results = vec![result("a", 0), result("b", 95)];
         let partly = UpdateFeaturesResponse { results, ..Default::default() };
-        let (text, refused) = outcome(change("disable", false), partly);
+        let (text, refused) = outcome(change(Verb::Disable, false), partly);
         assert!(text.starts_with("a was disabled.\nCould not disable b. "), "{text}");
         assert_eq!(refused, 1);
     }

@@ -170,29 +170,37 @@ async fn carry_out(
     throttle: &mut RebalanceThrottle<'_>,
 ) -> Result<()> {
     let mut watch = Watch::new(admin, &scan.sizes, scan.running.iter().chain(moves));
-    let running = scan.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
-    let new = moves.chunks(BATCH_PARTITIONS).map(|batch| (batch, false));
-    for (batch, is_running) in running.chain(new) {
+    for batch in scan.running.chunks(BATCH_PARTITIONS) {
         throttle.apply(batch).await?;
-        if !is_running {
-            for grows in [true, false] {
-                let moves =
-                    batch.iter().filter(|reassignment| scan.layout.grows(reassignment) == grows);
-                let targets: Vec<_> = moves
-                    .map(|reassignment| (&reassignment.partition, Some(&reassignment.to[..])))
-                    .collect();
-                if !targets.is_empty() {
-                    let factor =
-                        if grows { ReplicationFactor::MayChange } else { ReplicationFactor::Keep };
-                    admin.reassign(&targets, factor).await.context("cannot start a move")?;
-                }
-            }
-        }
+        watch.wait(batch).await?;
+        elect_preferred_leaders(admin, batch).await?;
+    }
+    for batch in moves.chunks(BATCH_PARTITIONS) {
+        throttle.apply(batch).await?;
+        let (growing, others): (Vec<_>, Vec<_>) =
+            batch.iter().partition(|reassignment| scan.layout.grows(reassignment));
+        start_moves(admin, &growing, ReplicationFactor::MayChange).await?;
+        start_moves(admin, &others, ReplicationFactor::Keep).await?;
         watch.wait(batch).await?;
         elect_preferred_leaders(admin, batch).await?;
     }
     watch.finish();
     Ok(())
+}
+
+async fn start_moves(
+    admin: &Admin,
+    moves: &[&Reassignment],
+    factor: ReplicationFactor,
+) -> Result<()> {
+    if moves.is_empty() {
+        return Ok(());
+    }
+    let targets: Vec<_> = moves
+        .iter()
+        .map(|reassignment| (&reassignment.partition, Some(&reassignment.to[..])))
+        .collect();
+    admin.reassign(&targets, factor).await.context("cannot start a move")
 }
 
 async fn cancel(admin: &Admin) -> Result<()> {

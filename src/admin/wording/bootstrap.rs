@@ -5,14 +5,15 @@ use operations::description::{BootstrapPort, Description};
 
 /// A line for each port.
 pub fn lines(description: &Description) -> Vec<String> {
-    let line = |(mirror, port): (&String, &BootstrapPort)| {
-        let state = match port.leads_to {
-            BootstrapTarget::Source => "leads to the source",
-            BootstrapTarget::Destination => "leads to the destination",
-            BootstrapTarget::Nowhere => "refuses connections during a drain",
-        };
-        let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };
-        format!("Mirror {mirror}: the bootstrap port ({servers}) {state}")
+    description.ports().map(|(mirror, port)| line(mirror, port)).collect()
+}
+
+fn line(mirror: &str, port: &BootstrapPort) -> String {
+    let state = match port.leads_to {
+        BootstrapTarget::Source => "leads to the source",
+        BootstrapTarget::Destination => "leads to the destination",
+        BootstrapTarget::Nowhere => "refuses connections during a drain",
     };
-    description.ports().map(line).collect()
+    let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };
+    format!("Mirror {mirror}: the bootstrap port ({servers}) {state}")
 }

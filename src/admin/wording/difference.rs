@@ -8,7 +8,7 @@ pub fn line(topic: &str, partition: i32, difference: &Difference) -> String {
     format!("{topic}-{partition} differs from offset {offset} on: {}", describe(difference))
 }
 
-/// What differs, such as `another value`.
+/// Names the difference, such as `another value`.
 pub fn describe(difference: &Difference) -> String {
     let phrases = difference.mismatches.iter().map(|mismatch| phrase(mismatch, difference.offset));
     phrases.collect::<Vec<_>>().join("; ")

@@ -81,7 +81,9 @@ fn source_details(report: &StopSummary) -> Vec<Notice> {
     let mut errors = status.errors.iter().map(Problem::decode);
     let error = errors.find(|error| !(is_slow && is_timeout(error)));
     details.extend(error.map(|error| Notice::SourceNotChecked { cause: error.into() }));
-    details.extend(is_slow.then_some(Notice::SourceTooSlow));
+    if is_slow {
+        details.push(Notice::SourceTooSlow);
+    }
     let stale = report.losses.iter().filter(|loss| !loss.is_fresh);
     if let Some(partitions) = partitions_of_losses(stale.clone()) {
         let when = problems::last_heard(stale.map(|loss| loss.source_heard_ms)).into();

@@ -6,12 +6,12 @@ pub const PASSWORD_PLACEHOLDER: &str = "THEIR-PASSWORD";
 /// Quotes a word for a POSIX shell, unless it needs no quotes.
 pub fn shell_word(word: &str) -> String {
     // In zsh, a leading `=` expands to the path of a program.
-    if !word.is_empty() && !word.starts_with('=') && word.chars().all(needs_no_quoting) {
+    if !word.is_empty() && !word.starts_with('=') && word.chars().all(is_safe_in_shell_word) {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-fn needs_no_quoting(letter: char) -> bool {
+fn is_safe_in_shell_word(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "_-.,:/=@+".contains(letter)
 }

@@ -19,7 +19,7 @@ pub fn summary(stopped: &Stopped, clusters: Clusters) -> (Vec<[String; 5]>, Stri
     )
 }
 
-/// What a stop would do, for a preview.
+/// Describes what a stop would do, for a preview.
 pub fn forecast(stopped: &Stopped) -> String {
     let Some(report) = &stopped.report else { return String::new() };
     let earlier = stopped.earlier.iter().map(|name| format!("Topic {name} is stopped already."));

@@ -14,14 +14,15 @@ use crate::timestamp::utc;
 pub fn lines(description: &Description) -> Vec<String> {
     let mirrors = description.mirrors.iter().map(|(name, status)| (name, &status.syncs));
     let with_syncs = mirrors.filter(|(_, syncs)| !syncs.is_empty());
-    let line = |(mirror, syncs): (&String, &Vec<SyncRow>)| {
-        let groups: Vec<String> = syncs
-            .chunk_by(|a, b| last_success(a) == last_success(b))
-            .map(|group| format!("{} {}", names(group), last_success(&group[0])))
-            .collect();
-        format!("Mirror {mirror}, last syncs: {}", groups.join("; "))
-    };
-    with_syncs.map(line).collect()
+    with_syncs.map(|(mirror, syncs)| line(mirror, syncs)).collect()
+}
+
+fn line(mirror: &str, syncs: &[SyncRow]) -> String {
+    let groups: Vec<String> = syncs
+        .chunk_by(|a, b| last_success(a) == last_success(b))
+        .map(|group| format!("{} {}", names(group), last_success(&group[0])))
+        .collect();
+    format!("Mirror {mirror}, last syncs: {}", groups.join("; "))
 }
 
 /// How old the copied offsets of groups are, by topic: consumers read again here what they

@@ -182,7 +182,9 @@ impl<'a> Teller<'a> {
         self.moments.push((request.time_ms, text));
         if failure.is_none() {
             self.story.committed_by.retain(|other| other != group);
-            self.story.committed_by.extend(is_past.then(|| group.clone()));
+            if is_past {
+                self.story.committed_by.push(group.clone());
+            }
         }
     }
 
@@ -232,7 +234,7 @@ impl<'a> Teller<'a> {
             .map(|event| (event.time_ms, format!("{}: {}", event.kind.name(), event.text)))
             .collect();
         self.moments.extend(relevant);
-        self.moments.sort_by(|one, other| one.0.total_cmp(&other.0));
+        self.moments.sort_by(|left, right| left.0.total_cmp(&right.0));
         let lines = [vec![self.summary()], timeline(&self.moments), self.caveats()].concat();
         Ok(Story { lines, ..self.story })
     }

@@ -1,5 +1,5 @@
-//! What a machine reports for the journal of a test cluster. Events change nothing, and a machine
-//! builds them only after [`Events::enable`].
+//! The events that a machine reports for the journal of a test cluster. Events change nothing, and
+//! a machine builds them only after [`Events::enable`].
 
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
@@ -36,7 +36,7 @@ pub enum CoordinatorEvent {
     },
 }
 
-/// What a member has after a rebalance.
+/// A member's assignment after a rebalance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAssignment {
     /// Its `client.id`.

@@ -264,7 +264,7 @@ impl Groups {
     }
 }
 
-/// What a group needs from its shard to handle one event.
+/// The parts of its shard that a group needs to handle one event.
 struct Context<'a> {
     now: TimestampMs,
     config: &'a GroupLimits,

@@ -1,9 +1,11 @@
 //! How many replicas the coordinators' topics should have. Brokers warn by this rule, and
 //! `heliograph rebalance` adds replicas by it.
 
+pub(crate) const CONSUMER_OFFSETS: &str = "__consumer_offsets";
+
 /// The internal topics, each with the setting for its replication factor.
 pub const FACTOR_SETTINGS: [(&str, &str); 4] = [
-    ("__consumer_offsets", "offsets.topic.replication.factor"),
+    (CONSUMER_OFFSETS, "offsets.topic.replication.factor"),
     ("__transaction_state", "transaction.state.log.replication.factor"),
     ("__mirror_state", "mirror.topic.replication.factor"),
     ("__share_group_state", "share.coordinator.state.topic.replication.factor"),

@@ -40,7 +40,7 @@ pub struct TransactionalProducer {
     pub guard: TransactionGuard,
 }
 
-/// What a producer's transaction writes to a machine's own partition.
+/// A write of a producer's transaction to a machine's own partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionalAppend {
     /// Records that take effect if the transaction commits; never empty.
@@ -61,7 +61,7 @@ pub enum CoordinatorEffect<Response, Timer> {
     },
     /// Like [`Effect::Append`], and in order with it. The log may refuse a fenced producer.
     AppendTransactional {
-        /// What to append.
+        /// The data to append.
         append: TransactionalAppend,
         /// Identifies the append in the report.
         token: EffectToken,
@@ -88,14 +88,14 @@ pub enum CoordinatorEffect<Response, Timer> {
     /// Have the leaders of other partitions write markers, however long that takes, and report
     /// under this token when none is missing.
     WriteMarkers {
-        /// What to write, and where.
+        /// The markers to write, and their partitions.
         markers: Markers,
         /// Identifies them in the report.
         token: EffectToken,
     },
     /// Call the source of a standby, and report the result under this token.
     Standby {
-        /// What to do.
+        /// The call to make.
         call: Box<standby::Call>,
         /// Identifies the call in the report.
         token: EffectToken,
@@ -214,7 +214,7 @@ pub trait Machine: Sized {
         Vec::new()
     }
 
-    /// What it has to report to the journal, if it is a machine that ever reports anything.
+    /// The machine's events for the journal; `None` for a machine that never reports any.
     fn events(&mut self) -> Option<&mut Events> {
         None
     }

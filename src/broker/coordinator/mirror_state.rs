@@ -322,7 +322,7 @@ impl MirrorStateMachine {
     }
 }
 
-/// What to do with one written row.
+/// The decision about one written row.
 enum Decision {
     Accept(RowKey, StateRow),
     /// The same row is already stored, or is being written by the append with this token.

@@ -12,7 +12,8 @@ pub(crate) const KEY_STRING_BYTES_MAX: usize = 32_767;
 /// A group id up to this length may be repeated for any number of partitions.
 const ORDINARY_ID_BYTES: usize = 255;
 
-/// What a longer id may add to the keys of one request. For a commit, Kafka allows far less.
+/// How many bytes a longer id may add to the keys of one request. For a commit, Kafka allows far
+/// less.
 const LONG_ID_BYTES_MAX: usize = 8 << 20;
 
 /// Whether the keys for this many partitions, which each repeat the group's id, would be out of

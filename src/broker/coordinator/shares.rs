@@ -106,7 +106,7 @@ impl ShareState {
 /// The error for a read or write of state that does not exist, as in Kafka.
 pub const NO_STATE: ErrorCode = ErrorCode::InvalidRequest;
 
-/// What to do with the state of one share partition.
+/// An operation on the state of one share partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ShareOperation {
     /// Creates or resets the state.

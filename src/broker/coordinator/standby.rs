@@ -1,5 +1,5 @@
-//! What the coordinators need from the source of a standby that forwards writes. The rules that
-//! lead to these calls are in `groups/standby/` and `transactions/standby/`.
+//! The calls that the coordinators make to the source of a standby that forwards writes. The rules
+//! that lead to these calls are in `groups/standby/` and `transactions/standby/`.
 
 pub mod forwarding_call;
 pub mod offset_call;
@@ -7,7 +7,7 @@ pub mod offset_call;
 use forwarding_call::{ForwardingCall, ForwardingResult};
 use offset_call::{OffsetCall, OffsetResult};
 
-/// What the actor carries out for a machine, mostly at a mirror's source.
+/// A call that the actor carries out for a machine, mostly at a mirror's source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// A step of a forwarded transaction.

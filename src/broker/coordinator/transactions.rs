@@ -43,7 +43,7 @@ const HOLD_MS: i32 = 500;
 /// Pause before another attempt to abort or decide a transaction.
 const ABORT_RETRY_MS: i32 = 100;
 
-/// What the cluster's metadata says about transactions.
+/// The cluster's metadata about transactions.
 pub trait TransactionMetadata: standby::StandbyMetadata + Debug + Send {
     /// The level of the feature `transaction.version`.
     fn transaction_version(&self) -> i16;

@@ -20,7 +20,8 @@ pub fn await_stops_ms(partitions: usize) -> i32 {
     i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX)
 }
 
-/// What the leader of a mirror partition has seen of the source since it became leader.
+/// The observations of the source that a mirror partition's leader has made since it became
+/// leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LagTracker {
     source: Option<Observation>,

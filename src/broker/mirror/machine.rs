@@ -220,7 +220,7 @@ pub enum PartitionMirror {
     Failed {
         /// Leadership and row.
         context: Box<Context>,
-        /// What kind of failure, and how it is retried.
+        /// The kind of failure, and how it is retried.
         failure: PartitionFailure,
     },
 }

@@ -1,6 +1,6 @@
 //! The rule for names of topics and mirrors. Never checks which exist.
 
-/// What Kafka calls the controllers' log. No topic can have this name.
+/// Kafka's name for the controllers' log. No topic can have this name.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The longest name, in characters.

@@ -37,7 +37,7 @@ impl RecordCount {
     }
 }
 
-/// What a start does to a partition's log.
+/// The changes that a start makes to a partition's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StartPlan {
     /// Where it truncates the log, which may be at its end.

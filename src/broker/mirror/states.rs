@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// What a mirror partition is doing, as stored in `__mirror_state` and shown by describe.
+/// The state of a mirror partition, as stored in `__mirror_state` and shown by describe.
 ///
 /// The bytes are those of KIP-1279; the names are upper case with underscores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -51,7 +51,8 @@ pub enum MirroringState {
     Unknown = 16,
 }
 
-/// What the operator wants a mirror topic to do, as recorded in the controller's log.
+/// The state that the operator has requested for a mirror topic, as recorded in the controller's
+/// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DesiredState {
     /// Copy from the source.

@@ -8,7 +8,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId};
 
 use crate::machine::{ControllerRecord, SourceFacts};
 
-/// What the rules need to know about the partition's own log.
+/// The facts that the rules need about the partition's own log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFacts {
     /// The first offset kept.
@@ -45,7 +45,7 @@ pub struct Stop {
     pub end: Offset,
 }
 
-/// What is known about the records that our log shares with the source's.
+/// The facts about the records that our log shares with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommonPrefix {
     /// The source is known to have deleted the records below this offset.

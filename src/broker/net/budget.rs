@@ -277,7 +277,7 @@ impl Grant {
         &self.account
     }
 
-    /// What is charged; a holder that overdraws may use more.
+    /// The amount that is charged; a holder that overdraws may use more.
     pub fn amount(&self) -> usize {
         self.amount
     }

@@ -55,7 +55,7 @@ pub enum EndpointType {
 pub struct ClientOptions {
     /// Each is `host:port`; one that responds is enough.
     pub bootstrap: Vec<String>,
-    /// What listens at those addresses.
+    /// The type of endpoint at those addresses.
     pub endpoint_type: EndpointType,
     /// For each connection.
     pub connection: ConnectionOptions,

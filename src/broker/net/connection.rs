@@ -491,8 +491,9 @@ async fn write_requests<W: AsyncWrite + Unpin>(
                     break;
                 },
                 () = ticks.tick(), if link.is_between_nodes => {
-                    let is_due = link.has_keepalives.load(Ordering::Relaxed);
-                    chunks.extend(is_due.then(keepalive::frame));
+                    if link.has_keepalives.load(Ordering::Relaxed) {
+                        chunks.push(keepalive::frame());
+                    }
                 }
             }
             for Outgoing { frame, pending } in batch.drain(..) {

@@ -20,6 +20,9 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::versions::Dialect;
 
+/// The state that a broker reports for a partition if it does not know the real one.
+const UNKNOWN_STATE: &str = "UNKNOWN";
+
 /// Rows by topic and partition.
 type Rows = BTreeMap<String, BTreeMap<i32, DescribedMirrorPartition>>;
 
@@ -82,7 +85,7 @@ fn join(responses: Vec<DescribeMirrorsResponse>) -> DescribeMirrorsResponse {
 /// A former leader may still report a partition, so the most advanced row wins.
 fn add_rows(rows: &mut Rows, topic: DescribedMirrorTopic) {
     let progress = |row: &DescribedMirrorPartition| {
-        (row.state != "UNKNOWN", row.last_mirror_epoch, row.destination_offset)
+        (row.state != UNKNOWN_STATE, row.last_mirror_epoch, row.destination_offset)
     };
     let known = rows.entry(topic.topic_name).or_default();
     for row in topic.partitions {
@@ -93,7 +96,33 @@ fn add_rows(rows: &mut Rows, topic: DescribedMirrorTopic) {
 }
 
 fn with_default_details(response: DescribeMirrorsResponse) -> DescribeMirrorDetailsResponse {
-    let convert_row = |row: DescribedMirrorPartition| detailed::DescribedMirrorPartition {
+    DescribeMirrorDetailsResponse {
+        throttle_time_ms: response.throttle_time_ms,
+        error_code: response.error_code,
+        error_message: response.error_message,
+        mirrors: response.mirrors.into_iter().map(detailed_mirror).collect(),
+    }
+}
+
+fn detailed_mirror(mirror: DescribedMirror) -> detailed::DescribedMirror {
+    detailed::DescribedMirror {
+        error_code: mirror.error_code,
+        mirror_name: mirror.mirror_name,
+        topics: mirror.topics.into_iter().map(detailed_topic).collect(),
+        ..Default::default()
+    }
+}
+
+fn detailed_topic(topic: DescribedMirrorTopic) -> detailed::DescribedMirrorTopic {
+    detailed::DescribedMirrorTopic {
+        topic_name: topic.topic_name,
+        partitions: topic.partitions.into_iter().map(detailed_row).collect(),
+        ..Default::default()
+    }
+}
+
+fn detailed_row(row: DescribedMirrorPartition) -> detailed::DescribedMirrorPartition {
+    detailed::DescribedMirrorPartition {
         partition_index: row.partition_index,
         source_offset: row.source_offset,
         destination_offset: row.destination_offset,
@@ -101,23 +130,6 @@ fn with_default_details(response: DescribeMirrorsResponse) -> DescribeMirrorDeta
         state: row.state,
         last_mirror_epoch: row.last_mirror_epoch,
         ..Default::default()
-    };
-    let convert_topic = |topic: DescribedMirrorTopic| detailed::DescribedMirrorTopic {
-        topic_name: topic.topic_name,
-        partitions: topic.partitions.into_iter().map(convert_row).collect(),
-        ..Default::default()
-    };
-    let convert_mirror = |mirror: DescribedMirror| detailed::DescribedMirror {
-        error_code: mirror.error_code,
-        mirror_name: mirror.mirror_name,
-        topics: mirror.topics.into_iter().map(convert_topic).collect(),
-        ..Default::default()
-    };
-    DescribeMirrorDetailsResponse {
-        throttle_time_ms: response.throttle_time_ms,
-        error_code: response.error_code,
-        error_message: response.error_message,
-        mirrors: response.mirrors.into_iter().map(convert_mirror).collect(),
     }
 }
 

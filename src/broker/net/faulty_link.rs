@@ -43,7 +43,7 @@ struct Plan {
     jitter: Jitter,
 }
 
-/// What happens to one call.
+/// The fate of one call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Delivered,

@@ -26,7 +26,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a request's head.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// What the clients of a port may do.
+/// The limits for the clients of a port.
 #[derive(Debug, Clone, Copy)]
 pub struct HttpLimits {
     pub body_bytes_max: usize,

@@ -66,7 +66,7 @@ pub use stream::{BoxedStream, Connector, Stream, TcpConnector};
 pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;
 pub use tls::authority::CertificateAuthority;
-pub use tls::context::TlsContext;
+pub use tls::context::{TlsCheck, TlsContext};
 pub use tls::validity::Validity;
 pub use versions::{Dialect, PeerVersions, last_version_without_mirroring, versions_request};
 pub use wake_gate::when_woken;

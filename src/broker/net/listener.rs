@@ -29,7 +29,7 @@ const PORT_ATTEMPTS_MAX: usize = 16;
 /// How many connections a listener keeps waiting while it lets those of other addresses overtake.
 const OVERTAKEN_MAX: usize = 128;
 
-/// What was done for a new connection at a full port.
+/// The result of trying to make room for a new connection at a full port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Room {
     /// Another connection is being closed.

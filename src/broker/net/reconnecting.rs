@@ -39,7 +39,7 @@ pub struct Reconnecting {
     shared: Arc<Shared>,
 }
 
-/// What the attempts share with the callers.
+/// The state that connection attempts share with the callers.
 struct Shared {
     connector: Arc<dyn Connector>,
     address: AddressBook,
@@ -71,7 +71,7 @@ struct Attempt {
 /// simulation would repeat.
 type Outcome = future::Shared<oneshot::Receiver<Result<(), ConnectFailure>>>;
 
-/// What a caller does next.
+/// A caller's next step.
 enum ConnectStep {
     Use(Connection),
     Pause(Instant),
@@ -167,7 +167,7 @@ impl Drop for Reconnecting {
 }
 
 impl Shared {
-    /// What a caller that waits until `until` does next. Begins an attempt if one is due.
+    /// The next step of a caller that waits until `until`. Begins an attempt if one is due.
     fn next_step(self: &Arc<Self>, until: Instant) -> Result<ConnectStep, ConnectFailure> {
         let address = (self.address)();
         let mut state = self.state.lock();

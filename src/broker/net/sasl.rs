@@ -48,7 +48,7 @@ pub struct Sasl {
     latest: Mutex<Option<Arc<Identity>>>,
 }
 
-/// What logins use while the secrets stay the same.
+/// The login state that is reused while the secrets stay the same.
 struct Identity {
     /// The settings with the secrets in place of their placeholders.
     config: SaslConfig,

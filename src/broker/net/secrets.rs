@@ -100,7 +100,6 @@ impl SecretAccess {
 
     /// Reads a file, without the final newline that editors add.
     fn read_text(&self, path: &Path) -> Result<String, SecretError> {
-        let unreadable = |cause| SecretError::Unreadable { path: path.to_owned(), cause };
         let real = path.canonicalize();
         if let SecretAccess::Restricted { paths, .. } = self {
             // Links are followed, as Kubernetes requires, but must not lead outside.
@@ -112,7 +111,9 @@ impl SecretAccess {
                 return Err(SecretError::NotAllowed(path.to_owned()));
             }
         }
-        let bytes = real.and_then(read_file).map_err(unreadable)?;
+        let bytes = real
+            .and_then(read_file)
+            .map_err(|cause| SecretError::Unreadable { path: path.to_owned(), cause })?;
         match String::from_utf8_lossy(&bytes).trim_end_matches(['\r', '\n']) {
             "" => Err(SecretError::Empty(path.to_owned())),
             text => Ok(text.to_owned()),

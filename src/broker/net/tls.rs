@@ -130,7 +130,7 @@ async fn connect(
     Ok(stream)
 }
 
-/// Also returns until when the server's own certificate is valid.
+/// Performs the TLS handshake. Returns the stream and the validity of the server's certificate.
 async fn handshake(
     under: &dyn Connector,
     address: &str,

@@ -456,7 +456,7 @@ impl RecordBatch {
         rebuild(BatchHeader { base_sequence, ..self.header }, &self.bytes[HEADER_BYTES..])
     }
 
-    /// The same records in another compression.
+    /// Re-encodes the records with another compression.
     pub fn recompress(
         &self,
         compression: Compression,

@@ -50,7 +50,7 @@ pub enum Error {
     Corrupt {
         /// The compression that the batch names.
         compression: Compression,
-        /// What the decoder found.
+        /// The decoder's error.
         source: io::Error,
     },
     /// The data exceeds the limit when decompressed.

@@ -8,6 +8,9 @@ use crate::reader::Reader;
 use crate::writer::{put_null_string, put_string};
 use bytes::{BufMut, BytesMut};
 
+/// The client id keeps its old encoding even in a flexible header.
+const CLIENT_ID_IS_FLEXIBLE: bool = false;
+
 /// The header before the body of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestHeader {
@@ -33,7 +36,7 @@ impl RequestHeader {
             api_key: input.i16()?,
             api_version: input.i16()?,
             correlation_id: input.i32()?,
-            client_id: input.nullable_string(false)?,
+            client_id: input.nullable_string(CLIENT_ID_IS_FLEXIBLE)?,
         };
         if header.is_flexible() {
             input.skip_tagged_fields()?;
@@ -51,8 +54,8 @@ impl RequestHeader {
         out.put_i16(self.api_version);
         out.put_i32(self.correlation_id);
         match &self.client_id {
-            Some(client_id) => put_string(out, false, client_id)?,
-            None => put_null_string(out, false),
+            Some(client_id) => put_string(out, CLIENT_ID_IS_FLEXIBLE, client_id)?,
+            None => put_null_string(out, CLIENT_ID_IS_FLEXIBLE),
         }
         if self.is_flexible() {
             out.put_u8(0);

@@ -136,7 +136,8 @@ impl ApiKey {
 }
 
 impl Request {
-    /// What it names outside of its lists, such as the group that all its offsets belong to.
+    /// The item that the request names outside of its lists, such as the group that all its
+    /// offsets belong to.
     pub fn scope(&self) -> Item<'_> {
         generated::scope(self, Item::default())
     }

@@ -1,4 +1,4 @@
-//! What a mirror's truncations and swaps have made of a group's offset since it was stored. The
+//! The effect of a mirror's truncations and swaps on a group's offset since it was stored. The
 //! cluster's metadata computes it, and coordinators apply it whenever they read the offset.
 
 use crate::commit_metadata::CommitMove;

@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::ids::TimestampMs;
 
-/// Who has stored an offset.
+/// The origin of a stored offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetAuthor {
     /// A client. The source is not known to have this offset.
@@ -23,7 +23,7 @@ pub enum OffsetAuthor {
 /// The history of one group's offset in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetOrigin {
-    /// Who has stored the current offset.
+    /// The author of the current offset.
     pub author: OffsetAuthor,
     /// The last offset that the mirror stored; -1 if it never did.
     pub copied_offset: i64,

@@ -89,17 +89,9 @@ impl OffsetFetchRequest {
 impl OffsetFetchResponse {
     /// Converts the response to [`OffsetFetchRequest::for_single_group`] to the newer layout.
     pub fn into_single_group(self, group: &str) -> OffsetFetchResponseGroup {
-        let convert = |partition: OffsetFetchResponsePartition| OffsetFetchResponsePartitions {
-            partition_index: partition.partition_index,
-            committed_offset: partition.committed_offset,
-            committed_leader_epoch: partition.committed_leader_epoch,
-            metadata: partition.metadata,
-            error_code: partition.error_code,
-            ..Default::default()
-        };
         let topics = self.topics.into_iter().map(|topic| OffsetFetchResponseTopics {
             name: topic.name,
-            partitions: topic.partitions.into_iter().map(convert).collect(),
+            partitions: topic.partitions.into_iter().map(in_newer_layout).collect(),
             ..Default::default()
         });
         OffsetFetchResponseGroup {
@@ -107,6 +99,17 @@ impl OffsetFetchResponse {
             topics: topics.collect(),
             error_code: self.error_code,
         }
+    }
+}
+
+fn in_newer_layout(partition: OffsetFetchResponsePartition) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions {
+        partition_index: partition.partition_index,
+        committed_offset: partition.committed_offset,
+        committed_leader_epoch: partition.committed_leader_epoch,
+        metadata: partition.metadata,
+        error_code: partition.error_code,
+        ..Default::default()
     }
 }
 

@@ -23,7 +23,7 @@ pub const STRING_BYTES_MAX: usize = 0x7fff;
 #[derive(Debug, Clone)]
 pub struct Reader {
     input: Bytes,
-    at: usize,
+    position: usize,
     budget: usize,
     entries: usize,
     entries_max: usize,
@@ -34,10 +34,10 @@ impl Reader {
     pub fn new(input: impl Into<Bytes>) -> Reader {
         let input = input.into();
         let budget = input.len().saturating_mul(BUDGET_PER_BYTE).saturating_add(BUDGET_BASE);
-        Reader { input, at: 0, budget, entries: 0, entries_max: usize::MAX }
+        Reader { input, position: 0, budget, entries: 0, entries_max: usize::MAX }
     }
 
-    /// The same reader, with enough memory for any legal message of the remaining length.
+    /// Gives the reader enough memory for any legal message of the remaining length.
     #[must_use]
     pub fn with_legal_budget(self) -> Reader {
         let bytes = self.legal_budget();
@@ -49,7 +49,7 @@ impl Reader {
         self.remaining().saturating_mul(LEGAL_PER_BYTE).saturating_add(BUDGET_BASE)
     }
 
-    /// The same reader with another memory budget.
+    /// Sets the memory budget.
     #[must_use]
     pub fn with_budget(self, bytes: usize) -> Reader {
         Reader { budget: bytes, ..self }
@@ -60,7 +60,7 @@ impl Reader {
         self.budget
     }
 
-    /// The same reader with a limit for [`Reader::entries`].
+    /// Sets a limit for [`Reader::entries`].
     #[must_use]
     pub fn with_entries_max(self, entries_max: usize) -> Reader {
         Reader { entries_max, ..self }
@@ -73,12 +73,12 @@ impl Reader {
 
     /// Bytes not yet read.
     pub fn remaining(&self) -> usize {
-        self.input.len() - self.at
+        self.input.len() - self.position
     }
 
     /// The next byte, without consuming it.
     pub fn peek(&self) -> Option<u8> {
-        self.input.get(self.at).copied()
+        self.input.get(self.position).copied()
     }
 
     /// Checks that no bytes follow the message.
@@ -121,10 +121,10 @@ impl Reader {
     }
 
     fn array_of<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let slice = &self.input[self.at..];
+        let slice = &self.input[self.position..];
         match slice.first_chunk::<N>() {
             Some(chunk) => {
-                self.at += N;
+                self.position += N;
                 Ok(*chunk)
             }
             None => Err(Error::Truncated { needed: N, remaining: slice.len() }),
@@ -230,8 +230,8 @@ impl Reader {
     /// The next `length` bytes, shared with the input.
     pub fn slice(&mut self, length: usize) -> Result<Bytes, Error> {
         self.require(length)?;
-        let slice = self.input.slice(self.at..self.at + length);
-        self.at += length;
+        let slice = self.input.slice(self.position..self.position + length);
+        self.position += length;
         Ok(slice)
     }
 
@@ -248,10 +248,10 @@ impl Reader {
         }
         self.require(length)?;
         self.charge(length)?;
-        let text = std::str::from_utf8(&self.input[self.at..self.at + length])
+        let text = std::str::from_utf8(&self.input[self.position..self.position + length])
             .map_err(|error| Error::InvalidUtf8 { valid_up_to: error.valid_up_to() })?
             .to_owned();
-        self.at += length;
+        self.position += length;
         Ok(Some(text))
     }
 
@@ -321,9 +321,9 @@ impl TaggedFields {
     /// not have its declared size.
     pub fn next(&mut self, input: &mut Reader) -> Result<Option<u32>, Error> {
         if let Some(Tag { tag, start, size }) = self.current
-            && input.at - start != size
+            && input.position - start != size
         {
-            return Err(Error::TagSize { tag, size, taken: input.at - start });
+            return Err(Error::TagSize { tag, size, taken: input.position - start });
         }
         if self.left == 0 {
             return Ok(None);
@@ -338,14 +338,14 @@ impl TaggedFields {
         let size = input.unsigned_varint()?;
         let size = usize::try_from(size).unwrap_or(usize::MAX);
         input.require(size)?;
-        self.current = Some(Tag { tag, start: input.at, size });
+        self.current = Some(Tag { tag, start: input.position, size });
         Ok(Some(tag))
     }
 
     /// Skips the current field.
     pub fn skip(&mut self, input: &mut Reader) {
         if let Some(Tag { start, size, .. }) = self.current {
-            input.at = start + size;
+            input.position = start + size;
         }
     }
 }

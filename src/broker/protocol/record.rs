@@ -96,7 +96,7 @@ pub enum Error {
     Read(#[from] io::Error),
 }
 
-/// What a scan learns about a record without keeping its key and value.
+/// The facts that a scan gathers about a record without keeping its key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordShape {
     pub(crate) timestamp_delta: i64,

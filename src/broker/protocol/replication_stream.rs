@@ -26,7 +26,7 @@ const END: i8 = 5;
 /// [`Follow`], so that late messages about an earlier one cannot be mistaken.
 pub type FollowNumber = u64;
 
-/// What a follower sends.
+/// A message from a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ToLeader {
     /// The first message.
@@ -41,7 +41,7 @@ pub enum ToLeader {
     End(FollowNumber),
 }
 
-/// What a leader sends.
+/// A message from a leader.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ToFollower {
     /// The reply to [`ToLeader::Hello`], which is repeated for as long as the stream lasts.
@@ -52,7 +52,7 @@ pub enum ToFollower {
     End(FollowNumber),
 }
 
-/// Who follows, and its limits.
+/// The follower's identity and limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Hello {
     /// The follower's node.
@@ -93,7 +93,7 @@ pub struct LogBounds {
     pub end: Offset,
 }
 
-/// What precedes the batches of a partition.
+/// The header before the batches of a partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AppendHeader {
     /// The partition.

@@ -1,9 +1,9 @@
-//! What a write in a transaction says about itself beyond its batches, so that the log can keep a
-//! late write out of the producer's next transaction (KIP-890). Plain data; the log checks it.
+//! The data that accompanies the batches of a transactional write, so that the log can keep a late
+//! write out of the producer's next transaction (KIP-890). Plain data; the log checks it.
 
 use crate::ids::Offset;
 
-/// What the log checks for a producer's batch or marker, besides its epoch and sequence.
+/// The check that the log makes on a producer's batch or marker, besides its epoch and sequence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TransactionGuard {
     /// Nothing: there is no transaction, or it is not verified.

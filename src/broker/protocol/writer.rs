@@ -118,7 +118,7 @@ pub fn put_bytes(out: &mut BytesMut, flexible: bool, bytes: &[u8]) -> Result<(),
     Ok(())
 }
 
-/// What precedes the buffer being written, if records are to be shared; `None` to copy them.
+/// The chunks before the buffer being written, if records are to be shared; `None` to copy them.
 pub type Chunks = Option<Vec<Bytes>>;
 
 /// Appends records. If they are shared, the contents of `out` move to `chunks` ahead of them.

@@ -132,7 +132,7 @@ impl PartitionMetadata {
     }
 }
 
-/// What the mark of a clean stop says.
+/// The contents of the marker of a clean shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CleanShutdown {
     /// The epoch under which the broker was registered.

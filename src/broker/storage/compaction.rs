@@ -71,7 +71,7 @@ pub(crate) struct CompactionJob {
     pub(crate) pace: Pace,
 }
 
-/// What a compaction achieved.
+/// The result of a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Compacted {
     /// The records below are compacted.

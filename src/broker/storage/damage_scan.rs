@@ -1,5 +1,5 @@
 //! Divides a damaged file of batches into its intact batches and the damage between them. Unlike
-//! a [`Scan`](crate::scan::Scan), it goes on behind a damaged batch. Never changes a file.
+//! a [`Scan`](crate::scan::Scan), it continues after a damaged batch. Never changes a file.
 //!
 //! A batch is intact if its checksum is valid and its offsets and leader epoch, which the checksum
 //! does not cover, fit between those of its neighbours.
@@ -180,7 +180,7 @@ fn segment_end_max(offset: Offset) -> Offset {
     Offset(offset.0.saturating_add(u32::MAX.into()))
 }
 
-/// What is known about a file's batches from elsewhere.
+/// The expectation about a file's batches, from sources other than the file.
 pub(crate) enum Expectation {
     /// A segment of an open log, which knows where the segment ends and where each epoch begins.
     Segment { end: Offset, epochs: Epochs },

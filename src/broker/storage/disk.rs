@@ -111,8 +111,8 @@ impl Disk {
         Disk::Memory(MemoryDisk::new())
     }
 
-    /// The same file system, with the fault that `switch` sets. A [`MemoryDisk`] stays as it is:
-    /// it has faults of its own.
+    /// Wraps the file system so that it has the fault that `switch` sets. A [`MemoryDisk`] stays
+    /// as it is: it has faults of its own.
     #[must_use]
     pub fn with_faults(self, switch: Arc<FaultSwitch>) -> Disk {
         match self {

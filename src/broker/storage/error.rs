@@ -22,6 +22,8 @@ pub enum Error {
         path: PathBuf,
         /// The system's error kind.
         kind: io::ErrorKind,
+        /// The system's error number, if the error has one.
+        os_code: Option<i32>,
         /// The system's error message.
         reason: String,
     },
@@ -201,6 +203,7 @@ impl Error {
             operation,
             path: path.to_owned(),
             kind: source.kind(),
+            os_code: source.raw_os_error(),
             reason: source.to_string(),
         }
     }

@@ -27,7 +27,7 @@ pub(crate) enum LastUse {
     SameBoot,
 }
 
-/// What to record in the lock file after the boot id.
+/// The entry to record in the lock file after the boot id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Registration {
     /// The next start in this boot reads [`LastUse::SameBoot`].

@@ -73,7 +73,7 @@ pub struct LogAppend {
     pub compacted: Vec<CompactionReach>,
     /// Whether the caller has already verified every batch's CRC; if not, the writer does.
     pub crc_verified: bool,
-    /// What keeps a late batch or marker out of its producer's next transaction.
+    /// The check that keeps a late batch or marker out of its producer's next transaction.
     pub guard: TransactionGuard,
     /// The reset that precedes these batches, if they are the first after a mirror's stop.
     pub reset: Option<DeferredReset>,

@@ -23,8 +23,8 @@ use crate::set_aside::registry::SetAsideFiles;
 /// Upper limit for open files, whatever the system allows.
 const FILES_MAX: usize = 1 << 20;
 
-/// What a process can count on if its maximum is reported as unlimited. Only macOS does that, and
-/// it has a limit all the same.
+/// The number of open files that a process can count on if its maximum is reported as unlimited.
+/// Only macOS does that, and it has a limit all the same.
 const OPEN_MAX: u64 = 10_240;
 
 /// Minimum interval between two checks for idle files, just below that of a directory's ticks.
@@ -93,8 +93,8 @@ impl OpenFiles {
         }
         slot.close();
         let mut open = self.open.lock();
-        if let Some(at) = open.iter().rposition(|other| other.as_ptr() == Arc::as_ptr(slot)) {
-            open.remove(at);
+        if let Some(index) = open.iter().rposition(|other| other.as_ptr() == Arc::as_ptr(slot)) {
+            open.remove(index);
         }
     }
 

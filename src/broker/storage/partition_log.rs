@@ -244,7 +244,8 @@ impl PartitionLog {
             || self.next_offset.0 - self.recovery_point.0 >= self.config.flush_messages;
         // If the write fails, the log's end stays below these batches until the log is reopened.
         self.view.tail.add(&self.view, self.active.whole_write(), self.next_offset);
-        let written = self.write_staged(sync);
+        let written =
+            self.write_staged().and_then(|()| if sync { self.sync_all() } else { Ok(()) });
         self.or_close(written)?;
         debug_assert!(self.epochs_written, "{}: epochs are written before their batches", self.id);
         self.active.publish();
@@ -277,14 +278,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn write_staged(&mut self, sync: bool) -> Result<(), Error> {
+    fn write_staged(&mut self) -> Result<(), Error> {
         self.write_ahead()?;
         self.active.write_staged(&self.files)?;
-        self.write_aborts()?;
-        if sync {
-            self.sync_all()?;
-        }
-        Ok(())
+        self.write_aborts()
     }
 
     /// Makes everything written so far durable. Waits for syncs that are running.

@@ -85,7 +85,7 @@ pub struct LastTransaction {
     pub time: TimestampMs,
 }
 
-/// What a log knows about the sequences of a batch's producer, also from before a reset.
+/// A log's record of the sequences of a batch's producer, also from before a reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SequenceState {
     /// Whether the producer has written since the last reset, so that its sequences are checked.

@@ -34,7 +34,8 @@ use crate::summary::{BatchExtent, Summary};
 /// The name of the file in the log directory.
 pub(crate) const SAVED_STATES_FILE: &str = "clean-shutdown-state";
 
-/// What a log needs, besides its own files, to be opened without a check of its last segment.
+/// The state that a log needs, besides its own files, to be opened without a check of its last
+/// segment.
 #[derive(Debug, Clone)]
 pub(crate) struct SavedState {
     /// The batches of the active segment.

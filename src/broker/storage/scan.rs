@@ -123,7 +123,7 @@ impl<'a> Scan<'a> {
         Ok(Bytes::copy_from_slice(&self.at(found.position)[..size]))
     }
 
-    /// What has been read ahead, from the start of the batch that `next` returned.
+    /// The bytes that have been read ahead, from the start of the batch that `next` returned.
     pub(crate) fn into_read_ahead(mut self, found: &FoundBatch) -> Vec<u8> {
         let before = self.window.len() - self.at(found.position).len();
         self.window.drain(..before);

@@ -261,7 +261,7 @@ impl Segment {
         self.max_timestamp.store(timestamp.0, Ordering::Release);
     }
 
-    /// What the writer last recorded about the segment.
+    /// The summary that the writer last recorded for the segment.
     pub(crate) fn summary(&self) -> Option<Summary> {
         self.summary.read().as_deref().copied()
     }

@@ -1,6 +1,6 @@
-//! What a log directory does only for a standby's failback: a *staging log* begins with records of
-//! its live log, and later takes that log's place. The steps are in `writer/standby/` and
-//! `partition_log/standby/`.
+//! The operations of a log directory that only a standby's failback needs: a *staging log* begins
+//! with records of its live log, and later takes that log's place. The steps are in
+//! `writer/standby/` and `partition_log/standby/`.
 
 pub(crate) mod hard_links;
 
@@ -47,7 +47,7 @@ impl Lineage {
     }
 }
 
-/// What becomes of the log that a swapped one has replaced.
+/// How the old log is disposed of after a swap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OldLogFate {
     /// It is removed, once the new log is committed and durable far enough.

@@ -37,7 +37,7 @@ const FIELDS: usize = 10;
 const UNKNOWN: i64 = -1;
 const NO_GAPS: Option<u32> = Some(0);
 
-/// What the writer recorded about a segment.
+/// The facts that the writer recorded about a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Summary {
     pub(crate) extent: BatchExtent,

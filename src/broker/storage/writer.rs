@@ -92,7 +92,7 @@ pub(crate) struct LogWriter {
     shared: Arc<SharedState>,
 }
 
-/// What the writers of a directory share. No append needs any of it.
+/// The state that the writers of a directory share. No append needs any of it.
 struct SharedState {
     /// The last number given to a lease or to a deleted log's directory.
     last_number: AtomicU64,

@@ -21,7 +21,7 @@ const FETCH: FetchOptions = FetchOptions {
     partition_bytes_max: 1 << 20,
 };
 
-/// What to read, and how often.
+/// A member of a group that polls one topic periodically.
 pub struct Consumer<'a> {
     pub admin: Admin,
     pub group: &'a str,

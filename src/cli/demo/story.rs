@@ -29,7 +29,7 @@ const UNCOPIED_ORDERS: u64 = 50;
 /// Orders that B accepts after the failover. They are fewer, so B's log stays shorter than A's.
 const NEW_ORDERS: u64 = 20;
 
-/// What the steps share.
+/// The state that the steps share.
 struct Story<'a> {
     stage: &'a mut DemoStage,
     shell: &'a Shell<'a>,
@@ -42,7 +42,7 @@ struct Topics<'a> {
     b: &'a Orders,
 }
 
-/// What A had when it crashed.
+/// The state of cluster A when it crashed.
 struct Crash {
     log: Vec<RecordBatch>,
     group_offset: i64,

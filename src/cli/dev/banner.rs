@@ -12,7 +12,7 @@ use crate::ready_file::{Ready, ReadyNode};
 
 /// What the banner says about a cluster.
 pub struct Facts {
-    /// What the ready file says too.
+    /// The facts that are also in the ready file.
     ready: Ready,
     /// The address of the console, and where its token is if that is not in it.
     console: Option<String>,

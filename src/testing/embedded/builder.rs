@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use actors::host::peers::LinkMode;
-use actors::process::dev::{ClientAccess, DevSpec, World};
+use actors::process::dev::{ClientAccess, DevSpec, IgnoredSettings, World};
 use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
@@ -178,8 +178,9 @@ impl ClusterBuilder {
             let mut file = self.declaration()?;
             let mut spec = self.spec(&file).map_err(Error::start)?;
             // A setting without effect is an error, unless it may be in a file that dev accepts.
-            let strict = self.file.is_none();
-            let prepared = file.prepare(&mut spec, (self.dir.as_deref(), "test"), strict);
+            let on_ignored =
+                if self.file.is_none() { IgnoredSettings::Refuse } else { IgnoredSettings::Warn };
+            let prepared = file.prepare(&mut spec, (self.dir.as_deref(), "test"), on_ignored);
             let (directory, security, mut warnings) = prepared.map_err(Error::start)?;
             let registry =
                 file.schema_registry.then(|| registry::options(&security, &spec.clients, 0));
@@ -231,7 +232,7 @@ impl ClusterBuilder {
         Ok(file)
     }
 
-    /// What [`ClusterFile::prepare`] does not fill in.
+    /// Builds the parts of the spec that [`ClusterFile::prepare`] does not fill in.
     fn spec(&self, file: &ClusterFile) -> anyhow::Result<DevSpec> {
         let nodes = file.node_count(self.dir.as_deref(), 1)?;
         if usize::from(u16::MAX - self.port) < nodes - 1 {

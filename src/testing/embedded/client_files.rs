@@ -43,7 +43,7 @@ impl ClientFiles {
     }
 }
 
-/// What goes into the files.
+/// The contents of one client's files.
 pub(super) struct ClientSpec<'a> {
     pub bootstrap: &'a str,
     pub protocol: SecurityProtocol,

@@ -27,7 +27,7 @@ pub enum Error {
     /// An admin request got no response. It may still have taken effect.
     #[error("{0}")]
     Unavailable(String),
-    /// What the call waits for did not happen in time.
+    /// The awaited condition was not met in time.
     #[error("{0}")]
     TimedOut(String),
 }

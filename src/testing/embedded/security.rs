@@ -37,7 +37,7 @@ pub struct SecurityOptions {
     pub acls: bool,
 }
 
-/// What was generated for a cluster; by default nothing.
+/// The security that was set up for a cluster, with its generated files; by default none.
 #[derive(Debug, Default)]
 pub struct Security {
     pub(crate) protocol: SecurityProtocol,

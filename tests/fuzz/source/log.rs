@@ -149,7 +149,7 @@ impl Log {
         let mut offset = view.log_start();
         let mut batches = Vec::new();
         loop {
-            let read = view.read(offset, 1 << 16, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+            let read = view.read(offset, 1 << 16, ReadUpTo::LogEnd, ReadMode::MayBlock);
             let read = read.expect("the log can be read");
             if read.bytes.is_empty() {
                 return batches;
@@ -167,7 +167,7 @@ impl Log {
         let up_to = ReadUpTo::LastStable;
         let mode = ReadMode::MayBlock;
         let offsets = view.log_start()..view.log_end();
-        view.read(offsets.start, 200, up_to, true, mode).expect("the log can be read");
+        view.read(offsets.start, 200, up_to, mode).expect("the log can be read");
         view.max_timestamp(up_to, mode).ok();
         view.last_records(&offsets, mode).ok();
         let batches = self.read_all();

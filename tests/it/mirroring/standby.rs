@@ -2,7 +2,7 @@
 //! retention, producer ids of its own, and the offsets of the real groups.
 
 use actors::host::peers::LinkMode;
-use actors::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
+use actors::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use futures_util::future::join_all;
 use mirror::describe::NO_GROUPS;
 use mirror::problem::Problem;
@@ -106,7 +106,7 @@ impl Pair {
         let mut offset = -1;
         eventually("the offsets are copied", async || {
             let is_copied = mirror
-                .copy_offsets(CopyPurpose::Start, WAIT_TIMEOUT)
+                .copy_offsets(OffsetSyncReason::Start, WAIT_TIMEOUT)
                 .await
                 .is_ok_and(|left| left.partitions.is_empty());
             offset = self.standby.committed(group, "t").await.0;
@@ -409,7 +409,7 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
     assert_eq!(
-        mirror.copy_offsets(CopyPurpose::Start, WAIT_TIMEOUT).await.unwrap(),
+        mirror.copy_offsets(OffsetSyncReason::Start, WAIT_TIMEOUT).await.unwrap(),
         UncopiedOffsets::default()
     );
     let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;

@@ -100,7 +100,7 @@ fn is_readable(simulation: &Simulation, node: NodeId) -> bool {
     let Some(view) = view(simulation, node) else { return false };
     let mut next = view.log_start();
     while next < view.log_end() {
-        match view.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock) {
+        match view.read(next, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock) {
             Ok(read) => next = read.next_offset,
             Err(_) => return false,
         }

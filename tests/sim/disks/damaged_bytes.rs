@@ -236,7 +236,7 @@ fn position_of(batch: &RecordBatch, bytes: &[u8]) -> Option<usize> {
 fn is_readable(log: &ReadView) -> bool {
     let mut next = log.log_start();
     while next < log.log_end() {
-        match log.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock) {
+        match log.read(next, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock) {
             Ok(read) if read.next_offset > next => next = read.next_offset,
             Ok(_) | Err(_) => return false,
         }

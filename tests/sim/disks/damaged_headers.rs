@@ -282,7 +282,7 @@ impl Story {
         // A consumer has read up to the batch, so the next read there passes no other.
         let (_, log) = self.site.replicas(0).into_iter().find(|(id, _)| *id == node).unwrap();
         let before = Offset(offset.0 - 1).max(log.log_start());
-        log.read(before, 1, ReadUpTo::HighWatermark, true, ReadMode::MayBlock).unwrap();
+        log.read(before, 1, ReadUpTo::HighWatermark, ReadMode::MayBlock).unwrap();
         self.site.cluster.trace.note(&format!("{bit:?} flips at offset {offset} of node {node}"));
         let file = self.files(node).0.open(&batch.path).unwrap();
         let flipped = batch.header.to_bytes()[bit.byte] ^ bit.mask;
@@ -406,7 +406,7 @@ fn moves_within_gap(batches: &[StoredBatch], index: usize, bit: HeaderBit) -> bo
 fn read_all(log: &ReadView) -> Result<(), String> {
     let mut next = log.log_start();
     while next < log.log_end() {
-        let read = log.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+        let read = log.read(next, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock);
         match read.map_err(|error| error.to_string())?.next_offset {
             end if end > next => next = end,
             _ => return Err(format!("a read at offset {next} returns nothing")),

@@ -129,7 +129,7 @@ pub fn read(node: &Broker, topic: &str, partition: i32) -> Log {
     let mut log = Log::new();
     let mut next = view.log_start();
     while next < view.log_end() {
-        let read = view.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock).unwrap();
+        let read = view.read(next, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock).unwrap();
         log.extend(records_of(read.bytes));
         assert!(read.next_offset > next, "a read makes progress");
         next = read.next_offset;

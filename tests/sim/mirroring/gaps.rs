@@ -179,7 +179,7 @@ fn read_committed(log: &ReadView) -> BTreeSet<String> {
     let mut seen = BTreeSet::new();
     let mut next = log.log_start();
     while next < log.last_stable_offset() {
-        let read = log.read(next, 1 << 20, ReadUpTo::LastStable, true, ReadMode::MayBlock);
+        let read = log.read(next, 1 << 20, ReadUpTo::LastStable, ReadMode::MayBlock);
         let mut read = read.unwrap();
         let mut aborting = BTreeSet::new();
         assert!(read.next_offset > next, "a consumer is stuck at {next} of {log:?}");

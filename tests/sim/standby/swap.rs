@@ -9,7 +9,7 @@ use operations::request::{TopicRequest, TopicSelector};
 use protocol::ids::{Offset, PartitionIndex, TopicPartition};
 use protocol::messages::swap_mirror_topics_request::{PartitionToSwap, TopicToSwap, Verification};
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
-use standby::requests::staging::{LogSync, RunStaging, is_fenced};
+use standby::requests::staging::{RunStaging, StagingSync, is_fenced};
 use tokio::time::sleep;
 
 use super::staging_copy::{RUN_ID, await_staged, fail_over, stage};
@@ -43,7 +43,8 @@ fn swap_requires_the_end_the_start_and_the_content_that_the_tool_names() {
             let admin = MirrorAdmin::new(pair.standby.client.clone());
             let staging = RunStaging::new(&admin, MIRROR, RUN_ID);
             let id = TopicPartition::new(TOPIC, 0);
-            let log = &staging.describe(&[TOPIC.to_owned()], LogSync::ToDisk).await.unwrap()[&id];
+            let log =
+                &staging.describe(&[TOPIC.to_owned()], StagingSync::ToDisk).await.unwrap()[&id];
             assert_eq!((log.start_offset, log.stable_end, log.synced_end), (8, 10, 10));
             assert!(log.has_enough_replicas && log.lagging_replicas == 0);
             assert!(log.size_bytes > 0 && log.replica_bytes == 0);
@@ -144,7 +145,7 @@ fn topic_is_unsealed_and_later_writable_once_its_failback_stops_renewing() {
         sleep(SEAL_LEASE / 2).await;
         assert_eq!(is_sealed(), None);
         assert!(is_fenced(
-            &staging.describe(&[TOPIC.to_owned()], LogSync::Skip).await.unwrap_err()
+            &staging.describe(&[TOPIC.to_owned()], StagingSync::Skip).await.unwrap_err()
         ));
         Producer::default().write(standby, 0, &[1_001]).await;
         assert_eq!(standby.records(0).await.len(), 7);
@@ -175,7 +176,7 @@ fn staging_topic_is_dropped_once_its_disk_refuses_the_records_of_clients() {
             pair.standby.cluster.disk(node).set_free_bytes(megabytes << 20);
             sleep(SETTLING * 3).await;
             RunStaging::new(&admin, MIRROR, RUN_ID)
-                .describe(&[TOPIC.to_owned()], LogSync::Skip)
+                .describe(&[TOPIC.to_owned()], StagingSync::Skip)
                 .await
         };
         let logs = describe_with_free(80).await.unwrap();

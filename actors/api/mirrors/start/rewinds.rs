@@ -41,16 +41,16 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
     let predicted = timeout(TIMEOUT, Box::pin(predict(context, mirror, &start))).await;
     let predicted = predicted.unwrap_or(Err(Problem::OffsetsTimedOut));
     let access = context.access();
-    let to_rewind = |(group, distance): (&String, &i64)| {
-        let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
-        let group_id = is_visible.then(|| group.clone());
-        GroupRewind { group_id, distance: *distance }
-    };
     for (topic_id, result) in affected {
         match &predicted {
             Ok(rewinds) => {
                 let groups = rewinds.get(&topic_id).into_iter().flatten();
-                result.rewinds.extend(groups.map(to_rewind));
+                result.rewinds.extend(groups.map(|(group, distance)| {
+                    let is_visible =
+                        access.allows(Operation::Describe, ResourceType::Group, group);
+                    let group_id = is_visible.then(|| group.clone());
+                    GroupRewind { group_id, distance: *distance }
+                }));
             }
             Err(error) => result.rewinds_error = Some(error.encode()),
         }

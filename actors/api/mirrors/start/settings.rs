@@ -18,7 +18,7 @@ use crate::mirrors::settings::{Retention, differences, effective, not_copied, to
 use crate::mirrors::source::copy_ranges::is_compacted;
 use crate::request::context::RequestContext;
 
-/// What the source's settings mean for a start.
+/// The source's settings, as they apply to the topics of a start.
 #[derive(Debug, Default)]
 pub(super) struct StartSettings {
     /// The settings to create new topics with.
@@ -27,7 +27,7 @@ pub(super) struct StartSettings {
     pub(super) refused: Vec<MirrorTopicResult>,
     /// The topics that the source compacts.
     pub(super) compacted: BTreeSet<String>,
-    /// What will differ, by topic.
+    /// The settings that will differ from the source's, by topic.
     warnings: BTreeMap<String, Vec<Problem>>,
 }
 

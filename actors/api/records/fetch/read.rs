@@ -334,19 +334,21 @@ pub(super) fn report_position(
     let spec = &due.partition.spec;
     let generation = handle.shared().waiters.generation();
     let recipient = PositionRecipient { generation, compared };
-    let send = || {
-        handle.report_position(PositionReport {
-            compared,
-            replica,
-            broker_epoch,
-            log_end: spec.offset,
-            log_start: spec.log_start,
-            session: due.session.clone(),
-        })
+    if !is_registered(context, replica, broker_epoch) {
+        return None;
+    }
+    if due.position_sent_to == Some(recipient) {
+        return Some(recipient);
+    }
+    let report = PositionReport {
+        compared,
+        replica,
+        broker_epoch,
+        log_end: spec.offset,
+        log_start: spec.log_start,
+        session: due.session.clone(),
     };
-    let has_position = is_registered(context, replica, broker_epoch)
-        && (due.position_sent_to == Some(recipient) || send());
-    has_position.then_some(recipient)
+    handle.report_position(report).then_some(recipient)
 }
 
 /// Adds what a follower whose log ends at `log_end` needs to check the records that were read at

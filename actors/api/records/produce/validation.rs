@@ -11,7 +11,7 @@ use crate::api::standby;
 use crate::limits::sizes::DECOMPRESSED_BYTES;
 use crate::request::context::RequestContext;
 
-/// What one request may decompress without leaving its thread, in bytes: about a millisecond.
+/// The bytes that one request may decompress without leaving its thread: about a millisecond.
 const QUICK_BYTES_MAX: usize = 1 << 20;
 
 /// The batches of one request.

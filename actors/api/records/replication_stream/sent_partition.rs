@@ -17,14 +17,14 @@ use crate::partition::reads::FetchRead;
 use crate::partition::waiters::PartitionSubscription;
 use crate::partition::{ComparedLog, FollowerSession, PartitionHandle, PositionReport};
 
-/// What a partition needs from its stream.
+/// The next action that a partition needs from its stream.
 pub(super) enum Due {
     Nothing,
     /// [`SentPartition::next_append`], at its next turn.
     Append,
     /// An append a little later, because only the high watermark would be new.
     Commit,
-    /// Its streaming cannot continue.
+    /// The partition's streaming cannot continue.
     End,
 }
 
@@ -32,11 +32,11 @@ pub(super) enum Due {
 pub(super) struct MustEnd;
 
 enum Stage {
-    /// It waits for the log to move.
+    /// The partition waits for the log to move.
     Waiting,
-    /// It waits for its turn.
+    /// The partition waits for its turn.
     Ready,
-    /// It waits until the follower's log ends at this offset.
+    /// The partition waits until the follower's log ends at this offset.
     InFlight(Offset),
 }
 
@@ -131,7 +131,8 @@ impl SentPartition {
         })
     }
 
-    /// What is due. Unless an append is in flight, the stream also learns of the log's next move.
+    /// Returns the action that is due. Unless an append is in flight, the stream also learns of
+    /// the log's next move.
     pub(super) fn check(&mut self, follower: &StreamContext) -> Due {
         if !matches!(self.stage, Stage::InFlight(_)) {
             // Subscribe before reading, so that no change in between is missed. Every bound of a

@@ -14,7 +14,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::inspection::{Inspection, LogSync, call, inspect};
+use super::inspection::{Inspection, InspectionSync, call, inspect};
 use crate::api::mirrors::visible_names;
 use crate::host::Host;
 use crate::request::context::RequestContext;
@@ -45,7 +45,7 @@ pub async fn describe(
             response.logs.extend((0..partitions).map(|index| unknown_log(name, index)));
         }
     }
-    let log_sync = if request.sync { LogSync::SyncFirst } else { LogSync::Skip };
+    let log_sync = if request.sync { InspectionSync::SyncFirst } else { InspectionSync::Skip };
     Box::pin(inspect(host, &mut inspections, log_sync)).await;
     let access = context.access();
     for inspection in &inspections {

@@ -75,14 +75,18 @@ impl<'a> Inspection<'a> {
 
 /// Whether replicas sync their logs before they describe them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogSync {
+pub(super) enum InspectionSync {
     SyncFirst,
     Skip,
 }
 
 /// Fills in the logs of the replicas that respond. Only those in the ISR are worth a sync.
-pub(super) async fn inspect(host: &Host, inspections: &mut [Inspection<'_>], log_sync: LogSync) {
-    let sync = log_sync == LogSync::SyncFirst;
+pub(super) async fn inspect(
+    host: &Host,
+    inspections: &mut [Inspection<'_>],
+    log_sync: InspectionSync,
+) {
+    let sync = log_sync == InspectionSync::SyncFirst;
     let mut places: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     let image = host.image();
     for (place, Inspection { staged, .. }) in inspections.iter().enumerate() {

@@ -11,7 +11,7 @@ use protocol::messages::swap_mirror_topics_response::PartitionObstacle;
 use protocol::messages::{SwapMirrorTopicsRequest, SwapMirrorTopicsResponse};
 use tokio::time::Instant;
 
-use super::inspection::{Inspection, LogSync, inspect};
+use super::inspection::{Inspection, InspectionSync, inspect};
 use crate::api::admin;
 use crate::host::Host;
 use crate::request::context::RequestContext;
@@ -22,7 +22,7 @@ const REPLICAS_WAIT: Duration = Duration::from_secs(2);
 /// The pause between two verifications during that wait.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a verification has found wrong.
+/// The problems that a verification has found.
 #[derive(Default)]
 struct Findings {
     obstacles: Vec<PartitionObstacle>,
@@ -70,7 +70,7 @@ async fn verify(host: &Host, request: &mut SwapMirrorTopicsRequest) -> Findings 
         inspection.query.last_offset = required.last_offset;
         inspection.query.last_digest = required.last_digest;
     }
-    inspect(host, &mut inspections, LogSync::SyncFirst).await;
+    inspect(host, &mut inspections, InspectionSync::SyncFirst).await;
     for (inspection, required) in inspections.iter().zip(partitions(request)) {
         let logs = inspection.current_logs();
         let replicas_min = inspection.replicas_min(host, &image);

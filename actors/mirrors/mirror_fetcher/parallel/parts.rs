@@ -31,7 +31,7 @@ pub struct PartFetch {
     pub bytes_max: usize,
 }
 
-/// What has arrived of a part.
+/// The data received for one part of a split fetch.
 #[derive(Debug, Default)]
 pub struct FetchedPart {
     pieces: Vec<(PartitionKey, Piece)>,

@@ -13,7 +13,7 @@ use protocol::ids::TopicIdPartition;
 /// A smaller part is not worth a request.
 const PART_BYTES_MIN: usize = 64 << 10;
 
-/// What one connection fetches.
+/// The part of a split fetch that one connection carries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPart {
     pub partitions: Vec<TopicIdPartition>,

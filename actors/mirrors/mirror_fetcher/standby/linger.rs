@@ -23,7 +23,7 @@ const LINGER_FROM_BYTES: usize = 32 << 10;
 /// here, and for producers to send their next batches.
 const LINGER_MAX: Duration = Duration::from_millis(10);
 
-/// What the last response shows about the writes that will follow it.
+/// The writes that are expected to follow the last response.
 #[derive(Debug, Default)]
 pub struct Linger {
     /// The pending bytes of the blocked producers that write to the last response's partitions.

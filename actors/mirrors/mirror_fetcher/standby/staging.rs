@@ -11,7 +11,7 @@ use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
 use crate::mirrors::mirror_fetcher::{AssignedPartition, MirrorFetcherState};
 use crate::partition::mirror::services::SourcePartition;
 
-/// What a fetcher remembers about staging topics.
+/// A fetcher's state for staging topics.
 #[derive(Debug, Default)]
 pub struct StagingTopics {
     /// The staging logs that were following the source when they were released, by live partition.

@@ -13,7 +13,7 @@ use crate::mirrors::offsets::origins::Origins;
 use crate::mirrors::offsets::stored::LocalOffsets;
 use crate::mirrors::standby::loss;
 
-/// What the exceptions depend on during one copy of offsets.
+/// The inputs of the exceptions during one copy of offsets.
 pub struct RewindRules<'a> {
     image: &'a MetadataImage,
     origins: &'a Origins,

@@ -33,7 +33,7 @@ use crate::mirrors::offsets::groups::{GroupOffsets, SourceGroups, SourceOffset};
 use crate::mirrors::offsets::stored::{Committed, StoredOffsets};
 use crate::mirrors::source::scan::{MetadataScan, TopicListing};
 use crate::mirrors::source::{self, SOURCE_TIMEOUT};
-use crate::mirrors::sync_status::CopyPurpose;
+use crate::mirrors::sync_status::OffsetSyncReason;
 
 /// If an operator has requested a copy of offsets, it waits this long for its round's release.
 const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -46,11 +46,11 @@ const CHECK_PAUSE: Duration = Duration::from_millis(50);
 const REPEAT_PER_PARTITION: Duration = Duration::from_millis(50);
 const REPEAT_MAX: Duration = Duration::from_secs(300);
 
-/// What one copy of offsets may commit.
+/// The offsets that one copy of offsets may commit.
 pub struct Release {
     /// The newest round whose records have all been copied.
     round: Option<OffsetRound>,
-    /// What keeps the newest round from being released.
+    /// Why the newest round is not released yet.
     pub holdup: Option<Problem>,
     /// When the pending round began, if there is one.
     pub pending_since: Option<TimestampMs>,
@@ -70,8 +70,8 @@ impl Release {
     }
 }
 
-/// What a copy may commit of the offsets that were just read. Returns `None` if the mirror does
-/// not hold offsets back.
+/// Decides which of the offsets that were just read a copy may commit. Returns `None` if the
+/// mirror does not hold offsets back.
 ///
 /// # Errors
 /// The source does not list its topics, or cannot describe one that may hold output.
@@ -81,7 +81,7 @@ pub async fn release(
     config: &MirrorConfig,
     groups: &SourceGroups,
     began_at: TimestampMs,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> Result<Option<Release>, Error> {
     if !config.offsets_wait_for_records {
         context.shared.syncs.standby.forget_rounds();
@@ -152,14 +152,15 @@ async fn advance(
     config: &MirrorConfig,
     groups: &SourceGroups,
     began_at: TimestampMs,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> Result<Release, Error> {
     let pending = &context.shared.syncs.standby.pending_round;
     if let Some(round) = pending.lock().as_mut() {
         round.lower_to(&groups.offsets);
     }
     let last_released = &context.shared.syncs.standby.released_round;
-    let last = last_released.lock().take().filter(|_| matches!(purpose, CopyPurpose::Periodic));
+    let last =
+        last_released.lock().take().filter(|_| matches!(purpose, OffsetSyncReason::Periodic));
     let newest =
         OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
     let CopyStatus { copies, mut holdup } =
@@ -176,13 +177,15 @@ async fn advance(
         let is_released = holdup.is_none() && !newest.was_truncated(&image);
         let released = match purpose {
             // Other topics may still be behind, so their round stays pending.
-            CopyPurpose::Drain { .. } => is_released.then(|| newest.restricted(&image, purpose)),
-            CopyPurpose::Periodic | CopyPurpose::Start if is_released => {
+            OffsetSyncReason::Drain { .. } => {
+                is_released.then(|| newest.restricted(&image, purpose))
+            }
+            OffsetSyncReason::Periodic | OffsetSyncReason::Start if is_released => {
                 *pending = None;
                 *last_released.lock() = Some(newest.clone());
                 Some(newest)
             }
-            CopyPurpose::Periodic | CopyPurpose::Start => {
+            OffsetSyncReason::Periodic | OffsetSyncReason::Start => {
                 pending.get_or_insert(newest);
                 None
             }
@@ -191,7 +194,7 @@ async fn advance(
     };
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
         locate::standby::raise_copy_limits(context, &round.offset_topic_ends).await;
-        if holdup.is_none() && !matches!(purpose, CopyPurpose::Periodic) {
+        if holdup.is_none() && !matches!(purpose, OffsetSyncReason::Periodic) {
             holdup = await_copies(context, &round.offset_topic_ends, purpose).await.holdup;
         }
     }
@@ -210,7 +213,7 @@ struct CopyStatus {
 async fn await_copies(
     context: &MirrorContext,
     watermarks: &Watermarks,
-    purpose: &CopyPurpose,
+    purpose: &OffsetSyncReason,
 ) -> CopyStatus {
     let deadline = Instant::now() + RELEASE_WAIT_MAX;
     loop {
@@ -220,7 +223,7 @@ async fn await_copies(
             |topic| purpose.covers(topic),
             |partition| copies.progress(&image, context.mirror(), partition),
         );
-        let is_periodic = matches!(purpose, CopyPurpose::Periodic);
+        let is_periodic = matches!(purpose, OffsetSyncReason::Periodic);
         if holdup.is_none() || is_periodic || Instant::now() >= deadline {
             return CopyStatus { copies, holdup };
         }
@@ -306,7 +309,7 @@ impl OffsetRound {
     }
 
     /// Leaves out the offsets in topics that a drain does not stop.
-    fn restricted(mut self, image: &MetadataImage, purpose: &CopyPurpose) -> OffsetRound {
+    fn restricted(mut self, image: &MetadataImage, purpose: &OffsetSyncReason) -> OffsetRound {
         for offsets in self.offsets.values_mut() {
             offsets.retain(|id, _| {
                 image.topics.by_id(id.topic_id).is_some_and(|topic| purpose.covers(&topic.name))

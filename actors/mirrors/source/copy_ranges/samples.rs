@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// size limit for a large batch only in the first partition of a fetch.
 const REQUESTS_MAX: usize = 16;
 
-/// What the first batches of a range show.
+/// The result of reading the first batches of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RangeSample {
     /// The total size of the batches, and the number of offsets that they span.

@@ -1,4 +1,4 @@
-//! What a scan shows to a standby: which topics the source has lost, and which it may write to.
+//! The standby's view of a scan: which topics the source has lost, and which it may write to.
 
 use mirror::standby::loss::Presence;
 use protocol::ids::{TopicId, TopicName};

@@ -32,7 +32,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of topics in one DescribeConfigs request.
 const TOPICS_PER_REQUEST: usize = 2_000;
 
-/// What the mirror's coordinator remembers of the source.
+/// The facts about the source that the mirror's coordinator remembers.
 #[derive(Default)]
 pub(super) struct SourceProfile {
     pub(super) tolerances: Tolerances,

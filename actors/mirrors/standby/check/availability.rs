@@ -45,7 +45,7 @@ const DENIED_PAUSE: Duration = Duration::from_secs(30);
 
 type Faults = BTreeMap<TopicIdPartition, AvailabilityFault>;
 
-/// It has its own connections, so that its requests wait behind no others.
+/// The prober has its own connections, so that its requests wait behind no others.
 struct Prober<'a> {
     host: &'a Host,
     shared: &'a MirrorShared,

@@ -43,7 +43,7 @@ type Compared = Result<Differences, Error>;
 /// `drill` lower it.
 const DELETE_DELAY: &str = "file.delete.delay.ms";
 
-/// What every part of a comparison works with.
+/// The context shared by all parts of a comparison.
 struct Comparer<'a> {
     context: &'a MirrorContext,
     image: &'a MetadataImage,

@@ -190,10 +190,14 @@ async fn check_protocol(client: &Client) -> Result<(), ErrorCode> {
 
 fn answer_of(request: &Request, response: Response) -> Result<Producer, ErrorCode> {
     let (code, id, epoch) = match (request, response) {
-        (_, Response::InitProducerId(it)) => (it.error_code, it.producer_id, it.producer_epoch),
-        (_, Response::EndTxn(it)) => (it.error_code, it.producer_id, it.producer_epoch),
-        (Request::TxnOffsetCommit(sent), Response::TxnOffsetCommit(it)) => {
-            let partitions = it.topics.iter().flat_map(|topic| &topic.partitions);
+        (_, Response::InitProducerId(response)) => {
+            (response.error_code, response.producer_id, response.producer_epoch)
+        }
+        (_, Response::EndTxn(response)) => {
+            (response.error_code, response.producer_id, response.producer_epoch)
+        }
+        (Request::TxnOffsetCommit(sent), Response::TxnOffsetCommit(response)) => {
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             let code = partitions.map(|partition| partition.error_code).find(|code| *code != 0);
             (code.unwrap_or(0), sent.producer_id, sent.producer_epoch)
         }

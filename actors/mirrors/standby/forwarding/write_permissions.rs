@@ -10,7 +10,7 @@ use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::scan::MetadataScan;
 use crate::mirrors::source::{SOURCE_TIMEOUT, temporary};
 
-/// What the mirror's user may do at the source with each topic that forwards writes.
+/// The permissions of the mirror's user at the source, for each topic that forwards writes.
 #[derive(Default)]
 pub(in crate::mirrors) struct TopicPermissions(Vec<(String, i32)>);
 

@@ -1,4 +1,4 @@
-//! What a leader that forwards a write needs to know about the write and its client.
+//! The facts about a write and its client that a leader needs to forward the write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -73,7 +73,7 @@ impl Controls {
         stopped: &[GroupListing],
     ) -> Result<Report, Error> {
         // Before the deletion, so that no group ever has an offset that is out of range.
-        for group in stopped.iter().filter(|group| group.group_type != "share") {
+        for group in stopped.iter().filter(|group| !group.is_share_group()) {
             retry(|| move_group(client, &group.id, starts)).await?;
         }
         let deletions = starts

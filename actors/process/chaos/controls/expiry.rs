@@ -1,5 +1,6 @@
 //! Expires committed offsets and open transactions now, without waiting for their timeouts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chaos_api::{Error, ErrorKind};
@@ -37,16 +38,17 @@ impl Controls {
 
     /// Lists all groups in the form `group/billing`.
     pub(super) async fn list_groups(&self) -> Result<Vec<String>, Error> {
-        let list = |shard| {
-            retry(move || async move {
-                let command = GroupCommand::ListGroups(Arc::default());
-                let response = self.call::<GroupMachine>(shard, command).await?;
-                let GroupResponse::ListGroups(listed) = response else { return Err(unexpected()) };
-                Ok(listed.groups)
-            })
-        };
-        let listed = try_join_all(self.shards(ShardKind::Group)?.into_iter().map(list)).await?;
-        Ok(paths("group", listed.into_iter().flatten().map(|group| group.group_id)))
+        let shards = self.shards(ShardKind::Group)?.into_iter();
+        let listed =
+            try_join_all(shards.map(|shard| retry(move || self.groups_in_shard(shard)))).await?;
+        Ok(paths("group", listed.into_iter().flatten()))
+    }
+
+    async fn groups_in_shard(&self, shard: PartitionIndex) -> Result<Vec<String>, Error> {
+        let command = GroupCommand::ListGroups(Arc::default());
+        let response = self.call::<GroupMachine>(shard, command).await?;
+        let GroupResponse::ListGroups(listed) = response else { return Err(unexpected()) };
+        Ok(listed.groups.into_iter().map(|group| group.group_id).collect())
     }
 
     /// Sends a command to all group coordinators, and returns the groups that are affected.
@@ -54,15 +56,20 @@ impl Controls {
         &self,
         command: &GroupCommand,
     ) -> Result<Vec<String>, Error> {
-        let remove = |shard| {
-            retry(move || async move {
-                let response = self.call::<GroupMachine>(shard, command.clone()).await?;
-                let GroupResponse::Removed(removed) = response else { return Err(unexpected()) };
-                removed.map_err(|code| not_yet(code.message()))
-            })
-        };
-        let removed = try_join_all(self.shards(ShardKind::Group)?.into_iter().map(remove)).await?;
+        let shards = self.shards(ShardKind::Group)?.into_iter();
+        let removals = shards.map(|shard| retry(move || self.remove_in_shard(shard, command)));
+        let removed = try_join_all(removals).await?;
         Ok(paths("group", removed.into_iter().flatten()))
+    }
+
+    async fn remove_in_shard(
+        &self,
+        shard: PartitionIndex,
+        command: &GroupCommand,
+    ) -> Result<BTreeSet<String>, Error> {
+        let response = self.call::<GroupMachine>(shard, command.clone()).await?;
+        let GroupResponse::Removed(removed) = response else { return Err(unexpected()) };
+        removed.map_err(|code| not_yet(code.message()))
     }
 
     /// Aborts the open transaction with the id `only`, or all of them if it is `None`. Waits until
@@ -101,16 +108,9 @@ impl Controls {
     /// Ends the current transaction of `id`. The transaction is identified by its start time, so
     /// that a busy producer's next transaction is not aborted too.
     async fn finish_transaction(&self, shard: PartitionIndex, id: &str) -> Result<(), Error> {
-        let start_time = move || async move {
-            let command = TransactionCommand::Describe { transactional_id: id.to_owned() };
-            let response = self.call::<TransactionMachine>(shard, command).await?;
-            let TransactionResponse::Described(state) = response else { return Ok(None) };
-            let is_unfinished = UNFINISHED.contains(&state.transaction_state.as_str());
-            Ok::<_, Error>(is_unfinished.then_some(state.transaction_start_time_ms))
-        };
-        let Some(started) = retry(start_time).await? else { return Ok(()) };
+        let Some(started) = retry(|| self.start_time(shard, id)).await? else { return Ok(()) };
         retry(|| async move {
-            if start_time().await? != Some(started) {
+            if self.start_time(shard, id).await? != Some(started) {
                 return Ok(());
             }
             let command = TransactionCommand::Expire { transactional_id: id.to_owned() };
@@ -118,6 +118,15 @@ impl Controls {
             Err(not_yet(format!("the markers of '{id}' are not written")))
         })
         .await
+    }
+
+    /// The start time of the unfinished transaction of `id`, if it has one.
+    async fn start_time(&self, shard: PartitionIndex, id: &str) -> Result<Option<i64>, Error> {
+        let command = TransactionCommand::Describe { transactional_id: id.to_owned() };
+        let response = self.call::<TransactionMachine>(shard, command).await?;
+        let TransactionResponse::Described(state) = response else { return Ok(None) };
+        let is_unfinished = UNFINISHED.contains(&state.transaction_state.as_str());
+        Ok(is_unfinished.then_some(state.transaction_start_time_ms))
     }
 
     fn shards(&self, kind: ShardKind) -> Result<Vec<PartitionIndex>, Error> {

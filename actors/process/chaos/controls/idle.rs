@@ -21,7 +21,7 @@ pub struct Progress {
     /// All partitions of the topics that it reads.
     pub partitions: Vec<TopicPartition>,
     pub commits: OffsetMap,
-    /// Why it may have more to read all the same.
+    /// Reasons why the group may still have more to read.
     pub doubts: Vec<String>,
 }
 
@@ -36,26 +36,31 @@ pub async fn wait(
             "name at least one group: a cluster whose consumers have not started is idle too";
         return Err(ErrorKind::Invalid.because(why));
     }
-    let attempt = || async {
-        let (progress, _) = check(client, groups).await?;
-        let mut warnings = Vec::new();
-        for (id, Progress { partitions, commits, doubts }) in groups.iter().zip(progress) {
-            if partitions.is_empty() {
-                return Err(not_yet(format!("group '{id}' has no partitions and no commits")));
-            }
-            warnings.extend(doubts);
-            if commits.is_empty() {
-                let topics = client::admin::offsets::topic_names(&partitions).join(", ");
-                warnings.push(format!(
-                    "group '{id}' is idle only because there is nothing to read in {topics}"
-                ));
-            }
-        }
-        Ok(warnings)
-    };
-    let warnings = deadline.wait(attempt).await?;
+    let warnings = deadline.wait(|| check_with_warnings(client, groups)).await?;
     let hit = groups.iter().map(|id| format!("group/{id}")).collect();
     Ok(Report { hit, warnings, ..Report::default() })
+}
+
+/// If the groups are idle, returns the warnings about that result.
+async fn check_with_warnings(
+    client: &TestClient,
+    groups: &[String],
+) -> Result<Vec<String>, Error> {
+    let (progress, _) = check(client, groups).await?;
+    let mut warnings = Vec::new();
+    for (id, Progress { partitions, commits, doubts }) in groups.iter().zip(progress) {
+        if partitions.is_empty() {
+            return Err(not_yet(format!("group '{id}' has no partitions and no commits")));
+        }
+        warnings.extend(doubts);
+        if commits.is_empty() {
+            let topics = client::admin::offsets::topic_names(&partitions).join(", ");
+            warnings.push(format!(
+                "group '{id}' is idle only because there is nothing to read in {topics}"
+            ));
+        }
+    }
+    Ok(warnings)
 }
 
 /// If the groups are idle, returns the progress of each, and the ends of their partitions.
@@ -81,17 +86,8 @@ pub async fn check(
         for partition in &partitions {
             let commit = commits.get(partition).copied();
             let end = ends[partition];
-            let mut fail = |record: Record| {
-                let commit = commit.map_or("it has no commit there".to_owned(), |offset| {
-                    format!("its commit is {offset}")
-                });
-                Err(not_yet(format!(
-                    "group '{id}' has not committed past {partition}@{}: {commit}, and the end \
-                     is {end}",
-                    record.offset
-                )))
-            };
             let start = commit.unwrap_or(0).max(starts[partition]);
+            let mut fail = |record: Record| Err(uncommitted(id, partition, &record, commit, end));
             client.visit_records(partition, start..end, &mut fail).await?;
         }
         let topics = partitions.iter().map(|partition| partition.topic.to_string()).collect();
@@ -111,6 +107,24 @@ pub async fn check(
         }
         None => Ok((progress, ends)),
     }
+}
+
+/// The temporary error for a record that the group `id` has yet to commit.
+fn uncommitted(
+    id: &str,
+    partition: &TopicPartition,
+    record: &Record,
+    commit: Option<i64>,
+    end: i64,
+) -> Error {
+    let commit = match commit {
+        Some(offset) => format!("its commit is {offset}"),
+        None => "it has no commit there".to_owned(),
+    };
+    not_yet(format!(
+        "group '{id}' has not committed past {partition}@{}: {commit}, and the end is {end}",
+        record.offset
+    ))
 }
 
 async fn check_transactions(client: &TestClient) -> Result<(), Error> {

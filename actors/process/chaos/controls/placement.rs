@@ -122,16 +122,9 @@ impl Controls {
         let topic_id = found.id;
         let id = TopicIdPartition { topic_id, partition };
         retry(|| self.prefer(topic, id, node)).await?;
-        let is_moved = |image: &MetadataImage| {
-            image.topics.partition(id).is_some_and(|state| {
-                state.leader == Some(node)
-                    && state.replicas[0] == node
-                    && state.reassignment.is_none()
-            })
-        };
         retry(|| async move {
             let target = self.node(node)?;
-            if is_moved(&target.host.image()) && is_ready(&target, id).await {
+            if is_moved(&target.host.image(), id, node) && is_ready(&target, id).await {
                 return Ok(());
             }
             if self.partition(id)?.leader != Some(node) {
@@ -144,7 +137,7 @@ impl Controls {
             Err(not_yet(format!("node {node} has not caught up with {topic}-{index}")))
         })
         .await?;
-        self.await_images(is_moved).await;
+        self.await_images(|image| is_moved(image, id, node)).await;
         Ok(vec![format!("node/{node}")])
     }
 
@@ -174,4 +167,11 @@ impl Controls {
         results
             .try_for_each(|result| check_code(result.error_code, result.error_message.as_deref()))
     }
+}
+
+/// Whether `node` leads the partition as its preferred replica, and the reassignment has ended.
+fn is_moved(image: &MetadataImage, id: TopicIdPartition, node: NodeId) -> bool {
+    image.topics.partition(id).is_some_and(|state| {
+        state.leader == Some(node) && state.replicas[0] == node && state.reassignment.is_none()
+    })
 }

@@ -22,12 +22,44 @@ const RECORDS_MAX: usize = 10_000;
 /// The most bytes of keys, values and headers that one command reads.
 const READ_BYTES_MAX: usize = 32 << 20;
 
+/// How a command spells the bytes of keys, values and header values.
+#[derive(Debug, Clone, Copy)]
+pub enum Encoding {
+    Utf8,
+    Base64,
+}
+
+impl Encoding {
+    /// The encoding that a command's option `base64` selects.
+    pub fn from_option(base64: bool) -> Encoding {
+        if base64 { Encoding::Base64 } else { Encoding::Utf8 }
+    }
+
+    fn decode(self, text: &str) -> Result<Bytes, Error> {
+        match self {
+            Encoding::Utf8 => Ok(Bytes::from(text.to_owned())),
+            Encoding::Base64 => STANDARD.decode(text).map(Bytes::from).map_err(|_| {
+                ErrorKind::Invalid
+                    .because("a key, a value or a header's value is not valid base64")
+            }),
+        }
+    }
+
+    /// Returns `None` if the bytes should be UTF-8, but are not.
+    fn encode(self, bytes: &[u8]) -> Option<String> {
+        match self {
+            Encoding::Utf8 => String::from_utf8(bytes.to_vec()).ok(),
+            Encoding::Base64 => Some(STANDARD.encode(bytes)),
+        }
+    }
+}
+
 /// Writes records with an idempotent producer and `acks=all`, and returns their places.
 pub async fn produce(
     client: &TestClient,
     topic: &str,
     records: &[NewRecord],
-    is_base64: bool,
+    encoding: Encoding,
 ) -> Result<Report, Error> {
     if !(1..=RECORDS_MAX).contains(&records.len()) {
         return Err(ErrorKind::Invalid.because(format!("give 1 to {RECORDS_MAX} records")));
@@ -39,7 +71,7 @@ pub async fn produce(
     let partitions = client.partitions_of(topic).map_err(as_no_match)?;
     let mut by_partition: BTreeMap<&TopicPartition, Vec<(usize, Record)>> = BTreeMap::new();
     for (number, given) in records.iter().enumerate() {
-        let record = decode(given, is_base64)?;
+        let record = decode(given, encoding)?;
         let partition = match given.partition {
             None => {
                 let key = record.key.as_ref();
@@ -70,17 +102,8 @@ fn as_no_match(error: Error) -> Error {
     ErrorKind::NoMatch.because(error.message)
 }
 
-fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
-    let bytes = |text: &String| {
-        if is_base64 {
-            STANDARD.decode(text).map(Bytes::from).map_err(|_| {
-                ErrorKind::Invalid
-                    .because("a key, a value or a header's value is not valid base64")
-            })
-        } else {
-            Ok(Bytes::from(text.clone()))
-        }
-    };
+fn decode(record: &NewRecord, encoding: Encoding) -> Result<Record, Error> {
+    let bytes = |text: &String| encoding.decode(text);
     Ok(Record {
         offset: protocol::ids::Offset::NONE,
         timestamp: Clock::System.wall_time(),
@@ -99,19 +122,14 @@ fn decode(record: &NewRecord, is_base64: bool) -> Result<Record, Error> {
 fn encode(
     partition: &TopicPartition,
     record: &Record,
-    is_base64: bool,
+    encoding: Encoding,
 ) -> Result<StoredRecord, Error> {
     let offset = record.offset.0;
     let text = |bytes: &Bytes| {
-        if is_base64 {
-            Ok(STANDARD.encode(bytes))
-        } else {
-            String::from_utf8(bytes.to_vec()).map_err(|_| {
-                let why =
-                    format!("{partition}@{offset} is not text: read it with the option base64");
-                ErrorKind::Failed.because(why)
-            })
-        }
+        encoding.encode(bytes).ok_or_else(|| {
+            let why = format!("{partition}@{offset} is not text: read it with the option base64");
+            ErrorKind::Failed.because(why)
+        })
     };
     Ok(StoredRecord {
         partition: partition.partition.0,
@@ -153,57 +171,60 @@ pub async fn await_count(
     wanted: u64,
     deadline: Deadline,
 ) -> Result<Report, Error> {
-    let check = || async {
-        let mut found = 0;
-        let mut count = |_: &TopicPartition, _| {
-            found += 1;
-            Ok(())
-        };
-        visit_topic(client, topic, &mut count).await?;
-        if found < wanted {
-            return Err(not_yet(format!("{topic} has {found} of {wanted} committed records")));
-        }
-        Ok(vec![format!("{} in {topic}", plural(found, "record"))].into())
+    deadline.wait(|| check_count(client, topic, wanted)).await
+}
+
+async fn check_count(client: &TestClient, topic: &str, wanted: u64) -> Result<Report, Error> {
+    let mut found = 0;
+    let mut count = |_: &TopicPartition, _| {
+        found += 1;
+        Ok(())
     };
-    deadline.wait(check).await
+    visit_topic(client, topic, &mut count).await?;
+    if found < wanted {
+        return Err(not_yet(format!("{topic} has {found} of {wanted} committed records")));
+    }
+    Ok(vec![format!("{} in {topic}", plural(found, "record"))].into())
 }
 
 /// Reads all committed records of a topic, once it has at least `wanted`.
 pub async fn consume(
     client: &TestClient,
     topic: &str,
-    (wanted, is_base64): (Option<u64>, bool),
+    wanted: Option<u64>,
+    encoding: Encoding,
     deadline: Deadline,
 ) -> Result<Report, Error> {
     match wanted {
         Some(wanted) => drop(await_count(client, topic, wanted, deadline).await?),
         None => drop(client.partitions_of(topic).map_err(as_no_match)?),
     }
-    let read = || async {
-        let mut records = Vec::new();
-        let mut bytes = 0;
-        let mut keep = |partition: &TopicPartition, record: Record| {
-            let headers =
-                record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
-            bytes += record
-                .key
-                .iter()
-                .chain(&record.value)
-                .chain(headers)
-                .map(Bytes::len)
-                .sum::<usize>();
-            bytes += record.headers.len() * size_of::<Header>();
-            if records.len() == RECORDS_MAX || bytes > READ_BYTES_MAX {
-                let limit = format!("{RECORDS_MAX} records or {} MiB", READ_BYTES_MAX >> 20);
-                let why = format!("{topic} has more than {limit}: read it with a Kafka client");
-                return Err(ErrorKind::Failed.because(why));
-            }
-            records.push(encode(partition, &record, is_base64)?);
-            Ok(())
-        };
-        visit_topic(client, topic, &mut keep).await?;
-        let hit = vec![format!("{} in {topic}", plural(records.len(), "record"))];
-        Ok(Report { hit, records, warnings: Vec::new() })
-    };
-    deadline.wait(read).await
+    deadline.wait(|| read_all(client, topic, encoding)).await
+}
+
+/// Fails if the topic has more than one command may read.
+async fn read_all(client: &TestClient, topic: &str, encoding: Encoding) -> Result<Report, Error> {
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    visit_topic(client, topic, &mut |partition, record| {
+        bytes += size_in_report(&record);
+        if records.len() == RECORDS_MAX || bytes > READ_BYTES_MAX {
+            let limit = format!("{RECORDS_MAX} records or {} MiB", READ_BYTES_MAX >> 20);
+            let why = format!("{topic} has more than {limit}: read it with a Kafka client");
+            return Err(ErrorKind::Failed.because(why));
+        }
+        records.push(encode(partition, &record, encoding)?);
+        Ok(())
+    })
+    .await?;
+    let hit = vec![format!("{} in {topic}", plural(records.len(), "record"))];
+    Ok(Report { hit, records, warnings: Vec::new() })
+}
+
+/// The bytes that a record counts towards [`READ_BYTES_MAX`].
+fn size_in_report(record: &Record) -> usize {
+    let headers =
+        record.headers.iter().flat_map(|header| header.value.iter().chain([&header.key]));
+    let content = record.key.iter().chain(&record.value).chain(headers);
+    content.map(Bytes::len).sum::<usize>() + record.headers.len() * size_of::<Header>()
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::error::{BAD_REQUEST, Error, INVALID_SCHEMA, INVALID_VERSION, UNPROCESSABLE};
 use crate::record::{self, Object, is_set};
-use crate::state::{LATEST, NewSchema, SoftDeleted, Submission};
+use crate::state::{Deletion, LATEST, NewSchema, SoftDeleted, Submission};
 
 /// These would change the response of Confluent's registry. Like it, we skip unknown names.
 const UNSUPPORTED_PARAMETERS: [&str; 9] = [
@@ -60,7 +60,12 @@ impl RestRequest {
         }
     }
 
-    /// What the parameter `deleted` asks for.
+    /// Reads the parameter `permanent`.
+    pub(super) fn deletion(&self) -> Result<Deletion, Error> {
+        Ok(if self.flag("permanent")? { Deletion::Permanent } else { Deletion::Soft })
+    }
+
+    /// Reads the parameter `deleted`.
     pub(super) fn soft_deleted(&self) -> Result<SoftDeleted, Error> {
         self.flag("deleted").map(SoftDeleted::include_if)
     }

@@ -8,15 +8,42 @@ use crate::error::{Error, INCOMPATIBLE_SCHEMA, INVALID_COMPATIBILITY};
 /// How many reasons a refusal lists.
 const REASONS_MAX: usize = 10;
 
-const LEVELS: [&str; 7] = [
-    "NONE",
-    "BACKWARD",
-    "BACKWARD_TRANSITIVE",
-    "FORWARD",
-    "FORWARD_TRANSITIVE",
-    "FULL",
-    "FULL_TRANSITIVE",
-];
+/// A subject's compatibility level.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Level {
+    None,
+    Backward,
+    BackwardTransitive,
+    Forward,
+    ForwardTransitive,
+    Full,
+    FullTransitive,
+}
+
+impl Level {
+    const ALL: [Level; 7] = [
+        Level::None,
+        Level::Backward,
+        Level::BackwardTransitive,
+        Level::Forward,
+        Level::ForwardTransitive,
+        Level::Full,
+        Level::FullTransitive,
+    ];
+
+    /// The level's name in records and responses.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Level::None => "NONE",
+            Level::Backward => "BACKWARD",
+            Level::BackwardTransitive => "BACKWARD_TRANSITIVE",
+            Level::Forward => "FORWARD",
+            Level::ForwardTransitive => "FORWARD_TRANSITIVE",
+            Level::Full => "FULL",
+            Level::FullTransitive => "FULL_TRANSITIVE",
+        }
+    }
+}
 
 /// The result of a compatibility check.
 #[derive(Default)]
@@ -69,9 +96,11 @@ impl RegistryState {
         let level = self.level(subject)?;
         let policy = self.policy(subject);
         let count = match level {
-            "NONE" => 0,
-            "BACKWARD" | "FORWARD" | "FULL" => 1,
-            _ => versions.len(),
+            Level::None => 0,
+            Level::Backward | Level::Forward | Level::Full => 1,
+            Level::BackwardTransitive | Level::ForwardTransitive | Level::FullTransitive => {
+                versions.len()
+            }
         };
         for version in versions.iter().rev().take(count) {
             let findings = self.findings(level, policy, new, version);
@@ -84,6 +113,7 @@ impl RegistryState {
             for (direction, found) in findings.iter().take(REASONS_MAX) {
                 reasons.push(format!("{direction}: {}.", found.to_string().trim_end_matches('.')));
             }
+            let level = level.name();
             reasons.push(format!(
                 "The subject's compatibility is {level}. To register the schema anyway, set it to \
                  NONE: PUT /config/{subject} with {{\"compatibility\": \"NONE\"}}."
@@ -96,7 +126,7 @@ impl RegistryState {
     /// The incompatibilities with one version, each with the direction in which it occurs.
     fn findings(
         &self,
-        level: &str,
+        level: Level,
         policy: Policy,
         new: &Schema,
         old: &Version,
@@ -114,18 +144,18 @@ impl RegistryState {
             let found = reader.check_reads(writer, policy).into_iter();
             findings.extend(found.map(|found| (direction.clone(), found)));
         };
-        if !level.starts_with("FORWARD") {
+        if !matches!(level, Level::Forward | Level::ForwardTransitive) {
             check(new, &old, format!("Reading records of version {number} with the new schema"));
         }
-        if !level.starts_with("BACKWARD") {
+        if !matches!(level, Level::Backward | Level::BackwardTransitive) {
             check(&old, new, format!("Reading new records with version {number}"));
         }
         findings
     }
 }
 
-pub(super) fn parse_level(text: &str) -> Result<&'static str, Error> {
-    LEVELS.into_iter().find(|level| level.eq_ignore_ascii_case(text)).ok_or_else(|| {
+pub(super) fn parse_level(text: &str) -> Result<Level, Error> {
+    Level::ALL.into_iter().find(|level| level.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
         let message = "Invalid compatibility level. Valid values are none, backward, forward, \
                        full, backward_transitive, forward_transitive, and full_transitive";
         Error::new(INVALID_COMPATIBILITY, message)

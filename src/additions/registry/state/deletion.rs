@@ -9,6 +9,14 @@ use crate::error::{
 };
 use crate::record::{Record, Reference};
 
+/// The two steps in which a client deletes a subject or a version.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deletion {
+    Soft,
+    /// Only allowed after a soft deletion.
+    Permanent,
+}
+
 /// Why versions are moved to the archive.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Removal {
@@ -31,17 +39,21 @@ impl RegistryState {
     pub(crate) fn decide_delete_subject(
         &self,
         subject: &str,
-        is_permanent: bool,
+        deletion: Deletion,
     ) -> Result<RegistryDecision<Vec<i32>>, Error> {
         let highest = self.find_version(subject, LATEST, SoftDeleted::Include)?.version;
         self.check_writable(Some(subject))?;
-        let versions = self.versions_of(subject, SoftDeleted::include_if(is_permanent));
+        let lookup = SoftDeleted::include_if(deletion == Deletion::Permanent);
+        let versions = self.versions_of(subject, lookup);
         let name = format!("Subject '{subject}'");
-        let records = match (is_permanent, versions.iter().all(|version| version.is_deleted)) {
-            (true, true) => self.decide_purge(&versions)?,
-            (true, false) => return Err(not_soft_deleted(SUBJECT_NOT_SOFT_DELETED, &name)),
-            (false, true) => return Err(soft_deleted(SUBJECT_SOFT_DELETED, &name)),
-            (false, false) => {
+        let is_soft_deleted = versions.iter().all(|version| version.is_deleted);
+        let records = match (deletion, is_soft_deleted) {
+            (Deletion::Permanent, true) => self.decide_purge(&versions)?,
+            (Deletion::Permanent, false) => {
+                return Err(not_soft_deleted(SUBJECT_NOT_SOFT_DELETED, &name));
+            }
+            (Deletion::Soft, true) => return Err(soft_deleted(SUBJECT_SOFT_DELETED, &name)),
+            (Deletion::Soft, false) => {
                 self.check_unreferenced(&versions, SoftDeleted::Exclude)?;
                 let mut records = vec![Record::delete_subject(subject, highest)];
                 records.extend(self.remove_settings(subject));
@@ -59,20 +71,22 @@ impl RegistryState {
         &self,
         subject: &str,
         number: i32,
-        is_permanent: bool,
+        deletion: Deletion,
     ) -> Result<RegistryDecision<i32>, Error> {
-        let lookup = SoftDeleted::include_if(is_permanent || number != LATEST);
+        let lookup = SoftDeleted::include_if(deletion == Deletion::Permanent || number != LATEST);
         let version = self.find_version(subject, number, lookup)?;
         if version.is_archived() {
             return Err(Error::subject_not_found(subject));
         }
         self.check_writable(Some(subject))?;
         let name = format!("Subject '{subject}' Version {}", version.version);
-        let records = match (is_permanent, version.is_deleted) {
-            (true, true) => self.decide_purge(&[version])?,
-            (true, false) => return Err(not_soft_deleted(VERSION_NOT_SOFT_DELETED, &name)),
-            (false, true) => return Err(soft_deleted(VERSION_SOFT_DELETED, &name)),
-            (false, false) => {
+        let records = match (deletion, version.is_deleted) {
+            (Deletion::Permanent, true) => self.decide_purge(&[version])?,
+            (Deletion::Permanent, false) => {
+                return Err(not_soft_deleted(VERSION_NOT_SOFT_DELETED, &name));
+            }
+            (Deletion::Soft, true) => return Err(soft_deleted(VERSION_SOFT_DELETED, &name)),
+            (Deletion::Soft, false) => {
                 self.check_unreferenced(&[version], SoftDeleted::Exclude)?;
                 let deleted = Version { is_deleted: true, ..version.clone() };
                 let mut records = vec![Record::schema(&deleted)];

@@ -102,7 +102,7 @@ impl RegistryState {
         walk.visit(subject, &schema.references, 1)?;
         Schema::parse(format, &schema.text, &walk.dependencies).map_err(|error| {
             let message = format!("Invalid schema of type {}: {error}", format.name());
-            Error::new(INVALID_SCHEMA, message)
+            Error { parse_error: Some(Box::new(error)), ..Error::new(INVALID_SCHEMA, message) }
         })
     }
 

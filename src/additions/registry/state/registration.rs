@@ -136,27 +136,26 @@ impl<'a> Candidate<'a> {
     }
 
     fn schema(&self) -> Result<&Schema, Error> {
-        let parse = || {
-            let source = &self.submission.schema;
-            let schema = self.state.parse(self.subject, source)?;
-            if !self.normalize {
-                return Ok(schema);
-            }
-            let text = schema.normalized_text();
-            self.state.parse(self.subject, &NewSchema { text, ..source.clone() })
-        };
-        self.parsed.get_or_init(parse).as_ref().map_err(Error::clone)
+        self.parsed.get_or_init(|| self.parse()).as_ref().map_err(Error::clone)
+    }
+
+    fn parse(&self) -> Result<Schema, Error> {
+        let source = &self.submission.schema;
+        let schema = self.state.parse(self.subject, source)?;
+        if !self.normalize {
+            return Ok(schema);
+        }
+        let text = schema.normalized_text();
+        self.state.parse(self.subject, &NewSchema { text, ..source.clone() })
     }
 
     /// Finds the schema among versions of its subject. The closest match wins, then the latest.
     fn find_among<'v>(&self, versions: &[&'v Version]) -> Option<&'v Version> {
         let find = |is_match: fn(&Self, &Version) -> bool| {
             versions.iter().rev().copied().find(|version| {
-                let mut contract = self.submission.contract.iter();
                 let definition = self.state.definition(version.context(), version.id);
-                contract.all(|(name, field)| {
-                    version.contract.get(name).map_or(!is_set(field), |stored| stored == field)
-                }) && definition.is_some_and(|definition| is_match(self, definition))
+                self.has_contract_of(version)
+                    && definition.is_some_and(|definition| is_match(self, definition))
             })
         };
         let found = find(Self::has_same_text)
@@ -178,6 +177,13 @@ impl<'a> Candidate<'a> {
             }
         }
         found
+    }
+
+    /// Whether the version agrees with each field of the contract that the submission gives.
+    fn has_contract_of(&self, version: &Version) -> bool {
+        self.submission.contract.iter().all(|(name, field)| {
+            version.contract.get(name).map_or(!is_set(field), |stored| stored == field)
+        })
     }
 
     /// Whether Confluent's registry might miss a match. It never normalizes what it has stored.

@@ -3,7 +3,7 @@
 use schemas::Policy;
 use serde_json::Value;
 
-use super::compatibility::parse_level;
+use super::compatibility::{Level, parse_level};
 use super::registration::check_subject;
 use super::{RegistryDecision, RegistryState, split_context};
 use crate::error::{Error, INVALID_MODE, NOT_PERMITTED, UNPROCESSABLE};
@@ -12,7 +12,13 @@ use crate::record::{Object, Record, is_set};
 /// The name of the level in records and responses. Requests call it `compatibility`.
 const LEVEL: &str = "compatibilityLevel";
 const POLICY: &str = "compatibilityPolicy";
-const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
+
+// Modes stay strings, because another registry may have stored one that is not among these.
+const READWRITE: &str = "READWRITE";
+const READONLY: &str = "READONLY";
+const READONLY_OVERRIDE: &str = "READONLY_OVERRIDE";
+const IMPORT: &str = "IMPORT";
+const MODES: [&str; 4] = [READWRITE, READONLY, READONLY_OVERRIDE, IMPORT];
 
 impl RegistryState {
     /// The config that is set for exactly this subject.
@@ -31,7 +37,8 @@ impl RegistryState {
     }
 
     pub(crate) fn effective_config(&self, subject: Option<&str>) -> Object {
-        let mut config: Object = [(LEVEL.to_owned(), "BACKWARD".into())].into_iter().collect();
+        let mut config: Object =
+            [(LEVEL.to_owned(), Level::Backward.name().into())].into_iter().collect();
         for scope in scopes(subject).into_iter().rev() {
             config.extend(self.config(scope).cloned().unwrap_or_default());
         }
@@ -39,7 +46,7 @@ impl RegistryState {
     }
 
     /// The level for new schemas. Fails if another registry has stored further rules for them.
-    pub(super) fn level(&self, subject: &str) -> Result<&'static str, Error> {
+    pub(super) fn level(&self, subject: &str) -> Result<Level, Error> {
         let config = self.effective_config(Some(subject));
         for (name, field) in &config {
             if ![LEVEL, POLICY, "normalize"].contains(&name.as_str()) && is_set(field) {
@@ -91,7 +98,7 @@ impl RegistryState {
         for (name, field) in update.iter().filter(|(_, field)| !field.is_null()) {
             if name == "compatibility" || name == LEVEL {
                 let level = parse_level(field.as_str().unwrap_or_default())?;
-                changes.entry(LEVEL).or_insert(level.into());
+                changes.entry(LEVEL).or_insert(level.name().into());
             } else if (name == "normalize" && field.is_boolean())
                 || (name == POLICY && parse_policy(field).is_some())
             {
@@ -123,9 +130,9 @@ impl RegistryState {
 
     pub(crate) fn effective_mode(&self, subject: Option<&str>) -> &str {
         self.mode(None)
-            .filter(|mode| *mode == "READONLY_OVERRIDE")
+            .filter(|mode| *mode == READONLY_OVERRIDE)
             .or_else(|| scopes(subject).into_iter().find_map(|scope| self.mode(scope)))
-            .unwrap_or("READWRITE")
+            .unwrap_or(READWRITE)
     }
 
     /// Without `force`, an import needs an empty subject, and removes its soft-deleted versions.
@@ -143,7 +150,7 @@ impl RegistryState {
             return Err(Error::new(INVALID_MODE, message));
         };
         let mut records = Vec::new();
-        if mode == "IMPORT" && self.effective_mode(subject) != mode && !force {
+        if mode == IMPORT && self.effective_mode(subject) != mode && !force {
             let versions = self.versions_in_scope(subject);
             if versions.iter().any(|version| !version.is_deleted) {
                 let message = "Cannot import since found existing subjects. Delete them, or add \
@@ -157,7 +164,7 @@ impl RegistryState {
     }
 
     pub(crate) fn check_writable(&self, subject: Option<&str>) -> Result<(), Error> {
-        if matches!(self.effective_mode(subject), "READWRITE" | "IMPORT") {
+        if matches!(self.effective_mode(subject), READWRITE | IMPORT) {
             return Ok(());
         }
         let scope = subject.map_or("The registry".to_owned(), |name| format!("Subject {name}"));
@@ -168,7 +175,8 @@ impl RegistryState {
     /// Checks that the mode permits a new schema, which has an id exactly if it is imported.
     pub(super) fn check_mode(&self, subject: &str, has_id: bool) -> Result<(), Error> {
         self.check_writable(Some(subject))?;
-        let reason = match (self.effective_mode(Some(subject)) == "IMPORT", has_id) {
+        let is_importing = self.effective_mode(Some(subject)) == IMPORT;
+        let reason = match (is_importing, has_id) {
             (true, false) => {
                 "read-write mode. Give the schema an id, or set the mode to READWRITE"
             }

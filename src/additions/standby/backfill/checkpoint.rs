@@ -100,7 +100,7 @@ pub fn backfilled_offsets(stored: &str) -> Option<Range<i64>> {
     Some(untyped(checkpoint.start..checkpoint.next.max(checkpoint.start)))
 }
 
-/// What was sent to the source, but is not included in the checkpoint yet.
+/// Writes that were sent to the source, but are not included in the checkpoint yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unconfirmed {
     pub records: i64,

@@ -37,7 +37,7 @@ use super::topics::{self, frozen};
 use super::{Backfill, Blocker, Permission};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset, untyped};
 
-/// What a run has to export, where it then begins to backfill, and what stands in its way.
+/// The result of comparing the logs: the records to export, where to backfill from, and blockers.
 pub struct LogComparison {
     /// How far the source's logs were read.
     pub ends: SourceEnds,

@@ -1,4 +1,4 @@
-//! What every step of a backfill works with: its options, and the clients of both clusters.
+//! The context of every step of a backfill: its options, and the clients of both clusters.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct BackfillContext<'a> {
     pub source_groups: GroupHandles,
     pub opened_at: TimestampMs,
     pub forwards_transactions: bool,
-    /// What the steps have found for the report.
+    /// The warnings that the steps have collected for the report.
     pub warnings: RefCell<Warnings>,
 }
 

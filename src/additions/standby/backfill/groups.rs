@@ -13,6 +13,7 @@ pub(super) mod translate;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use client::admin::group::SHARE_TYPE;
 use client::admin::group::commits::{CommitMetadata, Commits};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
@@ -127,7 +128,7 @@ impl BackfillGroup {
     }
 
     pub(crate) fn is_share_group(&self) -> bool {
-        self.group_type == "share"
+        self.group_type == SHARE_TYPE
     }
 }
 

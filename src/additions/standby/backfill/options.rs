@@ -1,4 +1,4 @@
-//! What the caller of a backfill chooses.
+//! The options of a backfill.
 
 use std::time::Duration;
 

@@ -233,7 +233,7 @@ pub fn is_padding(batch: &BatchHeader) -> bool {
     batch.producer_id == PRODUCER_ID
 }
 
-/// What the source's log has below `end`, which it must have reached.
+/// Classifies the source's log below `end`. The log must have reached that offset.
 pub async fn content_below(partition: &PartitionPair, end: SourceOffset) -> Result<SourceContent> {
     let source = &partition.source;
     // The partition need not exist yet.

@@ -62,7 +62,7 @@ impl LocalRecord {
     }
 }
 
-/// What a batch adds to the progress.
+/// The size of a batch, as the progress counts it.
 #[derive(Clone, Copy)]
 pub struct BatchSize {
     pub records: i64,

@@ -29,7 +29,7 @@ use super::report::Warnings;
 use super::topics::partition::PartitionPair;
 use crate::codes::{Blocker, FailbackDetail, FailbackNote};
 
-/// What becomes of a transaction that may have been repeated.
+/// How to treat a transaction that may have been repeated.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Decision {
     LeftOutEarlier,

@@ -109,7 +109,7 @@ impl BackfillReport {
     }
 }
 
-/// What the operator should know, although it does not prevent the run.
+/// Findings that the operator should know, although they do not prevent the run.
 #[derive(Clone, Debug, Default)]
 pub struct Warnings {
     pub notes: Vec<FailbackNote>,
@@ -203,7 +203,7 @@ pub struct OffsetConflict {
     pub with_standby_offset: Cost,
 }
 
-/// What a group does wrong if it resumes at one cluster's offset, in records.
+/// The harm, counted in records, if a group resumes at one cluster's offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
     /// It has read these on either cluster, and reads them again.

@@ -25,7 +25,7 @@ use super::topics::partition::PartitionPair;
 use super::{Backfill, Blocker, topics};
 use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::codes::FailbackFailure;
-use crate::requests::staging::{LogSync, StagedLogs, is_fenced};
+use crate::requests::staging::{StagedLogs, StagingSync, is_fenced};
 
 /// Limits of the pause between two descriptions of the staging logs.
 pub const POLL_PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -57,7 +57,7 @@ pub fn missing_space(brokers: &[StagingSpace]) -> impl Iterator<Item = Blocker> 
     })
 }
 
-/// What a broker's staging logs have yet to take, with a margin.
+/// The disk space that a broker's staging logs still need, with a margin.
 pub fn needed_bytes(space: &StagingSpace) -> u64 {
     let estimate = u64::try_from(space.needed_bytes).unwrap_or(0);
     estimate + estimate / 100 * SPACE_MARGIN_PERCENT
@@ -80,20 +80,8 @@ impl StagingTopics {
         let seed_ends: SourceOffsets =
             Box::pin(concurrently(seed_ends)).await?.into_iter().collect();
         let start = |partition: &PartitionPair| {
-            let divergence = seed_ends[&partition.id];
-            // Backfilled records have old timestamps, but the source got them only recently.
-            let origin = partition.checkpoint.origin;
-            let began_ms = partition.checkpoint.began_ms;
-            let is_restored = partition.checkpoint.restored_from.is_some();
-            let first_new = if is_restored { origin } else { divergence };
-            let first_seeded = starts[&partition.id].same_at_source().min(divergence);
-            PartitionToStage {
-                checkpoint_version: partition.version,
-                divergence: divergence.get(),
-                first_offset: if is_restored { origin } else { first_seeded }.get(),
-                is_caught_up: source_ends[&partition.id] == first_new
-                    || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
-            }
+            let id = &partition.id;
+            partition_to_stage(partition, starts[id], seed_ends[id], source_ends[id])
         };
         let topics = partitions.chunk_by(|a, b| a.id.topic == b.id.topic);
         let topics = topics.map(|all| TopicToStage {
@@ -140,7 +128,7 @@ impl StagingTopics {
                 }
                 source_check_at = Instant::now() + SOURCE_CHECK_PAUSE;
             }
-            let logs = describe(backfill, LogSync::Skip).await?;
+            let logs = describe(backfill, StagingSync::Skip).await?;
             blocking.check(&logs, ends, Instant::now())?;
             let idle_time = backlog.update(logs, ends, Instant::now());
             let logs = &backlog.awaited;
@@ -179,8 +167,29 @@ impl StagingTopics {
     }
 }
 
+fn partition_to_stage(
+    partition: &PartitionPair,
+    standby_start: StandbyOffset,
+    divergence: SourceOffset,
+    source_end: SourceOffset,
+) -> PartitionToStage {
+    // Backfilled records have old timestamps, but the source got them only recently.
+    let origin = partition.checkpoint.origin;
+    let began_ms = partition.checkpoint.began_ms;
+    let is_restored = partition.checkpoint.restored_from.is_some();
+    let first_new = if is_restored { origin } else { divergence };
+    let first_seeded = standby_start.same_at_source().min(divergence);
+    PartitionToStage {
+        checkpoint_version: partition.version,
+        divergence: divergence.get(),
+        first_offset: if is_restored { origin } else { first_seeded }.get(),
+        is_caught_up: source_end == first_new
+            || (origin == first_new && partition.topic.has_tombstones_since(began_ms)),
+    }
+}
+
 /// Describes the staging logs of the backfill's topics.
-pub async fn describe(backfill: &Backfill<'_>, sync: LogSync) -> Result<StagedLogs> {
+pub async fn describe(backfill: &Backfill<'_>, sync: StagingSync) -> Result<StagedLogs> {
     let names: Vec<_> =
         topics::of(&backfill.partitions).map(|topic| topic.name().to_owned()).collect();
     backfill.staging().describe(&names, sync).await.map_err(staging_error)

@@ -39,7 +39,7 @@ const GROUP_PROBES_MAX: usize = 100;
 const UNKNOWN: i32 = i32::MIN;
 
 const FORWARDING: [Operation; 3] = [Operation::Write, Operation::Delete, Operation::Alter];
-/// What commits and deletions of offsets need on a group. Each implies Describe.
+/// The operations on a group that commits and deletions of offsets need. Each implies Describe.
 const FORWARDING_OFFSETS: [Operation; 2] = [Operation::Read, Operation::Delete];
 
 /// What an ACL applies to.
@@ -108,12 +108,13 @@ impl Needs<'_> {
 
     /// The entries of one of the mirror's lists, or of its default.
     fn list(&self, name: &str) -> Vec<String> {
-        let default = || config::mirror_keys().iter().find(|key| key.name == name)?.default;
+        let key = config::mirror_keys().iter().find(|key| key.name == name);
+        let default = key.and_then(|key| key.default);
         let value = self.settings.get(name).map(String::as_str);
-        split_list(value.or(default()).unwrap_or_default())
+        split_list(value.or(default).unwrap_or_default())
     }
 
-    /// What the mirror needs on a topic to copy it.
+    /// The operations that the mirror must be allowed on a topic to copy it.
     fn copying_operations(&self) -> Result<Vec<Operation>> {
         let excluded = PatternSet::new(&self.list(PROPERTIES_EXCLUDE))?;
         if config::mirrored_topic_keys().all(|name| excluded.matches(name)) {

@@ -16,7 +16,7 @@ use super::options::{AclChoice, Options};
 use crate::inventory::{self, has_authorizer, source_has_authorizer};
 use crate::settings::{ACL_INCLUDE, StoredSettings};
 
-/// What the source lacks for the applications to use it.
+/// The ACLs, quotas and users that the source lacks for the applications to use it.
 #[derive(Debug, Default)]
 pub struct MissingAccess {
     pub acls: AclDifferences,

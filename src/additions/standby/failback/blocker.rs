@@ -13,13 +13,13 @@ pub(super) fn of_plan(
     creation: &Creation,
     is_forced: bool,
 ) -> Vec<Blocker> {
-    let missing = |permission, names| Blocker::MissingPermission { permission, names };
     let mut blockers =
         with_taken_names_first([&creation.blockers[..], &preview.refusals].concat());
     let needs_fillers =
         !new_topics.returning.is_empty() || preview.partitions.iter().any(could_keep_offsets);
     if preview.lacks_filler_permission && needs_fillers {
-        blockers.push(missing(Permission::WriteFillers, Vec::new()));
+        let permission = Permission::WriteFillers;
+        blockers.push(Blocker::MissingPermission { permission, names: Vec::new() });
     }
     if !is_forced && preview.partitions.iter().any(has_conflicting_schemas) {
         blockers.push(Blocker::ConflictingSchemas);

@@ -179,7 +179,9 @@ impl Creation {
     }
 
     fn refuse(&mut self, topics: Vec<String>, blocker: impl FnOnce(Vec<String>) -> Blocker) {
-        self.blockers.extend((!topics.is_empty()).then(|| blocker(topics)));
+        if !topics.is_empty() {
+            self.blockers.push(blocker(topics));
+        }
     }
 
     /// Adds the topics that the source would create, and returns those that this login may not.

@@ -1,4 +1,4 @@
-//! What the operator decides before a failback begins.
+//! The options of a failback, which the operator chooses before it begins.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// What messages call the run.
+    /// The word for this kind of run in messages.
     pub fn noun(&self) -> &'static str {
         if self.is_restore { "restore" } else { "failback" }
     }

@@ -10,7 +10,7 @@ use super::creation::Creation;
 use super::rebinding::Rebinding;
 use crate::backfill::{self, BackfillReport};
 
-/// What the operator is asked to agree to.
+/// The plan that the operator is asked to confirm.
 pub struct FailbackPlan {
     /// A client of the source.
     pub source: Admin,

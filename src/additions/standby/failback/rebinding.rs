@@ -80,7 +80,7 @@ impl Rebinding {
         self.cluster_id != self.old_cluster_id
     }
 
-    /// What the operator must agree to, unless they have named the new cluster.
+    /// A blocker that asks the operator to confirm a new cluster, unless they have named it.
     pub(super) fn question(&self, options: &Options) -> Option<Blocker> {
         (self.is_new_cluster() && options.cluster_id.is_none()).then(|| Blocker::NewCluster {
             found: self.cluster_id.clone(),

@@ -1,4 +1,4 @@
-//! What every phase of a run works with.
+//! The context that all phases of a run share.
 
 use std::cell::Cell;
 

@@ -18,7 +18,7 @@ use protocol::messages::{
 
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-/// What a broker finds when it connects with a mirror's own login.
+/// The result of a broker's attempt to connect with a mirror's own login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceContact {
     Reached { cluster_id: String },

@@ -28,7 +28,7 @@ const SYNC_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Whether the brokers write the staging logs to disk before they describe them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogSync {
+pub enum StagingSync {
     Skip,
     /// A leader that does not respond is queried a few more times.
     ToDisk,
@@ -97,10 +97,10 @@ impl<'a> RunStaging<'a> {
     }
 
     /// The staging log of each partition of the topics.
-    pub async fn describe(&self, topics: &[String], sync: LogSync) -> Result<StagedLogs> {
+    pub async fn describe(&self, topics: &[String], sync: StagingSync) -> Result<StagedLogs> {
         let mut retries = 0..match sync {
-            LogSync::ToDisk => SYNC_RETRIES,
-            LogSync::Skip => 0,
+            StagingSync::ToDisk => SYNC_RETRIES,
+            StagingSync::Skip => 0,
         };
         loop {
             let logs = self.describe_once(topics, sync).await?;
@@ -111,10 +111,10 @@ impl<'a> RunStaging<'a> {
         }
     }
 
-    async fn describe_once(&self, topics: &[String], sync: LogSync) -> Result<StagedLogs> {
+    async fn describe_once(&self, topics: &[String], sync: StagingSync) -> Result<StagedLogs> {
         let request = DescribeStagedTopicsRequest {
             mirror_name: self.mirror.to_owned(),
-            sync: sync == LogSync::ToDisk,
+            sync: sync == StagingSync::ToDisk,
             only_space: false,
             topics: topics
                 .iter()

@@ -9,7 +9,7 @@ use crate::applications::{Application, among};
 /// The advice for one application, at each step of the round trip.
 struct Advice {
     name: &'static str,
-    /// What a disaster does to it, unless it writes through the standby.
+    /// How a disaster harms the application, unless it writes through the standby.
     risk: &'static str,
     before_start_on_standby: &'static str,
     after_shift: &'static str,
@@ -83,7 +83,7 @@ pub fn risks<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     risks
 }
 
-/// What to do after a failover that may have lost records.
+/// The advice after a failover that may have lost records.
 pub fn before_start_on_standby<'a>(
     topics: impl IntoIterator<Item = &'a str>,
     clusters: Clusters,
@@ -91,7 +91,7 @@ pub fn before_start_on_standby<'a>(
     lines(topics, |advice| advice.before_start_on_standby, clusters)
 }
 
-/// What to do after a failback that has shifted the offsets of these topics.
+/// The advice after a failback that has shifted the offsets of these topics.
 pub fn after_shift<'a>(topics: impl IntoIterator<Item = &'a str>) -> Vec<String> {
     texts(&lines(topics, |advice| advice.after_shift, Clusters::STANDBY))
 }

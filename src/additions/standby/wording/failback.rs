@@ -58,7 +58,7 @@ pub fn start_applications(route: ClientRoute, standby: &str, kafka: &str) -> Str
     }
 }
 
-/// What to do about the applications whose local state refers to offsets that change.
+/// The advice for applications whose local state refers to offsets that change.
 pub fn state_advice(report: &BackfillReport) -> Vec<String> {
     let mapping = report.mapping();
     super::applications::after_shift(mapping.iter().map(|(partition, _)| partition.topic.as_str()))
@@ -96,7 +96,7 @@ pub fn discard_lines(discards: &Discards) -> Vec<String> {
     lines
 }
 
-/// What to do with the saved records that only Kafka has.
+/// The advice about the saved records that only Kafka has.
 pub fn export_advice(route: ClientRoute) -> &'static str {
     if matches!(route, ClientRoute::Forwarded { .. }) {
         "Resend a saved record only if its producer wrote directly to Kafka, or did not use \

@@ -156,7 +156,7 @@ fn topic_warnings(
     lines
 }
 
-/// What some applications need before they start, if records may have been lost.
+/// The precautions that some applications need before they start, if records may have been lost.
 pub fn precautions(standby: &Standby, report: &StopSummary, clusters: Clusters) -> Vec<Line> {
     let mut lines =
         topic_warnings(report, |problem| matches!(problem, Problem::CopyDamaged { .. }), clusters);

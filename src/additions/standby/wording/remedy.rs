@@ -273,14 +273,14 @@ fn alter_topic(item: &Item) -> Option<RemedyCommand> {
     let is_complete = settings.items.len() == settings.count;
     let setting = |difference: &Item| {
         let Item::DifferentSetting { key, original: value, .. } = difference else { return None };
-        let is_safe = key.chars().chain(value.chars()).all(needs_no_quoting);
+        let is_safe = key.chars().chain(value.chars()).all(is_safe_in_setting);
         is_safe.then(|| format!("{key}=[{value}]"))
     };
     let settings: Vec<String> = settings.items.iter().map(setting).collect::<Option<_>>()?;
     (is_complete && is_literal(topic)).then(|| alter("topics", topic, &settings.join(",")))
 }
 
-fn needs_no_quoting(letter: char) -> bool {
+fn is_safe_in_setting(letter: char) -> bool {
     letter.is_ascii_alphanumeric() || "._-,".contains(letter)
 }
 

@@ -6,7 +6,7 @@ use operations::standby::check::{Cause, Protection, Readiness, Verdict};
 use wording::standby::check::time;
 use wording::timestamp::utc;
 
-/// What must come before all else, if anything: what has happened to the source and how complete
+/// The first sentence of the status, if any: what has happened to the source and how complete
 /// the copy is, that the destination has lost its quorum, or when the mirror failed over. `now_ms`
 /// is the destination's wall time at the check.
 #[expect(clippy::wildcard_enum_match_arm, reason = "few problems have a headline")]

@@ -19,7 +19,7 @@ pub const ABANDONED: &str = "{Source} is still in charge, so your applications c
 /// Why a switchover is refused during a failback.
 pub const FINISH_FAILBACK: &str = "Finish the failback first.";
 
-/// What a switchover will do.
+/// Describes what a switchover will do.
 pub fn plan(timeout: Duration, clusters: Clusters) -> String {
     let steps = clusters.fill(
         "stop the applications that use {source}. {Destination} takes over once it has copied \

@@ -125,7 +125,9 @@ impl CommonArguments {
             words.extend(value.iter().map(|value| format!("{option} {}", shell_word(value))));
         }
         for (flag, is_set) in flags {
-            words.extend(is_set.then(|| flag.to_owned()));
+            if is_set {
+                words.push(flag.to_owned());
+            }
         }
         words.join(" ")
     }

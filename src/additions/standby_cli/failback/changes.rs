@@ -17,17 +17,9 @@ const SHOWN_MAX: usize = 10;
 
 /// Prints the differences of a Kafka that has lost data.
 pub fn show_planned(dialog: &Dialog, plan: &FailbackPlan) {
-    let list = |key: &str, heading: &str, sentences: Vec<String>, shown_max: usize| {
-        dialog.say_all((!sentences.is_empty()).then_some(heading));
-        dialog.say_all(
-            sentences.iter().take(shown_max).map(|sentence| format!("- {}", escape(sentence))),
-        );
-        dialog.say_all((sentences.len() > shown_max).then_some("- --json lists the others."));
-        dialog.set(key, sentences);
-    };
     let settings = plan.creation.differences.iter().map(sentence).collect();
     let heading = "These settings differ, and Kafka's values will apply:";
-    list("settingDifferences", heading, settings, SHOWN_MAX);
+    show_list(dialog, "settingDifferences", heading, settings, SHOWN_MAX);
     if let Some(acls) =
         plan.access.as_ref().map(|access| &access.acls).filter(|acls| acls.needs_consent)
     {
@@ -36,13 +28,28 @@ pub fn show_planned(dialog: &Dialog, plan: &FailbackPlan) {
         let heading =
             "These ACLs differ. Each may have been revoked on the cluster that lacks it:";
         // The operator must see every permission that they agree to.
-        list(
+        show_list(
+            dialog,
             "aclDifferences",
             heading,
             ours.chain(theirs).map(|text| sentence(&text)).collect(),
             usize::MAX,
         );
     }
+}
+
+/// Prints the first `shown_max` sentences, and puts all of them into the JSON result under `key`.
+fn show_list(dialog: &Dialog, key: &str, heading: &str, sentences: Vec<String>, shown_max: usize) {
+    if !sentences.is_empty() {
+        dialog.say(heading);
+    }
+    dialog.say_all(
+        sentences.iter().take(shown_max).map(|sentence| format!("- {}", escape(sentence))),
+    );
+    if sentences.len() > shown_max {
+        dialog.say("- --json lists the others.");
+    }
+    dialog.set(key, sentences);
 }
 
 /// Prints the other differences, and what could not be compared.

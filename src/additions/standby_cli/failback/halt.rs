@@ -85,7 +85,9 @@ impl EndedRun<'_> {
                 self.connection.command("failover")
             ));
         } else if is_refusal {
-            lines.extend((self.phase == Phase::Planning).then(|| "Nothing was changed.".into()));
+            if self.phase == Phase::Planning {
+                lines.push("Nothing was changed.".into());
+            }
             return Halt::Refused(lines.join("\n"));
         }
         Halt::failed(&lines)

@@ -20,7 +20,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Minimum interval between two lists of what the drain waits for.
 const NOTICE_PERIOD: Duration = Duration::from_secs(5);
 
-/// What is on the screen.
+/// The display of a failback's progress.
 pub struct FailbackView {
     spinner: Option<Spinner>,
     pass: Option<Pass>,

@@ -48,7 +48,9 @@ impl<'a> Notes<'a> {
         }
         let mut paragraphs: Vec<_> =
             notes.iter().map(|note| fit(&note.to_string(), Some(REPORT_COLUMNS))).collect();
-        paragraphs.extend((!mapping.is_empty()).then(|| tables::mapping(&mapping)));
+        if !mapping.is_empty() {
+            paragraphs.push(tables::mapping(&mapping));
+        }
         let text = paragraphs.join("\n");
         let path = self.path.display();
         // No later run could repeat the table of offsets, so it must not get lost.

@@ -172,11 +172,11 @@ impl Admin {
                 Some(node) => self.call(node, alter_request(changes)).await?,
                 None => self.call_any(alter_request(changes)).await?,
             };
-            let mut results =
-                response.responses.iter().filter(|result| !is_missing(result.error_code));
-            results.try_for_each(|result| {
-                check(&result.resource_name, result.error_code, result.error_message.as_deref())
-            })
+            for result in response.responses.iter().filter(|result| !is_missing(result.error_code))
+            {
+                check(&result.resource_name, result.error_code, result.error_message.as_deref())?;
+            }
+            Ok(())
         };
         self.retry(attempt).await
     }

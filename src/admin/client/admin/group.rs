@@ -26,6 +26,14 @@ const COORDINATOR_LANE: u16 = 2;
 /// Stands for a coordinator that is not known.
 const UNKNOWN: i32 = -1;
 
+/// The type of a share group, as listings and descriptions have it.
+pub const SHARE_TYPE: &str = "share";
+
+// The states of a group on the wire.
+const STABLE: &str = "Stable";
+const EMPTY: &str = "Empty";
+const DEAD: &str = "Dead";
+
 /// A group in the list of its coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GroupListing {
@@ -41,7 +49,11 @@ pub struct GroupListing {
 impl GroupListing {
     /// Whether it is known to have members.
     pub fn has_members(&self) -> bool {
-        !matches!(self.state.as_str(), "" | "Empty" | "Dead")
+        !matches!(self.state.as_str(), "" | EMPTY | DEAD)
+    }
+
+    pub fn is_share_group(&self) -> bool {
+        self.group_type == SHARE_TYPE
     }
 
     /// Whether it is a group of consumers, with either protocol.
@@ -143,7 +155,7 @@ impl GroupClient {
     /// For the type `share`, its start offsets then stand for committed offsets.
     #[must_use]
     pub fn of_type(self, group_type: &str) -> GroupClient {
-        GroupClient { is_share: group_type == "share", ..self }
+        GroupClient { is_share: group_type == SHARE_TYPE, ..self }
     }
 
     /// Its `group.id`.

@@ -15,7 +15,7 @@ use crate::{Result, check_code};
 /// Well below the number of entities that Kafka changes in one request.
 const ENTITIES_MAX: usize = 1_000;
 
-/// Whom quotas apply to: a name for each type, such as `user`. `None` stands for the default.
+/// A quota entity: a name for each type, such as `user`. `None` stands for the default.
 pub type Entity = BTreeMap<String, Option<String>>;
 
 /// The quotas of one entity, by keys such as `producer_byte_rate`.

@@ -119,16 +119,7 @@ impl Admin {
         let attempt = || async {
             let response: AlterPartitionReassignmentsResponse =
                 self.call_any(request.clone()).await?;
-            check("the reassignment", response.error_code, response.error_message.as_deref())?;
-            for topic in &response.responses {
-                for result in
-                    topic.partitions.iter().filter(|partition| !is_moot(partition.error_code))
-                {
-                    let partition = TopicPartition::new(&topic.name, result.partition_index);
-                    check(partition, result.error_code, result.error_message.as_deref())?;
-                }
-            }
-            Ok(())
+            check_reassignments(&response)
         };
         self.retry(attempt).await
     }
@@ -151,6 +142,17 @@ impl Admin {
         let brief = self.with_timeout(self.attempt_timeout());
         self.retry(|| brief.elect_leaders(request)).await
     }
+}
+
+fn check_reassignments(response: &AlterPartitionReassignmentsResponse) -> Result<()> {
+    check("the reassignment", response.error_code, response.error_message.as_deref())?;
+    for topic in &response.responses {
+        for result in topic.partitions.iter().filter(|partition| !is_moot(partition.error_code)) {
+            let partition = TopicPartition::new(&topic.name, result.partition_index);
+            check(partition, result.error_code, result.error_message.as_deref())?;
+        }
+    }
+    Ok(())
 }
 
 fn is_moot(code: i16) -> bool {

@@ -43,7 +43,7 @@ pub struct PartitionDescription {
     pub isr: Vec<i32>,
 }
 
-/// What a metadata request does about topics that do not exist.
+/// How a metadata request treats topics that do not exist.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MissingTopics {
     Skip,

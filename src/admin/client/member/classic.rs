@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::Message;
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, Request};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -83,19 +83,21 @@ pub(super) async fn run(
 
 /// Leaves the group.
 pub(super) async fn leave(group: &GroupClient, member_id: &str) -> Result<()> {
-    let request = |version| {
-        let mut request = LeaveGroupRequest { group_id: group.id().into(), ..Default::default() };
-        if version < 3 {
-            request.member_id = member_id.to_owned();
-        } else {
-            let member_id = member_id.to_owned();
-            request.members = vec![MemberIdentity { member_id, ..Default::default() }];
-        }
-        request.into()
-    };
+    let request = |version| leave_request(group, member_id, version);
     let response: LeaveGroupResponse =
         group.call_versioned(ApiKey::LeaveGroup, Duration::ZERO, request).await?;
     group.check(response.error_code, None)
+}
+
+fn leave_request(group: &GroupClient, member_id: &str, version: i16) -> Request {
+    let mut request = LeaveGroupRequest { group_id: group.id().into(), ..Default::default() };
+    if version < 3 {
+        request.member_id = member_id.to_owned();
+    } else {
+        let member_id = member_id.to_owned();
+        request.members = vec![MemberIdentity { member_id, ..Default::default() }];
+    }
+    request.into()
 }
 
 impl Session<'_> {

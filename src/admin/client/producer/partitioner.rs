@@ -4,7 +4,7 @@
 use super::record::ProducerRecord;
 use crate::admin::topics::PartitionDescription;
 
-/// What a small record takes in a batch besides its payload.
+/// The space that a small record takes in a batch besides its payload.
 const TYPICAL_OVERHEAD_BYTES: usize = 8;
 
 /// Remembers where records without a key currently go.

@@ -54,7 +54,7 @@ impl Topic {
         self.unstable_tails = Arc::new(tails);
     }
 
-    /// What [`Topic::set_unstable_tails`] has set for a partition.
+    /// The tail that [`Topic::set_unstable_tails`] has set for a partition.
     pub fn unstable_tail(&self, partition: i32) -> Option<&UnstableTail> {
         self.unstable_tails.get(&partition)
     }
@@ -82,14 +82,7 @@ impl Topic {
             vec![OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
         let topics = vec![OffsetForLeaderTopic { topic: self.name.to_string(), partitions }];
         let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
-        let result = |response: OffsetForLeaderEpochResponse| {
-            let found = response.topics.into_iter().next()?.partitions.into_iter().next()?;
-            Some((
-                found.error_code,
-                (found.end_offset >= 0).then_some((found.leader_epoch, found.end_offset)),
-            ))
-        };
-        self.query_leader(partition, request.into(), result).await
+        self.query_leader(partition, request.into(), epoch_end_result).await
     }
 
     /// Whether the partition's log still continues from `mark`. After a power cut or an unclean
@@ -112,4 +105,13 @@ impl Topic {
         let reader = PartitionReader::new(self, partition, offsets, Isolation::Uncommitted);
         Box::pin(reader.with_fetch_bytes(1).next()).await
     }
+}
+
+/// The error code of the only partition, and its epoch and end offset if the leader knows them.
+fn epoch_end_result(response: OffsetForLeaderEpochResponse) -> Option<(i16, Option<(i32, i64)>)> {
+    let found = response.topics.into_iter().next()?.partitions.into_iter().next()?;
+    Some((
+        found.error_code,
+        (found.end_offset >= 0).then_some((found.leader_epoch, found.end_offset)),
+    ))
 }

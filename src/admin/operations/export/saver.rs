@@ -12,7 +12,7 @@ use super::sink::{Sink, save_batch};
 use crate::admin::TopicPreview;
 use crate::rows::PartitionRow;
 
-/// What the start would remove, by topic.
+/// The previews of the records that the start would remove, by topic.
 pub type Previews = BTreeMap<String, TopicPreview>;
 
 /// The progress of an export.

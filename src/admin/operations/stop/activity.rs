@@ -1,4 +1,4 @@
-//! What a drain can be waiting for.
+//! The activities that a drain can be waiting for.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -23,7 +23,7 @@ use super::activity::{Activity, GroupActivity, PartitionActivity};
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
 use super::source::{end, ends};
-use crate::admin::{CopyPurpose, MirrorAdmin};
+use crate::admin::{MirrorAdmin, OffsetCopyOccasion};
 use crate::note::Note;
 use crate::outcome::{OperationError, TopicsOutcome};
 use crate::request::TopicRequest;
@@ -52,7 +52,7 @@ pub enum DrainProgress {
     Began,
     /// The mirror forwards writes, so this cluster's clients can stay. Reported once.
     Forwards,
-    /// What is still active. Reported every few seconds, and sooner after a change.
+    /// The remaining activities. Reported every few seconds, and sooner after a change.
     WaitingFor(Vec<Activity>),
 }
 
@@ -185,7 +185,7 @@ fn stopped_topics(rows: &[PartitionRow]) -> BTreeSet<&str> {
     stopped.map(|row| row.topic.as_str()).collect()
 }
 
-/// What [`sample`] has the mirror do.
+/// The kind of query that [`sample`] sends to the mirror.
 #[derive(Clone, Copy)]
 enum Query {
     CheckOnly,
@@ -211,7 +211,9 @@ async fn sample(
     let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
     let status = match query {
         Query::CheckOnly => admin.check_source(request, check).await?,
-        Query::CopyOffsetsFirst => admin.copy_offsets(request, check, CopyPurpose::Drain).await?,
+        Query::CopyOffsetsFirst => {
+            admin.copy_offsets(request, check, OffsetCopyOccasion::Drain).await?
+        }
     };
     Ok((status, rows))
 }
@@ -272,11 +274,15 @@ impl Drain {
         });
         let writers = running().flat_map(|row| standby::direct_writers(row, period(row)));
         let writers: BTreeSet<_> = writers.collect();
-        active.extend((!writers.is_empty()).then_some(Activity::DirectProducers(writers)));
+        if !writers.is_empty() {
+            active.push(Activity::DirectProducers(writers));
+        }
         active.extend(self.used_groups(status));
         let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
         let new: Vec<_> = new.map(|topic| topic.topic_name.clone()).collect();
-        active.extend((!new.is_empty()).then_some(Activity::NewTopics(new)));
+        if !new.is_empty() {
+            active.push(Activity::NewTopics(new));
+        }
         active.extend(special_groups(&status.groups));
         let longest = running().map(period).max();
         if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
@@ -298,9 +304,13 @@ impl Drain {
     /// The notes of a drain that has succeeded.
     fn notes(&self, has_held_writes: bool) -> Vec<Note> {
         let mut notes = vec![Note::DrainWaited(self.periods.longest())];
-        notes.extend(has_held_writes.then_some(Note::ForwardedWritesHeld));
+        if has_held_writes {
+            notes.push(Note::ForwardedWritesHeld);
+        }
         let rare = self.periods.rarely_written();
-        notes.extend((!rare.is_empty()).then_some(Note::RareWrites(rare)));
+        if !rare.is_empty() {
+            notes.push(Note::RareWrites(rare));
+        }
         notes
     }
 

@@ -17,7 +17,7 @@ use crate::rows::PartitionRow;
 /// Longer than a broker waits for the leaders, which it queries twice.
 const TIMEOUT: Duration = Duration::from_secs(12);
 
-/// What the leaders have counted.
+/// The records that a stop removes, as the partitions' leaders have counted them.
 #[derive(Default)]
 pub struct Removals {
     partitions: BTreeMap<String, BTreeMap<i32, PartitionRemoval>>,

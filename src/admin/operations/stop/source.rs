@@ -25,7 +25,7 @@ const WINDOW_MIN: Duration = Duration::from_millis(100);
 /// How long a stop or a start may be held up to find out the previous states of partitions.
 const STATES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What was seen at the source.
+/// The state of the source, as observed for a stop.
 #[derive(Clone, Default)]
 pub struct StopObservation {
     /// The latest response.
@@ -67,9 +67,13 @@ impl StopObservation {
         let ends = ends(&self.status);
         for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
             let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
-            moved.extend((end != row.stop.mirrored_end()).then_some(row.topic.as_str()));
+            if end != row.stop.mirrored_end() {
+                moved.insert(row.topic.as_str());
+            }
             let has_grown = end > row.stop.mirrored_end() && row.backfill.is_none();
-            grown.extend(has_grown.then_some(row.topic.as_str()));
+            if has_grown {
+                grown.insert(row.topic.as_str());
+            }
         }
         self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));
         self.growing.retain(|topic| !moved.contains(topic.as_str()));
@@ -122,17 +126,7 @@ pub async fn observe(
     window: Duration,
 ) -> StopObservation {
     let began = Instant::now();
-    let query = async || {
-        let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
-        let mut status =
-            match timeout_at(began + TIMEOUT, admin.check_source(request, check)).await {
-                Ok(Ok(status)) => status,
-                Ok(Err(error)) => failed(&Problem::other(error)),
-                Err(_) => failed(&Problem::SourceTimedOut),
-            };
-        status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
-        status
-    };
+    let query = || query_source(admin, request, topics, began + TIMEOUT);
     let first = query().await;
     if window.is_zero() {
         return StopObservation::of(first);
@@ -161,6 +155,23 @@ pub async fn observe(
         is_unconfirmed,
         ..StopObservation::of(second)
     }
+}
+
+/// The source's status for `topics`. A failure of the query is among the errors of the status.
+async fn query_source(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    topics: &BTreeSet<&str>,
+    deadline: Instant,
+) -> SourceStatus {
+    let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
+    let mut status = match timeout_at(deadline, admin.check_source(request, check)).await {
+        Ok(Ok(status)) => status,
+        Ok(Err(error)) => failed(&Problem::other(error)),
+        Err(_) => failed(&Problem::SourceTimedOut),
+    };
+    status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
+    status
 }
 
 fn failed(problem: &Problem) -> SourceStatus {

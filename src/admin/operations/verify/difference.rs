@@ -17,7 +17,7 @@ pub enum Location {
 pub struct Difference {
     /// The first offset that differs.
     pub offset: i64,
-    /// What differs there; never empty.
+    /// The ways in which the two logs differ; never empty.
     pub mismatches: Vec<Mismatch>,
 }
 

@@ -201,14 +201,8 @@ impl Pair {
             ComparedSide::new(&self.source, &self.source_rate, partition, range, isolation, slot)
         };
         let read_destination = |range| {
-            ComparedSide::new(
-                &self.destination,
-                &self.destination_rate,
-                partition,
-                range,
-                isolation,
-                slot,
-            )
+            let rate = &self.destination_rate;
+            ComparedSide::new(&self.destination, rate, partition, range, isolation, slot)
         };
         let source = read_source(range.clone());
         let destination = read_destination(range.clone());

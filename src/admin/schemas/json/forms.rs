@@ -227,8 +227,9 @@ impl<'a> SchemaComparison<'a> {
 }
 
 /// A repeated member of a combination counts once.
-fn are_equal_leaves(one: &SchemaNode, other: &SchemaNode) -> bool {
-    one.children.is_empty()
-        && other.children.is_empty()
-        && (&one.types, &one.assertions) == (&other.types, &other.assertions)
+fn are_equal_leaves(first: &SchemaNode, second: &SchemaNode) -> bool {
+    first.children.is_empty()
+        && second.children.is_empty()
+        && first.types == second.types
+        && first.assertions == second.assertions
 }

@@ -114,7 +114,7 @@ struct Builder<'a> {
     has_foreign_keywords: bool,
 }
 
-/// What a graph does with keywords that belong to another draft than the schema's.
+/// How a graph treats keywords that belong to another draft than the schema's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ForeignKeywords {
     Keep,

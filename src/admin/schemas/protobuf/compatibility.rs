@@ -162,7 +162,7 @@ impl Check {
     }
 }
 
-/// What must be equal in the reader's and the writer's declaration of an extension.
+/// The parts that must be equal in the reader's and the writer's declaration of an extension.
 fn shape(
     extension: &prost_reflect::ExtensionDescriptor,
 ) -> (String, prost_reflect::Cardinality, bool) {

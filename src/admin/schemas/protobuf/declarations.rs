@@ -40,7 +40,7 @@ const SERVICE_METHODS: i32 = 2;
 /// Options by the path of the declaration that has them.
 pub(super) type UndeclaredOptions = BTreeMap<Vec<i32>, Vec<UninterpretedOption>>;
 
-/// What is wrong with the declaration at a path.
+/// An error in the declaration at a path.
 pub(super) struct DeclarationFault {
     pub path: Vec<i32>,
     pub message: String,

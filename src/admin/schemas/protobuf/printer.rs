@@ -54,7 +54,7 @@ struct Member {
     implicit_messages: Vec<String>,
 }
 
-/// What fields and extensions have in common.
+/// The attributes that fields and extensions have in common.
 struct Field<'a> {
     proto: &'a FieldDescriptorProto,
     path: &'a [i32],

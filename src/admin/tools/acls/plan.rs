@@ -9,7 +9,7 @@ use client::admin::acls::Operation;
 use super::Arguments;
 use super::binding::{AclEntry, AclResource, Acls, PatternType, Permission, ResourceType};
 
-/// What to do.
+/// The action that the arguments request.
 #[derive(Debug)]
 pub enum AclsAction {
     Add(Acls),
@@ -86,7 +86,8 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
         (arguments.consumer, ResourceType::Topic, &[Read, Describe]),
         (arguments.consumer, ResourceType::Group, &[Read]),
     ];
-    let chosen = roles.into_iter().filter(|(is_chosen, of, _)| *is_chosen && *of == kind);
+    let chosen =
+        roles.into_iter().filter(|(is_chosen, resource, _)| *is_chosen && *resource == kind);
     let operations: Vec<Operation> =
         chosen.flat_map(|(_, _, operations)| operations).copied().collect();
     ensure!(!operations.is_empty(), "the role has no permissions on a {kind:?}: leave that out");

@@ -18,13 +18,20 @@ pub enum ConfigsAction {
     /// Changes settings of one entity.
     Alter { entity: Entity, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Shows the settings of one entity or, without a name, of all.
-    Describe { kind: EntityType, name: Option<String>, all: bool },
+    Describe { kind: EntityType, name: Option<String>, scope: ConfigScope },
     /// Changes quotas of one entity, which has at least one part.
     AlterQuotas { parts: Vec<EntityPart>, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Changes a user's SCRAM credentials.
     AlterCredentials { user: String, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Shows quotas and, for users, credentials.
     DescribeQuotas { parts: Vec<EntityPart> },
+}
+
+/// The settings that `--describe` prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigScope {
+    Dynamic,
+    All,
 }
 
 /// A resource that has settings, such as a topic or a broker.
@@ -206,7 +213,10 @@ fn settings_action(
             let (add, delete) = changes(arguments)?;
             Ok(ConfigsAction::Alter { entity: Entity { kind, name }, add, delete })
         }
-        name => Ok(ConfigsAction::Describe { kind, name, all: arguments.all }),
+        name => {
+            let scope = if arguments.all { ConfigScope::All } else { ConfigScope::Dynamic };
+            Ok(ConfigsAction::Describe { kind, name, scope })
+        }
     }
 }
 
@@ -269,7 +279,7 @@ fn split_at_commas(text: &str) -> Result<Vec<&str>> {
     let mut is_quoted = false;
     // A single quote is an ordinary character.
     let has_quotes = text.matches('"').count().is_multiple_of(2);
-    for (at, letter) in text.char_indices() {
+    for (index, letter) in text.char_indices() {
         match letter {
             '"' if has_quotes => is_quoted = !is_quoted,
             _ if is_quoted => {}
@@ -279,8 +289,8 @@ fn split_at_commas(text: &str) -> Result<Vec<&str>> {
             }
             ']' => depth -= 1,
             ',' if depth == 0 => {
-                parts.push(&text[start..at]);
-                start = at + 1;
+                parts.push(&text[start..index]);
+                start = index + 1;
             }
             _ => {}
         }

@@ -65,7 +65,7 @@ enum Deserializer {
 /// The schemas for what is in a Protobuf `Any`, by message; `None` if the registry has none.
 type PayloadSchemas = BTreeMap<String, Option<Arc<Schema>>>;
 
-/// What is printed of a record.
+/// Formats a record for printing.
 #[derive(Debug)]
 pub struct Formatter {
     columns: Vec<Column>,
@@ -76,7 +76,7 @@ pub struct Formatter {
     keys: Deserializer,
     values: Deserializer,
     headers: Deserializer,
-    /// What precedes a schema's id; `None` if ids are not printed.
+    /// The text in front of a schema's id; `None` if ids are not printed.
     id_separator: Option<String>,
     pub registry: Option<SchemaRegistry>,
     /// By id; `None` if the registry does not have the id.

@@ -13,7 +13,8 @@ use crate::properties::Properties;
 pub fn take(id: String, properties: &mut Properties) -> Result<GroupSettings> {
     properties.refuse("group.instance.id", "this tool is not a static member")?;
     let protocols = [("classic", false), ("consumer", true)];
-    let protocol = if properties.take_choice("group.protocol", &protocols)? == Some(true) {
+    let is_incremental = properties.take_choice("group.protocol", &protocols)?.unwrap_or(false);
+    let protocol = if is_incremental {
         Protocol::Incremental(properties.take_text("group.remote.assignor"))
     } else {
         let session = properties.take_millis("session.timeout.ms")?;

@@ -11,20 +11,22 @@ use tokio::net::unix::pipe::Sender;
 /// Writes on another thread, so that heartbeats continue while the receiver is slow. Returns how
 /// many bytes were written, and why not all.
 pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
-    let work = move || {
-        let mut written = 0;
-        while written < text.len() {
-            match rustix::io::write(io::stdout(), &text[written..]) {
-                Ok(count) => written += count,
-                Err(Errno::INTR) => {}
-                // The parent process has made the pipe non-blocking.
-                Err(Errno::AGAIN) => std::thread::sleep(std::time::Duration::from_millis(1)),
-                Err(error) => return (written, Err(error.into())),
-            }
+    let writing = tokio::task::spawn_blocking(move || write_blocking(&text));
+    writing.await.unwrap_or_else(|error| (0, Err(error.into())))
+}
+
+fn write_blocking(text: &[u8]) -> (usize, io::Result<()>) {
+    let mut written = 0;
+    while written < text.len() {
+        match rustix::io::write(io::stdout(), &text[written..]) {
+            Ok(count) => written += count,
+            Err(Errno::INTR) => {}
+            // The parent process has made the pipe non-blocking.
+            Err(Errno::AGAIN) => std::thread::sleep(std::time::Duration::from_millis(1)),
+            Err(error) => return (written, Err(error.into())),
         }
-        (written, Ok(()))
-    };
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| (0, Err(error.into())))
+    }
+    (written, Ok(()))
 }
 
 /// Resolves once standard output is a pipe that nobody reads, if the system reports that. Then

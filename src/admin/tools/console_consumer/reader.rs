@@ -55,7 +55,7 @@ pub struct ConsoleReader {
     settings: ReaderSettings,
     formatter: Formatter,
     cursors: BTreeMap<TopicPartition, Cursor>,
-    /// What the coordinator is known to have.
+    /// The offsets that the coordinator is known to have.
     committed: Commits,
     topics: Vec<TopicDescription>,
     metadata: Metadata,
@@ -223,7 +223,8 @@ impl ConsoleReader {
             match topic.and_then(|topic| Some((topic.id, topic.leader(partition.partition.0)?))) {
                 Some((_, leader)) if self.busy.contains(&leader) => {}
                 Some((topic_id, leader)) => {
-                    let offset = if let Cursor::At(at) = cursor { at.offset } else { -1 };
+                    let offset =
+                        if let Cursor::At(position) = cursor { position.offset } else { -1 };
                     let position = ReadPosition { partition: partition.clone(), topic_id, offset };
                     led.entry(leader).or_default().push((position, cursor));
                 }
@@ -464,8 +465,8 @@ impl ConsoleReader {
             return Ok(());
         };
         let moved = self.cursors.iter().filter_map(|(partition, cursor)| match cursor {
-            Cursor::At(at) if self.committed.get(partition) != Some(at) => {
-                Some((partition.clone(), *at))
+            Cursor::At(position) if self.committed.get(partition) != Some(position) => {
+                Some((partition.clone(), *position))
             }
             Cursor::At(_) | Cursor::Seeking(_) => None,
         });

@@ -24,9 +24,9 @@ pub type Input = Result<Vec<ProducerRecord>>;
 /// How a line is split and encoded.
 #[derive(Debug)]
 pub struct LineFormat {
-    /// What ends the headers; `None` if lines have none.
+    /// The text that ends the headers; `None` if lines have none.
     headers_delimiter: Option<String>,
-    /// What ends the key; `None` if lines have none.
+    /// The text that ends the key; `None` if lines have none.
     key_separator: Option<String>,
     headers_separator: String,
     headers_key_separator: String,
@@ -130,32 +130,35 @@ fn split_off(rest: &mut Bytes, separator: &str) -> Option<Bytes> {
 /// Starts the thread, which ends with the input or when the receiver is closed.
 pub fn read_stdin(format: LineFormat, line_bytes_max: usize) -> Result<mpsc::Receiver<Input>> {
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
-    let prompt = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let work = move || {
-        let mut reader = LineReader { format, line_bytes_max, rest: BytesMut::new(), number: 0 };
-        let mut piece = vec![0; READ_BYTES];
-        loop {
-            if prompt {
-                say(">");
-            }
-            let mut lines = Vec::new();
-            let outcome = match std::io::stdin().read(&mut piece) {
-                Ok(count) => reader.read(&piece[..count], &mut lines).map(|()| count > 0),
-                Err(error) if error.kind() == ErrorKind::Interrupted => Ok(true),
-                Err(error) => Err(anyhow!("cannot read standard input: {error}")),
-            };
-            if !lines.is_empty() && sender.blocking_send(Ok(lines)).is_err() {
-                return;
-            }
-            match outcome {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => return drop(sender.blocking_send(Err(error))),
-            }
-        }
-    };
+    let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    let reader = LineReader { format, line_bytes_max, rest: BytesMut::new(), number: 0 };
+    let work = move || send_lines(reader, &sender, is_interactive);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(work)?;
     Ok(receiver)
+}
+
+/// Reads standard input until it ends, fails, or the receiver is closed.
+fn send_lines(mut reader: LineReader, sender: &mpsc::Sender<Input>, is_interactive: bool) {
+    let mut piece = vec![0; READ_BYTES];
+    loop {
+        if is_interactive {
+            say(">");
+        }
+        let mut lines = Vec::new();
+        let has_more = match std::io::stdin().read(&mut piece) {
+            Ok(count) => reader.read(&piece[..count], &mut lines).map(|()| count > 0),
+            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(true),
+            Err(error) => Err(anyhow!("cannot read standard input: {error}")),
+        };
+        if !lines.is_empty() && sender.blocking_send(Ok(lines)).is_err() {
+            return;
+        }
+        match has_more {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(error) => return drop(sender.blocking_send(Err(error))),
+        }
+    }
 }
 
 struct LineReader {

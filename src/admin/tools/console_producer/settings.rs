@@ -33,9 +33,8 @@ pub fn take(properties: &mut Properties, sync: bool) -> Result<ProducerSettings>
     let compression = properties.take_choice("compression.type", &codecs)?;
     let retries = properties.take("retries")?.unwrap_or(u32::MAX);
     let mut millis = |key, default| {
-        properties
-            .take_millis(key)
-            .map(|duration| duration.unwrap_or(Duration::from_millis(default)))
+        let given = properties.take_millis(key);
+        given.map(|duration| duration.unwrap_or(Duration::from_millis(default)))
     };
     Ok(ProducerSettings {
         record_bytes_max,

@@ -13,7 +13,7 @@ use wording::table::{MISSING, Table, or_missing};
 use crate::cluster::warn;
 use crate::say;
 
-/// What is shown of a group.
+/// The table that `--describe` prints for a group.
 #[derive(Clone, Copy, Debug)]
 pub enum GroupView {
     Offsets,
@@ -42,13 +42,12 @@ pub async fn print(
 /// `None` if there are no offsets to show.
 async fn table(admin: &Admin, id: &str, view: GroupView, verbose: bool) -> Result<Option<String>> {
     let group = admin.group(id);
-    let described =
-        group.describe().await?.filter(|description| description.group_type != "share");
+    let described = group.describe().await?.filter(|description| !description.is_share_group());
     let described = described.with_context(|| format!("Consumer group '{id}' does not exist."))?;
-    match described.state.as_str() {
-        "Stable" => {}
-        "Empty" => warn(&format!("\nConsumer group '{id}' has no active members.")),
-        _ => warn(&format!("\nWarning: Consumer group '{id}' is rebalancing.")),
+    if described.is_empty() {
+        warn(&format!("\nConsumer group '{id}' has no active members."));
+    } else if !described.is_stable() {
+        warn(&format!("\nWarning: Consumer group '{id}' is rebalancing."));
     }
     Ok(match view {
         GroupView::Offsets => {
@@ -100,7 +99,8 @@ fn offsets(
 fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
     let members = &group.members;
     let has_instances = members.iter().any(|member| member.instance_id.is_some());
-    let has = |upgraded| members.iter().any(|member| member.is_upgraded == Some(upgraded));
+    let has_upgraded = members.iter().any(|member| member.is_upgraded == Some(true));
+    let has_classic = members.iter().any(|member| member.is_upgraded == Some(false));
     Table::new(members)
         .column("GROUP", 15, |_| id)
         .column("CONSUMER-ID", 15, |member| &member.id)
@@ -120,7 +120,7 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
         .column_if(verbose, "TARGET-ASSIGNMENT", 20, |member: &MemberDescription| {
             or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
         })
-        .column_if(verbose && has(true) && has(false), "UPGRADED", 0, |member| {
+        .column_if(verbose && has_upgraded && has_classic, "UPGRADED", 0, |member| {
             or_missing(member.is_upgraded)
         })
         .render()

@@ -150,12 +150,10 @@ impl Reset<'_> {
 
     async fn reset(&self, admin: &Admin, id: &str) -> Result<Commits> {
         let group = admin.group(id);
-        if let Some(state) = group
-            .describe()
-            .await?
-            .map(|description| description.state)
-            .filter(|state| state != "Empty")
+        if let Some(description) = group.describe().await?
+            && !description.is_empty()
         {
+            let state = description.state;
             bail!(
                 "Assignments can only be reset if the group '{id}' is inactive, but the current \
                  state is {state}."
@@ -166,8 +164,8 @@ impl Reset<'_> {
         let starts = admin.offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = admin.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)).await?;
         let mut by_time = OffsetMap::new();
-        if let Scenario::Timestamp(at) = self.scenario {
-            by_time = admin.offsets(&partitions, OffsetSpec::Timestamp(at)).await?;
+        if let Scenario::Timestamp(timestamp) = self.scenario {
+            by_time = admin.offsets(&partitions, OffsetSpec::Timestamp(timestamp)).await?;
         }
         let mut commits = Commits::new();
         for partition in partitions {

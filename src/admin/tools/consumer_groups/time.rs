@@ -20,15 +20,16 @@ pub fn datetime_ms(text: &str) -> Result<i64> {
 
 /// Milliseconds, from a duration of ISO 8601 such as `P1DT2H3M4.5S`.
 pub fn duration_ms(text: &str) -> Result<i64> {
-    let parse = || {
-        let upper = text.to_ascii_uppercase();
-        let rest = upper.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
-        let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
-        let time = sum(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)])?;
-        sum(days, &[('D', 86_400_000)])?.checked_add(time)
-    };
-    parse()
+    parse_duration_ms(text)
         .with_context(|| format!("--by-duration {text} is not a duration such as PT1H30M or P2D"))
+}
+
+fn parse_duration_ms(text: &str) -> Option<i64> {
+    let upper = text.to_ascii_uppercase();
+    let rest = upper.strip_prefix('P').filter(|rest| rest.ends_with(['D', 'H', 'M', 'S']))?;
+    let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
+    let time = sum(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)])?;
+    sum(days, &[('D', 86_400_000)])?.checked_add(time)
 }
 
 /// Adds up numbers that are each followed by one of the units, in their order.

@@ -84,9 +84,9 @@ pub(super) fn object(record_type: i16, message: &dyn Inspect) -> Object {
 fn json(record_type: i16, field: &dyn Inspect) -> String {
     match field.inspect() {
         Value::Null | Value::Bytes => "null".to_owned(),
-        Value::Bool(it) => it.to_string(),
-        Value::Integer(it) => it.to_string(),
-        Value::Float(it) => it.to_string(),
+        Value::Bool(flag) => flag.to_string(),
+        Value::Integer(number) => number.to_string(),
+        Value::Float(number) => number.to_string(),
         Value::Id(id) => format!("\"{}\"", TopicId(id)),
         Value::Text(text) => serde_json::Value::from(text).to_string(),
         Value::List(len, entry) => array((0..len).map(|index| json(record_type, entry(index)))),

@@ -23,7 +23,7 @@ use super::json::Object;
 const REREADS_MAX: u32 = 5;
 const REREAD_PAUSE: Duration = Duration::from_millis(50);
 
-/// What to print of a segment.
+/// The options for printing a segment.
 pub(super) struct SegmentOptions {
     /// A line for each record.
     pub(super) records: bool,

@@ -33,20 +33,7 @@ pub struct Quorum {
 impl Quorum {
     /// Queries the quorum's state. If the quorum has no leader, waits for one.
     pub async fn read(admin: &Admin) -> Result<Quorum> {
-        let attempt = || async {
-            let topics = vec![describe_quorum_request::TopicData {
-                topic_name: METADATA_TOPIC.to_owned(),
-                partitions: vec![describe_quorum_request::PartitionData { partition_index: 0 }],
-            }];
-            let response: DescribeQuorumResponse =
-                admin.send(DescribeQuorumRequest { topics }).await?;
-            check_code(response.error_code, response.error_message.as_deref())?;
-            let topic = only(METADATA_TOPIC, response.topics)?;
-            let log = only(METADATA_TOPIC, topic.partitions)?;
-            check_code(log.error_code, log.error_message.as_deref())?;
-            Ok((log, response.nodes))
-        };
-        let (log, nodes) = admin.retry(attempt).await?;
+        let (log, nodes) = admin.retry(|| describe_quorum(admin)).await?;
         // A leader that is removing itself is an observer.
         let mut replicas = log.current_voters.iter().chain(&log.observers);
         let leader = replicas.find(|replica| replica.replica_id == log.leader_id).cloned();
@@ -119,24 +106,40 @@ impl Quorum {
 
     /// Formats replicas as JSON. This is done by hand, because scripts depend on Kafka's spacing.
     fn json(&self, replicas: &[ReplicaState]) -> String {
-        let object = |replica: &ReplicaState| {
-            let mut fields = format!("\"id\": {}", replica.replica_id);
-            let directory = DirectoryId(replica.replica_directory_id);
-            if !directory.is_zero() {
-                fields += &format!(", \"directoryId\": \"{directory}\"");
-            }
-            let node = self.nodes.iter().filter(|node| node.node_id == replica.replica_id);
-            let listeners = node.flat_map(|node| &node.listeners);
-            let endpoints: Vec<_> = listeners
-                .map(|listener| endpoint(&listener.name, &listener.host, listener.port))
-                .collect();
-            if !endpoints.is_empty() {
-                fields += &format!(", \"endpoints\": {endpoints:?}");
-            }
-            format!("{{{fields}}}")
-        };
-        format!("[{}]", replicas.iter().map(object).collect::<Vec<_>>().join(", "))
+        let objects: Vec<_> = replicas.iter().map(|replica| self.json_object(replica)).collect();
+        format!("[{}]", objects.join(", "))
     }
+
+    fn json_object(&self, replica: &ReplicaState) -> String {
+        let mut fields = format!("\"id\": {}", replica.replica_id);
+        let directory = DirectoryId(replica.replica_directory_id);
+        if !directory.is_zero() {
+            fields += &format!(", \"directoryId\": \"{directory}\"");
+        }
+        let node = self.nodes.iter().filter(|node| node.node_id == replica.replica_id);
+        let listeners = node.flat_map(|node| &node.listeners);
+        let endpoints: Vec<_> = listeners
+            .map(|listener| endpoint(&listener.name, &listener.host, listener.port))
+            .collect();
+        if !endpoints.is_empty() {
+            fields += &format!(", \"endpoints\": {endpoints:?}");
+        }
+        format!("{{{fields}}}")
+    }
+}
+
+/// The state of the metadata log, and the addresses of its voters.
+async fn describe_quorum(admin: &Admin) -> client::Result<(PartitionData, Vec<Node>)> {
+    let topics = vec![describe_quorum_request::TopicData {
+        topic_name: METADATA_TOPIC.to_owned(),
+        partitions: vec![describe_quorum_request::PartitionData { partition_index: 0 }],
+    }];
+    let response: DescribeQuorumResponse = admin.send(DescribeQuorumRequest { topics }).await?;
+    check_code(response.error_code, response.error_message.as_deref())?;
+    let topic = only(METADATA_TOPIC, response.topics)?;
+    let log = only(METADATA_TOPIC, topic.partitions)?;
+    check_code(log.error_code, log.error_message.as_deref())?;
+    Ok((log, response.nodes))
 }
 
 /// Formats a listener as it is written in settings: `NAME://HOST:PORT`.

@@ -186,13 +186,15 @@ mod tests {
     fn dry_run_fails_where_the_real_start_would() {
         let previews = [preview("c", 0, Some("no")), preview("b", 2, None), preview("a", 0, None)];
         let keep = topic_lines(&previews, |preview| {
-            start_line(preview, preview.outcome.topic != "a", LocalRecordsPolicy::Keep)
+            let exists = preview.outcome.topic != "a";
+            start_line(preview, exists, LocalRecordsPolicy::Keep)
         });
         assert_eq!(keep.output, "Topic a would be created and mirrored.\n");
         assert_eq!(keep.failures.len(), 2);
         assert!(keep.failures[0].ends_with("that the source does not have."));
         let discard = topic_lines(&previews[1..], |preview| {
-            start_line(preview, true, LocalRecordsPolicy::Discard)
+            let exists = true;
+            start_line(preview, exists, LocalRecordsPolicy::Discard)
         });
         assert!(discard.failures.is_empty());
         assert!(discard.output.contains("They would be discarded."), "{}", discard.output);

@@ -13,7 +13,7 @@ use crate::cluster;
 
 /// Printed when the tool is called without arguments.
 const PURPOSE: &str = "Create cluster mirrors and manage mirrored topics.";
-/// What `--verify` compares unless `--topics` is given.
+/// The topics that `--verify` compares unless `--topics` is given.
 const ALL_TOPICS: &str = ".*";
 /// MB per second that `--verify` reads from each cluster unless `--rate` is given: a fraction of
 /// what a disk or a link between data centres carries.
@@ -44,7 +44,7 @@ pub enum MirrorsAction {
     Verify { mirror: String, config: PathBuf, topics: TopicSelector, rate_mb: u32 },
 }
 
-/// What `--start` does about records that only this cluster has.
+/// How `--start` treats records that only this cluster has.
 #[derive(Debug, PartialEq)]
 pub enum StartMode {
     /// Starts nothing if some would be discarded.

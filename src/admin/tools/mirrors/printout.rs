@@ -1,4 +1,4 @@
-//! What an action of `kafka-mirrors` returns to be printed.
+//! The output that an action of `kafka-mirrors` returns.
 
 use std::ops::Deref;
 

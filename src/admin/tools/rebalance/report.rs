@@ -15,21 +15,22 @@ pub fn dry_run(scan: &ClusterScan, moves: &[Reassignment]) -> String {
     if moves.is_empty() && scan.running.is_empty() {
         return "Nothing has to move.\n".to_owned();
     }
-    let sizes = &scan.sizes;
-    let row = |reassignment: &Reassignment| {
-        [
-            reassignment.partition.to_string(),
-            list(&reassignment.from),
-            list(&reassignment.to),
-            bytes(bytes_to_copy(reassignment, sizes)),
-        ]
-    };
-    let rows: Vec<_> = scan.running.iter().chain(moves).map(row).collect();
+    let all_moves = scan.running.iter().chain(moves);
+    let rows: Vec<_> = all_moves.map(|reassignment| move_row(scan, reassignment)).collect();
     let table = columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width());
     format!("{table}\n{}Dry run: nothing was changed.\n", summary(scan, moves))
 }
 
-/// What the plan has to leave out, and what to do about it.
+fn move_row(scan: &ClusterScan, reassignment: &Reassignment) -> [String; 4] {
+    [
+        reassignment.partition.to_string(),
+        list(&reassignment.from),
+        list(&reassignment.to),
+        bytes(bytes_to_copy(reassignment, &scan.sizes)),
+    ]
+}
+
+/// Describes what the plan has to leave out, and what to do about it.
 pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Option<String> {
     let leaderless = leaderless.first().map(|first| {
         format!(
@@ -51,7 +52,7 @@ pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Opti
     leaderless.into_iter().chain(hidden).reduce(|first, second| format!("{first}\n{second}"))
 }
 
-/// What each broker holds before and after the moves, and how much is to be copied.
+/// Lists what each broker holds before and after the moves, and how much is to be copied.
 pub fn summary(scan: &ClusterScan, moves: &[Reassignment]) -> String {
     let layout = &scan.layout;
     let mut before = layout.replicas.clone();

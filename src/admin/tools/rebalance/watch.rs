@@ -31,7 +31,7 @@ pub struct Watch<'a> {
     sizes: &'a Sizes,
     progress: StepProgress,
     total: Amount,
-    /// What is in the batches that have not been waited for.
+    /// The size of the batches that have not been waited for yet.
     queued: Amount,
 }
 

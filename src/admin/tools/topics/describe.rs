@@ -16,6 +16,10 @@ use protocol::messages::{
 };
 use wording::text::printable;
 
+/// The default of `--partition-size-limit-per-response`, as in Kafka's tool.
+const PARTITIONS_PER_RESPONSE: i32 = 2_000;
+const REASSIGNMENTS_TIMEOUT_MS: i32 = 2_000;
+
 /// What `--describe` shows.
 #[derive(clap::Args, Debug, Default)]
 #[group(multiple = true, conflicts_with_all = ["create", "list", "alter", "delete"])]
@@ -65,7 +69,7 @@ pub async fn describe(
     let names = super::names(topics);
     let settings = admin.topic_settings(&names).await?;
     let mut details = AllDetails::new();
-    let limit = options.partition_size_limit_per_response.unwrap_or(2000);
+    let limit = options.partition_size_limit_per_response.unwrap_or(PARTITIONS_PER_RESPONSE);
     unless_unavailable(add_elr(admin, &names, limit, &mut details).await)?;
     unless_unavailable(add_reassignments(admin, &mut details).await)?;
     let mut text = String::new();
@@ -122,7 +126,8 @@ async fn add_elr(
 /// Omits the reassignments if the controller does not respond promptly, because `--describe` is
 /// often used to diagnose just such an outage.
 async fn add_reassignments(admin: &Admin, details: &mut AllDetails) -> client::Result<()> {
-    let request = ListPartitionReassignmentsRequest { timeout_ms: 2_000, topics: None };
+    let request =
+        ListPartitionReassignmentsRequest { timeout_ms: REASSIGNMENTS_TIMEOUT_MS, topics: None };
     let call = admin.send::<ListPartitionReassignmentsResponse>(request);
     let response = match tokio::time::timeout(super::PROPAGATION_MAX, call).await {
         Ok(Err(error)) => return Err(error),

@@ -1,4 +1,4 @@
-//! What modern groups need from the cluster's metadata: topics, and the settings of each group.
+//! The cluster metadata that modern groups need: topics, and the settings of each group.
 
 use std::fmt::Debug;
 

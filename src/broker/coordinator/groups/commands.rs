@@ -97,7 +97,7 @@ pub enum GroupCommand {
     EndTransaction {
         /// The marker.
         marker: EndTransactionMarker,
-        /// What the log checks.
+        /// The check that the log makes before it appends.
         guard: TransactionGuard,
     },
     /// OffsetFetch of one group; `offset_fetch` splits requests for several. Each topic has its
@@ -141,7 +141,7 @@ pub enum GroupCommand {
     },
 }
 
-/// What a test does to a group.
+/// A fault that a test injects into a group.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Disruption {
     /// Makes all members of a stable group revoke all their partitions. The response,

@@ -10,7 +10,7 @@ use protocol::messages::ConsumerProtocolAssignment;
 
 use super::consumer_protocol::{PROTOCOL_TYPE, parse_subscription};
 use super::group::{Group, GroupState};
-use super::modern::GroupRefusal;
+use super::modern::{GroupRefusal, ModernState};
 use super::observers::Revocation;
 use super::{Context, Disruption, GroupCommand, GroupKind, GroupMachine, GroupResponse, Groups};
 use crate::machine::{Effects, Machine, RequestId};
@@ -98,16 +98,18 @@ fn revoke_all(
     to: RequestId,
     group_id: &str,
 ) -> Result<(), GroupRefusal> {
-    let (state, can_revoke) = match (groups.classic.get(group_id), groups.modern(group_id)) {
+    let (is_stable, can_revoke) = match (groups.classic.get(group_id), groups.modern(group_id)) {
         (Some(group), _) => (
-            group.state_name(),
+            matches!(group.state, GroupState::Stable { .. }),
             group.protocol_type.as_deref() == Some(PROTOCOL_TYPE)
                 && group.protocol.as_deref() != Some(STREAMS_ASSIGNOR),
         ),
-        (None, Some(group)) => (group.state(), group.kind() != GroupKind::Share),
-        (None, None) => ("Empty", true),
+        (None, Some(group)) => {
+            (group.state() == ModernState::Stable, group.kind() != GroupKind::Share)
+        }
+        (None, None) => (false, true),
     };
-    if state != "Stable" || cx.observers.revocations.contains_key(group_id) {
+    if !is_stable || cx.observers.revocations.contains_key(group_id) {
         return Err(GroupRefusal(ErrorCode::RebalanceInProgress, "it is not stable".to_owned()));
     }
     if !can_revoke {

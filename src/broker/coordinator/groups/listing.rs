@@ -50,7 +50,7 @@ impl GroupMachine {
     fn listed(&self, group_id: &str) -> Option<ListedGroup> {
         let (protocol_type, state, group_type) = match self.groups.modern(group_id) {
             Some(group) => {
-                (Some(group.kind().name().to_owned()), group.state(), group.kind().name())
+                (Some(group.kind().name().to_owned()), group.state().name(), group.kind().name())
             }
             None => {
                 let group = self.classic_group(group_id)?;

@@ -1,8 +1,8 @@
-//! What mirroring means for committed offsets. After a truncation other records take the place of
-//! the discarded ones, and a group that resumed above it would skip them. So each commit stores
-//! the number of its partition's last truncation, and later ones lower it when it is read. A
-//! stop counts as one, so the number also shows which commits were made before it. So does
-//! the swap of a log in a failback, which translates earlier commits instead of lowering them.
+//! The effects of mirroring on committed offsets. After a truncation other records take the place
+//! of the discarded ones, and a group that resumed above it would skip them. So each commit stores
+//! the number of its partition's last truncation, and later ones lower it when it is read. A stop
+//! counts as one, so the number also shows which commits were made before it. So does the swap of
+//! a log in a failback, which translates earlier commits instead of lowering them.
 //!
 //! Each commit also stores its origin, by which a start and a backfill tell the progress that a
 //! group has made here from a copy.
@@ -18,13 +18,13 @@ use uuid::Uuid;
 use super::offset_store::CommittedOffset;
 use super::standby::StandbyMetadata;
 
-/// What the cluster's metadata says about the mirroring of partitions.
+/// The cluster's metadata about the mirroring of partitions.
 pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     /// The number of the last truncation; 0 without one.
     fn last_truncation(&self, partition: TopicIdPartition) -> i32;
 
-    /// What has become of an offset that a group stored after the truncation with this number;
-    /// `None` if that truncation is still the last.
+    /// The change to an offset that a group stored after the truncation with this number; `None`
+    /// if that truncation is still the last.
     fn change_after(
         &self,
         _partition: TopicIdPartition,

@@ -1,4 +1,4 @@
-//! What consumer groups, share groups and streams groups have in common. Kafka calls them modern,
+//! The common part of consumer groups, share groups and streams groups. Kafka calls them modern,
 //! as opposed to classic: members only send heartbeats, and the coordinator assigns the work.
 //!
 //! A change of members, subscriptions or topics raises the *group epoch*. An assignor then
@@ -31,12 +31,13 @@ pub use kinds::GroupKind;
 use member::{MemberProgress, ModernMember};
 use records::{EncodedValue, GroupRecordKey};
 
-/// What differs between the kinds of group. A value holds the state that only its kind has.
+/// The behaviour that differs between the kinds of group. A value holds the state that only its
+/// kind has.
 pub(super) trait Protocol: Debug + Default {
     const KIND: GroupKind;
-    /// What a member has reported about itself, as it is stored.
+    /// The metadata that a member has reported, in its stored form.
     type Profile: Message + Debug + Default + PartialEq;
-    /// What is assigned: a partition or a task.
+    /// The unit of assignment: a partition or a task.
     type Item: Clone + Debug + Default + Ord;
 
     fn groups(all: &mut Groups) -> &mut BTreeMap<String, ModernGroup<Self>>;
@@ -64,7 +65,7 @@ pub(super) trait Protocol: Debug + Default {
     }
 
     /// The state of a group with members, if it does not follow from the epochs.
-    fn state_name(&self) -> Option<&'static str> {
+    fn state_override(&self) -> Option<ModernState> {
         None
     }
 
@@ -93,11 +94,35 @@ pub(super) trait Protocol: Debug + Default {
 
 pub(super) type MemberOf<P> = ModernMember<<P as Protocol>::Profile, <P as Protocol>::Item>;
 
+/// The state of a modern group, as clients see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ModernState {
+    Empty,
+    /// Only a streams group has this state.
+    NotReady,
+    Assigning,
+    Reconciling,
+    Stable,
+}
+
+impl ModernState {
+    /// Kafka's name of the state.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            ModernState::Empty => "Empty",
+            ModernState::NotReady => "NotReady",
+            ModernState::Assigning => "Assigning",
+            ModernState::Reconciling => "Reconciling",
+            ModernState::Stable => "Stable",
+        }
+    }
+}
+
 /// Why a request is refused, with a message for the APIs that carry one.
 #[derive(Debug)]
 pub(super) struct GroupRefusal(pub ErrorCode, pub String);
 
-/// What a member must do within its rebalance timeout.
+/// The step that a member must take within its rebalance timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Duty {
     Revoke,
@@ -173,18 +198,17 @@ impl<P: Protocol> ModernGroup<P> {
             && self.members.values().all(|member| member.progress.has_reached(self.epoch))
     }
 
-    /// Kafka's name of the state.
-    pub(super) fn state_name(&self) -> &'static str {
+    pub(super) fn state(&self) -> ModernState {
         if self.is_empty() {
-            "Empty"
-        } else if let Some(name) = self.protocol.state_name() {
-            name
+            ModernState::Empty
+        } else if let Some(state) = self.protocol.state_override() {
+            state
         } else if self.epoch != self.assignment_epoch {
-            "Assigning"
+            ModernState::Assigning
         } else if self.is_stable() {
-            "Stable"
+            ModernState::Stable
         } else {
-            "Reconciling"
+            ModernState::Reconciling
         }
     }
 

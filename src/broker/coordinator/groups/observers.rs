@@ -15,7 +15,7 @@ use crate::machine::RequestId;
 /// Of one classic member, whose assignment no broker checks.
 const REPORTED_PARTITIONS_MAX: usize = 1000;
 
-/// Who wants to know about rebalances. Not stored, so a new coordinator starts without any.
+/// The observers of rebalances. Not stored, so a new coordinator starts without any.
 #[derive(Debug, Default)]
 pub(super) struct Observers {
     pub events: Events,

@@ -1,4 +1,4 @@
-//! What a group's members mean for its offsets: who may commit, and which offsets are in use. The
+//! How a group's membership affects its offsets: who may commit, and which offsets are in use. The
 //! code for offsets learns about members only from here.
 
 use std::collections::BTreeSet;

@@ -25,7 +25,7 @@ use crate::machine::{
 };
 use crate::record_form::{KEY_STRING_BYTES_MAX, repeats_too_much};
 
-/// Who sends a commit.
+/// The sender of a commit.
 #[derive(Clone, Copy)]
 pub(super) enum CommitSender {
     Client,

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::machine::{CoordinatorRecord, Effects, RequestId, client_code};
 
-/// What tombstones remove once they are committed.
+/// The state that tombstones remove once they are committed.
 #[derive(Debug, Default)]
 pub(super) struct Removal {
     pub offsets: BTreeSet<OffsetName>,
@@ -153,10 +153,8 @@ impl Context<'_> {
         groups.contains(group_id) || self.offsets.has_group(group_id) || !pending.is_empty()
     }
 
-    /// The offsets that nobody has needed for the retention time. Those of a group that has lost
-    /// its members count from that moment, all others from their commit, but none from before the
-    /// stop of a mirror partition. Before the stop, an offset expires only if it is a copy that
-    /// the source has lacked for the retention time.
+    /// The offsets that nobody has needed for the retention time. The time counts from when the
+    /// group lost its last member, or else from the commit.
     fn expired_offsets(
         &self,
         group_id: &str,
@@ -166,23 +164,32 @@ impl Context<'_> {
     ) -> Vec<OffsetName> {
         let is_expired = |place: &OffsetPlace, committed: &CommittedOffset| {
             let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
-            let id = partition_id(committed.topic_id, place.1);
-            let mirrored = self.mirrored.last_mirrored(id, self.now);
-            let is_old = |since: i64| self.now.0.saturating_sub(since) >= retention_ms;
-            let is_unneeded = if mirrored < self.now {
-                is_old(mirrored.0)
-            } else {
-                let origin = committed.after_truncations(group_id, place.1, self.mirrored).origin;
-                origin.missing_ms >= retention_ms.max(1)
-            };
-            is_old(unused_since)
-                && is_unneeded
+            self.now.0.saturating_sub(unused_since) >= retention_ms
+                && self.mirroring_allows_expiry(group_id, place, committed, retention_ms)
                 && !subscriptions.contain(&place.0)
                 && !pending.contains(&name_of(group_id, place))
         };
         let offsets = self.offsets.of(group_id);
         let expired = offsets.filter(|(place, offset)| is_expired(place, offset));
         expired.map(|(place, _)| name_of(group_id, place)).collect()
+    }
+
+    /// Retention never counts from before the stop of a mirror partition. Until the stop, an
+    /// offset expires only if it is a copy that the source has lacked for the retention time.
+    fn mirroring_allows_expiry(
+        &self,
+        group_id: &str,
+        place: &OffsetPlace,
+        committed: &CommittedOffset,
+        retention_ms: i64,
+    ) -> bool {
+        let id = partition_id(committed.topic_id, place.1);
+        let last_mirrored = self.mirrored.last_mirrored(id, self.now);
+        if last_mirrored < self.now {
+            return self.now.0.saturating_sub(last_mirrored.0) >= retention_ms;
+        }
+        let origin = committed.after_truncations(group_id, place.1, self.mirrored).origin;
+        origin.missing_ms >= retention_ms.max(1)
     }
 }
 

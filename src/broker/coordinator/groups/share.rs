@@ -23,7 +23,7 @@ use super::modern::member::{JOIN_EPOCH, MemberPartition, PartitionSet, by_topic,
 use super::modern::records::{EncodedValue, GroupRecordKey, check_size};
 use super::modern::sessions::{HeartbeatSender, invalid_if};
 use super::modern::topics::{TopicsByName, existing, follows_a_mirror, hash};
-use super::modern::{GroupKind, GroupRefusal, MemberOf, ModernGroup, Protocol};
+use super::modern::{GroupKind, GroupRefusal, MemberOf, ModernGroup, ModernState, Protocol};
 use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
 use crate::machine::{Effects, RequestId, UnreadableRecord};
 use state::TopicState;
@@ -59,8 +59,8 @@ impl Protocol for Share {
         false
     }
 
-    fn state_name(&self) -> Option<&'static str> {
-        Some("Stable")
+    fn state_override(&self) -> Option<ModernState> {
+        Some(ModernState::Stable)
     }
 
     fn on_member_removed(group: &mut ShareGroup) {
@@ -321,7 +321,7 @@ impl ShareGroup {
         });
         described::DescribedGroup {
             group_id: self.id.clone(),
-            group_state: self.state_name().to_owned(),
+            group_state: self.state().name().to_owned(),
             group_epoch: self.epoch,
             assignment_epoch: self.assignment_epoch,
             assignor_name: assignor::NAME.to_owned(),

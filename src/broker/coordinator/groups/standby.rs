@@ -1,6 +1,6 @@
-//! What a group coordinator does only for a standby: it forwards offsets to the source that owns
-//! them, and holds requests back while a failback swaps logs. The rest of the coordinator uses
-//! what is exported here.
+//! The part of a group coordinator that only a standby needs: it forwards offsets to the source
+//! that owns them, and holds requests back while a failback swaps logs. The rest of the
+//! coordinator uses what is exported here.
 
 mod forwarding;
 mod metadata;

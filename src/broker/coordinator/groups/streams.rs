@@ -23,7 +23,7 @@ use protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
 use super::modern::member::MemberPartition;
 use super::modern::records::{EncodedValue, GroupRecordKey};
 use super::modern::topics::{existing, hash};
-use super::modern::{GroupKind, ModernGroup, Protocol};
+use super::modern::{GroupKind, ModernGroup, ModernState, Protocol};
 use super::{Context, Groups, StreamsSettings};
 use crate::machine::UnreadableRecord;
 use assignor::Candidate;
@@ -169,8 +169,8 @@ impl Protocol for Streams {
         profile.rebalance_timeout_ms
     }
 
-    fn state_name(&self) -> Option<&'static str> {
-        (!self.is_ready).then_some("NotReady")
+    fn state_override(&self) -> Option<ModernState> {
+        (!self.is_ready).then_some(ModernState::NotReady)
     }
 
     fn on_member_removed(group: &mut StreamsGroup) {
@@ -233,14 +233,14 @@ impl StreamsGroup {
         self.protocol.task_offsets = offsets;
     }
 
-    /// Raises the group epoch if the topics or the settings have changed, or if the caller already
-    /// knows that the target assignment `is_outdated`.
+    /// Raises the group epoch if a member, the topics or the settings have changed.
     fn refresh(
         &mut self,
         cx: &mut Context<'_>,
         settings: &StreamsSettings,
-        mut is_outdated: bool,
+        has_member_changed: bool,
     ) {
+        let mut is_outdated = has_member_changed;
         let is_first_check = self.hashed_version.is_none();
         if self.must_check_topics(cx) {
             let topics = existing(cx, topology::required_topics(&self.protocol.topology));

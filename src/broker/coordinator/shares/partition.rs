@@ -102,7 +102,7 @@ pub struct SharePartition {
     /// For metrics.
     pub totals: ShareTotals,
     deliveries: Deliveries,
-    /// What the coordinator is known to have.
+    /// The state that the coordinator is known to have.
     stored: ShareState,
     limits: ShareLimits,
     /// The expiry time of a lock that is taken now.

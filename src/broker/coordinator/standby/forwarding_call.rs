@@ -1,5 +1,5 @@
-//! What the coordinator of a forwarded transaction needs from the source and from the leaders of
-//! the transaction's partitions. Every step can be repeated.
+//! The calls that the coordinator of a forwarded transaction makes to the source and to the
+//! leaders of the transaction's partitions. Every step can be repeated.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct ForwardingCall {
     pub step: ForwardingStep,
 }
 
-/// What the actor does. A producer has the epoch of the transaction's records.
+/// A step that the actor carries out. A producer has the epoch of the transaction's records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForwardingStep {
     /// Send InitProducerId to the source, for a limited time.

@@ -1,5 +1,5 @@
-//! What a group coordinator needs from the source of a mirror that forwards writes. That source
-//! owns the offsets of the mirror's groups, and the coordinator holds a copy.
+//! The calls that a group coordinator makes to the source of a mirror that forwards writes. That
+//! source owns the offsets of the mirror's groups, and the coordinator holds a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -54,7 +54,7 @@ pub struct OffsetCall {
     pub step: OffsetStep,
 }
 
-/// What the actor does at the source.
+/// A step that the actor carries out at the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OffsetStep {
     /// Commit these positions, as a client that is no member of the group.
@@ -85,7 +85,7 @@ impl OffsetStep {
 /// The result of an [`OffsetStep`].
 pub type OffsetResult = Result<OffsetReport, OffsetFailure>;
 
-/// What the source has answered for single partitions.
+/// The source's results for individual partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetReport {
     /// The partitions that it has not changed, with the code for the client.

@@ -83,7 +83,7 @@ pub enum ProducerRequest {
     Init {
         /// How long its transactions may stay open.
         timeout_ms: i32,
-        /// What the caller has been so far, if it is recovering from an error (KIP-360).
+        /// The caller's producer id and epoch so far, if it is recovering from an error (KIP-360).
         current: Option<Producer>,
         /// Lower ids are from before a rebuild of the quorum, and are replaced: their next epochs
         /// may have been used after a backup.

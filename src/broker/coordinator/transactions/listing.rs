@@ -1,4 +1,4 @@
-//! What DescribeTransactions and ListTransactions show of transactional ids.
+//! Builds the responses to DescribeTransactions and ListTransactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,27 +82,30 @@ impl TransactionFilter {
             longer_than_ms: request.duration_filter,
         })
     }
-}
 
-pub(super) fn list(
-    transactions: &BTreeMap<String, Transaction>,
-    now: TimestampMs,
-    TransactionFilter { states, producers, longer_than_ms }: &TransactionFilter,
-) -> TransactionResponse {
-    let matches = |transaction: &Transaction| {
+    fn matches(&self, transaction: &Transaction, now: TimestampMs) -> bool {
+        let TransactionFilter { states, producers, longer_than_ms } = self;
         let is_awaiting = transaction.phase == TransactionPhase::AwaitingSource
             && states.contains(AWAITING_SOURCE);
         (states.is_empty() || states.contains(transaction.phase.name()) || is_awaiting)
             && (producers.is_empty() || producers.contains(&transaction.producer.id.0))
             && (*longer_than_ms < 0
                 || now.0.saturating_sub(transaction.started.0) > *longer_than_ms)
-    };
-    let listed = transactions.iter().filter(|(_, transaction)| matches(transaction)).map(
-        |(id, transaction)| list_transactions_response::TransactionState {
+    }
+}
+
+pub(super) fn list(
+    transactions: &BTreeMap<String, Transaction>,
+    now: TimestampMs,
+    filter: &TransactionFilter,
+) -> TransactionResponse {
+    let listed = transactions
+        .iter()
+        .filter(|(_, transaction)| filter.matches(transaction, now))
+        .map(|(id, transaction)| list_transactions_response::TransactionState {
             transactional_id: id.clone(),
             producer_id: transaction.producer.id.0,
             transaction_state: transaction.phase.name().to_owned(),
-        },
-    );
+        });
     TransactionResponse::Listed(listed.collect())
 }

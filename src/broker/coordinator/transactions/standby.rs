@@ -1,6 +1,6 @@
-//! What a transaction coordinator does only for a standby: it shares the transactions of some ids
-//! with the coordinator of the mirror's source. The rest of the coordinator uses what is exported
-//! here.
+//! The part of a transaction coordinator that only a standby needs: it shares the transactions of
+//! some ids with the coordinator of the mirror's source. The rest of the coordinator uses what is
+//! exported here.
 
 mod calls;
 mod forwarding;

@@ -73,7 +73,7 @@ pub(super) struct Transaction {
     pub(super) updated: TimestampMs,
 }
 
-/// What to do with a request.
+/// The action to take on a request.
 #[derive(Debug)]
 pub(super) enum RequestAction {
     Reply(TransactionResponse),

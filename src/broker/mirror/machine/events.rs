@@ -31,7 +31,7 @@ pub enum MirrorEvent {
     TimerFired,
 }
 
-/// What the controller's log records about one mirror partition.
+/// The state of one mirror partition in the controller's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerRecord {
     /// Whether the log was ever mirrored, so that it can share a prefix with the source's. False
@@ -53,7 +53,7 @@ pub struct ControllerRecord {
     pub stop_leader_epoch: LeaderEpoch,
     /// Whether that stop ended a copy from the cluster that is the source now.
     pub is_same_source: bool,
-    /// What a failback has done to the partition. It is the default for any other mirror.
+    /// The partition's failback state. It is the default for any other mirror.
     pub standby: FailbackRecord,
 }
 
@@ -140,7 +140,7 @@ pub enum LogEvent {
     FollowersAligned,
 }
 
-/// What a source reported about one partition.
+/// A source's report on one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFacts {
     /// The source's leader epoch; `NONE` if it does not report one.
@@ -159,7 +159,7 @@ pub struct SourceFacts {
     pub is_same_topic: bool,
 }
 
-/// What went wrong with the source.
+/// An error that comes from the source, or from the attempt to reach it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}", self.problem())]
 pub enum SourceError {
@@ -258,7 +258,7 @@ pub enum SourceEvent {
     Reached,
 }
 
-/// What the mirror fetcher reports.
+/// An event from the mirror fetcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchEvent {
     /// A fetch was appended. Once per `StartFetching` is enough.

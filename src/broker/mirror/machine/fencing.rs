@@ -10,7 +10,7 @@ use super::{
 use crate::epochs;
 use crate::problem::Problem;
 
-/// What EPOCH_FENCING waits for.
+/// The step that a partition in EPOCH_FENCING is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FencingStep {
     /// The source's leader epoch, which this leader has not seen itself.

@@ -14,7 +14,7 @@ use crate::retry::UNREACHABLE_LIMIT_MS;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
 
-/// What MIRRORING does.
+/// The current step of a partition in MIRRORING.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MirroringStep {
     /// The fetcher runs.

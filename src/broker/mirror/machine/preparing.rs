@@ -15,7 +15,7 @@ use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 use crate::truncation::{self, CommonPrefix, LogFacts};
 
-/// What PREPARING waits for.
+/// The step that a partition in PREPARING is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PreparingStep {
     /// The log's bounds and newest epoch.
@@ -38,7 +38,7 @@ pub enum PreparingStep {
     },
     /// Whether the start would remove records that need the operator's consent.
     CountingRemoval {
-        /// What the start would do.
+        /// The changes that the start would make to the log.
         plan: StartPlan,
         /// The log end before it.
         log_end: Offset,

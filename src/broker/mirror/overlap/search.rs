@@ -24,7 +24,7 @@ pub struct OverlapSearch {
     conclusion: Conclusion,
 }
 
-/// What to compare next.
+/// The next comparison to make.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Probe {
     /// Where to read the other log.
@@ -42,7 +42,7 @@ pub struct ProbeSample {
     pub first_batch: Option<Range<Offset>>,
 }
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conclusion {
     /// The last record that both logs have is the same, or compaction has left no offset with a
@@ -106,7 +106,7 @@ impl OverlapSearch {
         }
     }
 
-    /// What has been found so far.
+    /// The result of the search so far.
     #[must_use]
     pub fn conclusion(&self) -> Conclusion {
         self.conclusion

@@ -13,7 +13,7 @@ use super::subject::Subject;
 /// How many items an abbreviated list has.
 pub const ITEMS_SHOWN_MAX: usize = 5;
 
-/// What an item of a list counts against a size limit, in addition to its strings.
+/// The bytes that an item of a list counts against a size limit, in addition to its strings.
 const ITEM_BYTES: usize = 20;
 
 /// The replacement for a name that the reader may not see.

@@ -35,9 +35,9 @@ pub struct Style {
     has_hints: bool,
     /// Whether the value is that of one of the [`NAME_FIELDS`].
     pub(super) is_name: bool,
-    /// What stands between the items of a list.
+    /// The text between the items of a list.
     pub(super) separator: &'static str,
-    /// What stands before the number of the items that a list leaves out.
+    /// The text before the number of the items that a list leaves out.
     pub(super) last_separator: &'static str,
 }
 

@@ -85,7 +85,7 @@ impl State {
     }
 }
 
-/// What users see of automatic failover.
+/// The status of automatic failover, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
@@ -102,7 +102,7 @@ pub struct Status {
     pub limitation: Option<Problem>,
 }
 
-/// What a query of the source's groups has found.
+/// The result of a query of the source's groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Members {
     Absent,
@@ -118,8 +118,8 @@ pub enum Members {
     Hidden,
 }
 
-/// What is known about the last time when a failover was safe: the copy was current, and no
-/// client used the source directly. It has ages instead of times, so that clocks need not agree.
+/// The evidence about the last time when a failover was safe: the copy was current, and no client
+/// used the source directly. It has ages instead of times, so that clocks need not agree.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evidence {
     /// `None` if there was no such time, or a client has been seen at the source since.
@@ -199,7 +199,7 @@ impl Evidence {
     }
 }
 
-/// What a broker has noticed since its previous tick.
+/// A broker's observations since its previous tick.
 #[derive(Clone, Debug)]
 pub struct Tick {
     pub has_source_responded: bool,
@@ -249,7 +249,8 @@ impl Blockage {
     }
 }
 
-/// What one broker knows. It is replaced whenever the mirror stops running or is disarmed.
+/// One broker's state for automatic failover. It is replaced whenever the mirror stops running or
+/// is disarmed.
 #[derive(Debug, Default)]
 pub struct Monitor {
     pub evidence: Evidence,

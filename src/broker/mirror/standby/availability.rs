@@ -41,7 +41,7 @@ pub enum AvailabilityFault {
     NoLeader,
     /// Its leader does not respond, or does not serve it.
     LeaderSilent,
-    /// What responds at its leader's address has no certificate that we trust.
+    /// The server at the address of the partition's leader has no certificate that we trust.
     Unverified,
     BelowMinIsr,
     WritesFail(ErrorCode),

@@ -1,14 +1,14 @@
-//! What a failback or a restore changes for the state machine of a mirror partition.
+//! How a failback or a restore changes the state machine of a mirror partition.
 
 use protocol::ids::Offset;
 
 use super::backfill::BackfilledRange;
 use crate::removal::StartPlan;
 
-/// What the controller's log records about the failback of one partition.
+/// The failback state of one partition in the controller's log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FailbackRecord {
-    /// What was backfilled to the present source after the latest stop.
+    /// The range that was backfilled to the present source after the latest stop.
     pub backfilled: Option<BackfilledRange>,
     /// How the partition came to be mirrored.
     pub origin: CopyOrigin,

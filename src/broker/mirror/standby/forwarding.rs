@@ -63,7 +63,7 @@ const STANDSTILL_MS: i64 = 60_000;
 /// How many requests an idempotent producer may have in flight.
 const PRODUCER_REQUESTS_MAX: usize = 5;
 
-/// What a leader knows about forwarded writes. It outlasts a stop, as their retries do. `R` is the
+/// A leader's state for forwarded writes. It outlasts a stop, as their retries do. `R` is the
 /// leader's handle for a client's request, which is only stored and returned.
 #[derive(Debug)]
 pub struct WriteForwarding<R> {
@@ -89,7 +89,7 @@ pub struct WriteForwarding<R> {
     effects: VecDeque<ForwardingEffect<R>>,
 }
 
-/// What a decision needs besides its event.
+/// The inputs to a decision besides its event.
 pub struct ForwardingContext<'a> {
     pub facts: LeaderFacts,
     pub log: SequenceLookup<'a>,

@@ -6,13 +6,13 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What the source has lost of a topic, numbered as on the wire and in the controller's log.
+/// A topic's loss at the source, numbered as on the wire and in the controller's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TopicLoss {
     /// The topic is missing, and the source still had other mirrored topics at that time.
     Deleted = 1,
-    /// The same, and the source now has a new topic of that name.
+    /// Like [`TopicLoss::Deleted`], but the source now has a new topic of that name.
     Recreated = 2,
     /// The topic is gone together with all others, or the source is another cluster.
     Lost = 3,
@@ -68,7 +68,7 @@ pub enum Presence {
     Unknown,
 }
 
-/// What a check has found out about one topic.
+/// The result of a check of one topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicCheck {
     /// The loss that earlier checks have found.

@@ -72,7 +72,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What is wrong with a mirror. Of several causes, the first is reported.
+/// The reason why a mirror is unhealthy. Of several causes, the first is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Cause {
@@ -124,7 +124,7 @@ impl Protection {
     }
 }
 
-/// What the controller remembers of a mirror's state, so that its times survive restarts.
+/// The part of a mirror's state that the controller stores, so that its times survive restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
     /// The copy has all that the source had at this time. It advances only while protected.

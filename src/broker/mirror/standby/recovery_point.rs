@@ -20,7 +20,7 @@ pub(crate) const BEHIND_MAX_MS: i64 = 5_000;
 /// How many direct writers are listed. The rest are only counted.
 const WRITERS_MAX: usize = 20;
 
-/// What the leaders of a mirror that forwards writes have seen.
+/// The combined reports of the leaders of a mirror that forwards writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Forwarding {

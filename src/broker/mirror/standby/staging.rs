@@ -1,5 +1,5 @@
-//! What the tool and the brokers agree on about a failback's staging topics, and the rule for when
-//! a staging log may replace the live one.
+//! The conventions that the tool and the brokers share for a failback's staging topics, and the
+//! rule for when a staging log may replace the live one.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub const STAGING_LEASE: Duration = Duration::from_secs(600);
 /// It lifts their seal much sooner, because a seal keeps consumers waiting.
 pub const SEAL_LEASE: Duration = Duration::from_secs(60);
 
-/// What a StageMirrorTopics request does, numbered as on the wire.
+/// The action of a StageMirrorTopics request, numbered as on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StagingAction {
     /// Only renews the lease.

@@ -33,7 +33,7 @@ use crate::problem::{Permission, Problem, Subject};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Readiness {
-    /// The same as the state in `protection`.
+    /// Equal to the state in `protection`.
     pub verdict: Verdict,
     pub protection: Protection,
     /// The wall time at which the clusters were compared, if they ever were.
@@ -49,7 +49,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// What an operator must fix. After a failover, it is no problem that nothing is copied.
+    /// The findings that an operator must fix. After a failover, it is no problem that nothing is
+    /// copied.
     pub fn blockers(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| {
             let is_expected = self.verdict.is_stopped() && finding.subject == Subject::Copy;

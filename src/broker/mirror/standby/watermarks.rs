@@ -14,7 +14,7 @@ use crate::problem::Problem;
 /// Identifies a partition by its topic's name, because the topic may not exist locally yet.
 pub type PartitionName = (TopicName, PartitionIndex);
 
-/// What the source says about the end of a partition.
+/// The source's report on the end of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Watermark {
     /// Its high watermark.

@@ -21,7 +21,7 @@ const PARTITIONS_MAX: usize = 8_192;
 /// The waiting queries, by leader and kind.
 pub(super) type MergedCalls = BTreeMap<(i32, QueryKind), Arc<Batcher<Query, MergedOutcome>>>;
 
-/// What the queries in one request have in common.
+/// The properties that all queries in one request share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum QueryKind {
     /// `special_timestamp` stands for an end of the log, or is 0 for all searches by time.
@@ -42,7 +42,7 @@ pub(super) struct Query {
     request: Request,
 }
 
-/// What each caller gets from a merged request.
+/// The outcome of a merged request for each caller.
 pub(super) enum MergedOutcome {
     Response(Box<Response>),
     TimedOut { peer: String },
@@ -95,8 +95,9 @@ impl Client {
         let mut responses = match self.call(leader, merge(&queries), timeout).await {
             // Other failures come quickly, so each caller can afford to meet them itself.
             Err(Error::TimedOut { peer, .. }) => {
-                let timed_out = |_| Some(MergedOutcome::TimedOut { peer: peer.clone() });
-                return Ok(queries.iter().map(timed_out).collect());
+                let timed_out =
+                    queries.iter().map(|_| Some(MergedOutcome::TimedOut { peer: peer.clone() }));
+                return Ok(timed_out.collect());
             }
             response => split(response?),
         };

@@ -23,7 +23,7 @@ const WINDOW_BYTES: usize = 4 << 20;
 
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 
-/// What a chunk takes of the window besides its bytes.
+/// The bytes that a chunk counts against the window, besides its payload.
 const CHUNK_OVERHEAD_BYTES: usize = 128;
 
 /// How long the peer may take to read the last bytes of a dropped stream.

@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 use jwt::TokenValidator;
 use scram::Challenge;
 
-/// What an OAUTHBEARER client learns about a token that is refused (RFC 7628, section 3.2.2).
+/// The response to an OAUTHBEARER client whose token is refused (RFC 7628, section 3.2.2).
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// Why a login fails. The text is for the server's log, not for the client.

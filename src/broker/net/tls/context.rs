@@ -26,6 +26,15 @@ use super::{client_config, connect, provider, server_verifier, trust, versions};
 use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector, Stream};
 
+/// How much [`TlsContext::check`] verifies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TlsCheck {
+    /// The stores are usable.
+    Stores,
+    /// The stores are usable, and nodes with these same stores would accept each other.
+    MutualTrust,
+}
+
 /// The certificates of a listener. Clones share them.
 #[derive(Clone)]
 pub struct TlsContext {
@@ -73,14 +82,13 @@ impl TlsContext {
         *self.shared.config.lock() = Arc::new(config);
     }
 
-    /// Reads the stores. With `trusts_itself`, also checks that nodes with these same stores would
-    /// accept each other.
+    /// Reads the stores and verifies them.
     ///
     /// # Errors
     /// If a store is unusable.
-    pub async fn check(&self, trusts_itself: bool) -> io::Result<()> {
+    pub async fn check(&self, check: TlsCheck) -> io::Result<()> {
         let loaded = self.load().await?;
-        if !trusts_itself {
+        if check == TlsCheck::Stores {
             return Ok(());
         }
         spawn_blocking(move || loaded.check_own_certificate()).await?
@@ -91,9 +99,9 @@ impl TlsContext {
     /// # Errors
     /// If a store is unusable, or the certificate has another subject or fewer host names and
     /// that is not allowed.
-    pub async fn check_change(&self, config: ListenerTls, trusts_itself: bool) -> io::Result<()> {
+    pub async fn check_change(&self, config: ListenerTls, check: TlsCheck) -> io::Result<()> {
         let next = TlsContext::new(&self.shared.listener, config);
-        next.check(trusts_itself).await?;
+        next.check(check).await?;
         let current = self.load().await?;
         let next = next.load().await?;
         let Some((old, new)) = current.chain.first().zip(next.chain.first()) else {

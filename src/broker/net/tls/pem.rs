@@ -8,7 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 
 /// One section of a PEM text.
 pub(super) struct Section {
-    /// What follows `BEGIN`, such as `CERTIFICATE`.
+    /// The text after `BEGIN`, such as `CERTIFICATE`.
     pub(super) label: String,
     /// The decoded bytes; `None` if they are not base64.
     pub(super) der: Option<Vec<u8>>,

@@ -20,7 +20,7 @@ use super::{curves, java_store, legacy_key, pem, trust};
 use crate::java_options;
 use crate::secrets::read_file;
 
-/// What is wrong with a keystore or a truststore.
+/// An error in a keystore or a truststore.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("{path} cannot be read: {source}")]

@@ -1,6 +1,6 @@
-//! What compaction keeps of a batch. The batch keeps its offsets, sequences and producer, and each
-//! record its bytes, except that its timestamp is stored relative to the delete horizon once the
-//! batch has one.
+//! Filters the records of a batch for compaction. The batch keeps its offsets, sequences and
+//! producer, and each record its bytes, except that its timestamp is stored relative to the delete
+//! horizon once the batch has one.
 
 use bytes::Bytes;
 

@@ -28,7 +28,7 @@ const DECODE_BUFFER_BYTES: usize = 16 * 1024;
 /// How many bad records of a batch the response lists at most.
 const RECORD_REFUSALS_MAX: usize = 1_000;
 
-/// What the topic's settings and the request's version allow a client to write.
+/// The rules for a client's batches, from the topic's settings and the request's version.
 #[derive(Clone, Copy, Debug)]
 pub struct ProduceRules {
     /// The version of the Produce request, from 3.
@@ -82,7 +82,7 @@ pub struct ValidatedBatch {
     pub plain_bytes: i64,
 }
 
-/// What is wrong with one record.
+/// A fault in one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// A record of a compacted topic must have a key.
@@ -136,7 +136,7 @@ pub enum RefusedBatch {
     /// The base offset is not 0.
     #[error("the base offset of a produced batch must be 0, not {base_offset}")]
     BaseOffset {
-        /// What the client set.
+        /// The base offset that the client set.
         base_offset: Offset,
     },
     /// The batch is larger than the topic allows.

@@ -2,14 +2,14 @@
 //! (headers, the shared key 94) are written by hand in `api.rs`.
 
 use crate::emit::line;
-use crate::schema::{Api, Message, Versions};
+use crate::schema::{Api, Kind, Message, Versions};
 
 /// All enums as Rust source.
 pub fn api(apis: &[Api<'_>]) -> String {
     let mut out = String::new();
     emit_keys(&mut out, apis);
-    emit_enum(&mut out, apis, "Request");
-    emit_enum(&mut out, apis, "Response");
+    emit_enum(&mut out, apis, Kind::Request);
+    emit_enum(&mut out, apis, Kind::Response);
     out
 }
 
@@ -54,32 +54,33 @@ fn emit_keys(out: &mut String, apis: &[Api<'_>]) {
     line(out, "} }\n}");
 }
 
-fn message<'a>(api: &Api<'a>, kind: &str) -> &'a Message {
-    if kind == "Request" { api.request } else { api.response }
+fn message<'a>(api: &Api<'a>, kind: Kind) -> &'a Message {
+    if kind == Kind::Request { api.request } else { api.response }
 }
 
-fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
-    line(out, &format!("/// A {} of any API.", kind.to_lowercase()));
-    line(out, &format!("#[derive(Debug, PartialEq)]\npub enum {kind} {{"));
+fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: Kind) {
+    let noun = format!("{kind:?}").to_lowercase();
+    line(out, &format!("/// A {noun} of any API."));
+    line(out, &format!("#[derive(Debug, PartialEq)]\npub enum {kind:?} {{"));
     arms(out, apis, |api| {
         let Message { name, boxed, .. } = message(api, kind);
         let held =
             if *boxed { format!("Box<messages::{name}>") } else { format!("messages::{name}") };
         format!("/// Key {}.\n{}({held}),", api.key, api.name)
     });
-    line(out, &format!("}}\nimpl {kind} {{"));
+    line(out, &format!("}}\nimpl {kind:?} {{"));
     line(out, "/// The API it belongs to.");
     line(out, "pub fn api_key(&self) -> ApiKey { match self {");
-    arms(out, apis, |api| format!("{kind}::{0}(_) => ApiKey::{0},", api.name));
+    arms(out, apis, |api| format!("{kind:?}::{0}(_) => ApiKey::{0},", api.name));
     line(out, "} }\n/// Appends the body in this version.\n///\n/// # Errors\n///");
     line(out, "/// If the version is out of range, or lacks a field that is set.");
     line(out, "pub fn encode(&self, version: i16, out: &mut BytesMut) -> Result<(), Error> {");
     line(out, "match self {");
     arms(out, apis, |api| {
-        format!("{kind}::{}(message) => message.encode(out, version),", api.name)
+        format!("{kind:?}::{}(message) => message.encode(out, version),", api.name)
     });
     line(out, "} }");
-    if kind == "Response" {
+    if kind == Kind::Response {
         line(out, "/// The response as an error: this code wherever the version has one. Of the");
         line(out, "/// content, only the names that were requested remain.");
         line(out, "pub fn refused(&self, code: i16, version: i16) -> Response { match self {");
@@ -94,7 +95,7 @@ fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
     line(out, "-> Result<Self, Error> { match key {");
     arms(out, apis, |api| {
         format!(
-            "ApiKey::{0} => messages::{1}::decode(input, version).map({kind}::from),",
+            "ApiKey::{0} => messages::{1}::decode(input, version).map({kind:?}::from),",
             api.name,
             message(api, kind).name
         )
@@ -106,15 +107,15 @@ fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
     }
 }
 
-/// Generates access to the top-level error code of a response. Some responses have codes only in
-/// their parts.
 /// A derived `clone` is inline, so each crate that used it would compile it for all APIs.
-fn emit_clone(out: &mut String, apis: &[Api<'_>], kind: &str) {
-    line(out, &format!("impl Clone for {kind} {{ fn clone(&self) -> Self {{ match self {{"));
+fn emit_clone(out: &mut String, apis: &[Api<'_>], kind: Kind) {
+    line(out, &format!("impl Clone for {kind:?} {{ fn clone(&self) -> Self {{ match self {{"));
     arms(out, apis, |api| format!("Self::{0}(message) => Self::{0}(message.clone()),", api.name));
     line(out, "} } }");
 }
 
+/// Generates access to the top-level error code of a response. Some responses have codes only in
+/// their parts.
 fn emit_error_code(out: &mut String, apis: &[Api<'_>]) {
     line(out, "/// The top-level error code; 0 if only the parts have codes.");
     line(out, "pub fn error_code(&self) -> i16 { match self {");
@@ -147,22 +148,22 @@ fn emit_throttle_time(out: &mut String, apis: &[Api<'_>]) {
     line(out, "} }");
 }
 
-fn emit_conversions(out: &mut String, kind: &str, api: &str, message: &Message) {
+fn emit_conversions(out: &mut String, kind: Kind, api: &str, message: &Message) {
     let (held, taken) =
         if message.boxed { ("Box::new(message)", "*message") } else { ("message", "message") };
     let message = &message.name;
     line(
         out,
         &format!(
-            "impl From<messages::{message}> for {kind} {{
-                fn from(message: messages::{message}) -> Self {{ {kind}::{api}({held}) }}
+            "impl From<messages::{message}> for {kind:?} {{
+                fn from(message: messages::{message}) -> Self {{ {kind:?}::{api}({held}) }}
             }}
-            impl TryFrom<{kind}> for messages::{message} {{
+            impl TryFrom<{kind:?}> for messages::{message} {{
                 type Error = Error;
                 #[allow(clippy::wildcard_enum_match_arm)]
-                fn try_from(any: {kind}) -> Result<Self, Error> {{
+                fn try_from(any: {kind:?}) -> Result<Self, Error> {{
                     match any {{
-                        {kind}::{api}(message) => Ok({taken}),
+                        {kind:?}::{api}(message) => Ok({taken}),
                         other => Err(Error::OtherApi {{
                             expected: ApiKey::{api}, found: other.api_key(),
                         }}),

@@ -1,7 +1,8 @@
 //! Generates the code that divides, refuses and merges, from the marks in the tables. It only
 //! names fields: the loops are the generic functions of the crate's `items.rs`.
 //!
-//! In the generated code, `it` is the current part of the request, and `out` that of the response.
+//! In the generated code, `part` is the current part of the request, and `out` is the matching
+//! part of the response.
 
 use crate::emit::{condition, field_name, guarded, line, snake};
 use crate::marks::values;
@@ -31,24 +32,24 @@ pub fn items(apis: &[Api<'_>]) -> String {
     );
     function("fn can_be_refused(key: ApiKey) -> bool { match key", no_refusal_arm, "true");
     function(
-        "fn scope<'a>(it: &'a Request, item: Item<'a>) -> Item<'a> { match it",
+        "fn scope<'a>(request: &'a Request, item: Item<'a>) -> Item<'a> { match request",
         scope_arm,
         "item",
     );
     function(
-        "fn mirror_topics<'a>(it: &'a Request, out: &mut Vec<&'a str>) { match it",
+        "fn mirror_topics<'a>(request: &'a Request, out: &mut Vec<&'a str>) { match request",
         mirror_topics_arm,
         "()",
     );
     function(
-        "fn select(it: &mut Request, version: i16, keep: &dyn Fn(Item<'_>) -> bool) -> bool {
-            let item = Item::default(); match it",
+        "fn select(request: &mut Request, version: i16, keep: &dyn Fn(Item<'_>) -> bool) -> bool {
+            let item = Item::default(); match request",
         select_arm,
         "keep(item)",
     );
     function(
-        "fn refuse(it: &Request, refusal: ItemRefusal<'_>) -> Response {
-            let version = refusal.version; match it",
+        "fn refuse(request: &Request, refusal: ItemRefusal<'_>) -> Response {
+            let version = refusal.version; match request",
         |api| Some(refuse_arm(api)),
         "",
     );
@@ -90,7 +91,7 @@ fn no_refusal_arm(api: &Api<'_>) -> Option<String> {
 
 /// The expression for a value of the request. A list of plain values stands for its entry.
 fn place(value: &Field) -> String {
-    if value.is_list() { "(*it)".to_owned() } else { format!("it.{}", field_name(value)) }
+    if value.is_list() { "(*part)".to_owned() } else { format!("part.{}", field_name(value)) }
 }
 
 fn is_optional(value: &Field) -> bool {
@@ -121,11 +122,11 @@ fn narrow(values: &[&Field]) -> String {
 fn scope_arm(api: &Api<'_>) -> Option<String> {
     let values = values(&api.request.fields);
     let has_scope = values.iter().any(|value| value.names_item());
-    has_scope.then(|| format!("Request::{}(it) => {{ {} item }}", api.name, narrow(&values)))
+    has_scope.then(|| format!("Request::{}(part) => {{ {} item }}", api.name, narrow(&values)))
 }
 
-/// There is no arm unless it finds a name for each topic: a permission on some would not be
-/// checked.
+/// There is no arm unless every topic has a name: otherwise the permission on some topics would
+/// not be checked.
 fn mirror_topics_arm(api: &Api<'_>) -> Option<String> {
     let Api { name, request, .. } = api;
     request.fields.iter().find(|field| field.mark == Some(Mark::Mirror))?;
@@ -143,10 +144,10 @@ fn mirror_topics_arm(api: &Api<'_>) -> Option<String> {
         })?;
         let list = field_name(list);
         let topic = place(topic);
-        Some(format!("out.extend(it.{list}.iter().map(|it| {topic}.as_str()));"))
+        Some(format!("out.extend(part.{list}.iter().map(|part| {topic}.as_str()));"))
     });
     let statements = statements.collect::<Option<String>>()?;
-    (!statements.is_empty()).then(|| format!("Request::{name}(it) => {{ {statements} }}"))
+    (!statements.is_empty()).then(|| format!("Request::{name}(part) => {{ {statements} }}"))
 }
 
 fn names_topics_arm(api: &Api<'_>) -> Option<String> {
@@ -161,7 +162,7 @@ fn select_arm(api: &Api<'_>) -> Option<String> {
         condition(code.map_or(Versions::NONE, |code| code.versions), request.versions);
     let items = select(request, &request.fields, request.versions, null_fails.as_deref());
     let narrowed = narrow(&values(&request.fields));
-    is_divisible(api).then(|| format!("Request::{name}(it) => {{ {narrowed} {items} }}"))
+    is_divisible(api).then(|| format!("Request::{name}(part) => {{ {narrowed} {items} }}"))
 }
 
 /// The expression that filters the lists among some fields, and is true if an item is left.
@@ -177,14 +178,14 @@ fn select(
         .map(|list| {
             let items =
                 select(request, request.fields_of(list), list.versions.intersect(within), None);
-            let keep = format!("|it| {{ {} {items} }}", narrow(&request.values_of(list)));
+            let keep = format!("|part| {{ {} {items} }}", narrow(&request.values_of(list)));
             let name = field_name(list);
             let null_fails = null_fails.unwrap_or("true");
             if list.nullable.is_empty() {
-                format!("retain(&mut it.{name}, {keep})")
+                format!("retain(&mut part.{name}, {keep})")
             } else {
                 format!(
-                    "(match &mut it.{name} {{ \
+                    "(match &mut part.{name} {{ \
                  Some(list) => retain(list, {keep}), None => {null_fails} && keep(item) }})"
                 )
             }
@@ -192,9 +193,9 @@ fn select(
         .collect();
     // In versions without a list, the struct itself is the item.
     let spans = lists.iter().map(|list| list.versions);
-    let span = spans.reduce(|one, other| Versions {
-        first: one.first.min(other.first),
-        last: one.last.max(other.last),
+    let span = spans.reduce(|all, span| Versions {
+        first: all.first.min(span.first),
+        last: all.last.max(span.last),
     });
     match span.map(|span| condition(span, within)) {
         None => terms.push("keep(item)".to_owned()),
@@ -208,12 +209,13 @@ fn refuse_arm(api: &Api<'_>) -> String {
     let Api { name, request, response, .. } = api;
     if response.refusal == RefusalSource::ByHand {
         let function = format!("by_hand::refuse_{}", snake(name));
-        return format!("Request::{name}(it) => {function}(it, refusal).into(),");
+        return format!("Request::{name}(part) => {function}(part, refusal).into(),");
     }
     let values = values(&request.fields);
     let body = refuse(api, &response.fields, &values, &request.fields, response.versions);
     format!(
-        "Request::{name}(it) => {{ let mut out = messages::{}::default(); {body} out.into() }}",
+        "Request::{name}(part) => {{ \
+         let mut out = messages::{}::default(); {body} out.into() }}",
         response.name
     )
 }
@@ -252,17 +254,19 @@ fn refuse(
             );
             let mut entries = match path.split_once('.') {
                 Some((outer, inner)) => {
-                    format!("{}.iter().flat_map(|it| &it.{})", snake(outer), snake(inner))
+                    format!("{}.iter().flat_map(|outer| &outer.{})", snake(outer), snake(inner))
                 }
                 None => format!("{}.iter()", snake(path)),
             };
             let mut is_given = in_version.clone().unwrap_or_else(|| "true".to_owned());
             if !list.nullable.is_empty() {
                 entries += ".flatten()";
-                is_given += &format!(" && it.{}.is_some()", field_name(list));
+                is_given += &format!(" && part.{}.is_some()", field_name(list));
             }
-            lists += &format!("each(it.{entries}, &mut out.{name}, |it, out| {{ {body} }});");
-            has_items.extend(is_divisible(api).then_some(is_given));
+            lists += &format!("each(part.{entries}, &mut out.{name}, |part, out| {{ {body} }});");
+            if is_divisible(api) {
+                has_items.push(is_given);
+            }
         }
     }
     let Some(code) = results.iter().find(|result| result.is_error_code()) else {
@@ -316,8 +320,10 @@ fn merge(response: &Message, results: &[Field]) -> String {
         }
         let key =
             inner.iter().filter(|field| field.names_item() || field.mark == Some(Mark::Echo));
-        let key: String = key.map(|field| format!("it.{}.clone(),", field_name(field))).collect();
-        format!("unite(&mut out.{name}, more.{name}, |it| ({key}), |out, more| {{ {body} }});")
+        let key: String =
+            key.map(|field| format!("result.{}.clone(),", field_name(field))).collect();
+        let merge_one = format!("|out, more| {{ {body} }}");
+        format!("unite(&mut out.{name}, more.{name}, |result| ({key}), {merge_one});")
     });
     statements.collect()
 }

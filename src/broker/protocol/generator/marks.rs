@@ -95,7 +95,8 @@ pub fn check(api: &Api<'_>) -> Result<(), String> {
 
 fn check_api(api: &Api<'_>) -> Result<(), String> {
     let Api { request, response, .. } = api;
-    check_request(request, &request.fields, false)?;
+    let in_topic = false;
+    check_request(request, &request.fields, in_topic)?;
     check_errors(response, &response.fields)?;
     let has_lists = !request.item_lists(&request.fields).is_empty();
     let has_items = has_lists || request.fields.iter().any(Field::names_item);

@@ -137,7 +137,7 @@ impl fmt::Display for Type {
     }
 }
 
-/// What a field means to the code that divides, refuses and merges. `items.rs` explains each.
+/// A field's role in the code that divides, refuses and merges. `items.rs` explains each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
     Topic,
@@ -208,7 +208,7 @@ pub struct Field {
     pub fields: Vec<Field>,
 }
 
-/// What a message is for.
+/// The purpose of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Request,

@@ -87,7 +87,7 @@ impl<'a> CompactionRules<'a> {
         }
     }
 
-    /// What stays of the next batch; `None` if nothing.
+    /// Filters the next batch; `None` if nothing of it stays.
     ///
     /// # Errors
     /// [`Error::CorruptBatch`] if its records cannot be read.

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 /// for all other writes.
 const FREE_BYTES_WHEN_FULL: u64 = 56 << 20;
 
-/// What is wrong with a disk.
+/// A fault that is injected into a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InjectedFault {
     /// Only the reserve is free, as if records had filled the disk.

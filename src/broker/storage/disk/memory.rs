@@ -74,8 +74,8 @@ struct FileBytes {
     dirty_from: usize,
     /// The shortest length since the last sync: the bytes behind it are new.
     shortest: usize,
-    /// What a failed sync did not write from here on. As on Linux, the next sync succeeds without
-    /// it, unless it is written again.
+    /// The start of the bytes that a failed sync did not write. As on Linux, the next sync
+    /// succeeds without them, unless they are written again.
     lost_from: Option<usize>,
     was_linked: bool,
 }

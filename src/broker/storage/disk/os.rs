@@ -36,7 +36,7 @@ pub struct OsDisk {
     syncs: bool,
 }
 
-/// What the files of a disk have found out about reads that must not wait for it.
+/// The findings that the files of a disk share about reads that must not block.
 #[derive(Debug)]
 struct PageCache {
     /// The file system is in memory, so no read waits.
@@ -182,7 +182,7 @@ impl OsDisk {
     }
 }
 
-/// What a program prints, unless it fails or prints nothing: an empty id would match every boot.
+/// A program's output, unless it fails or prints nothing: an empty id would match every boot.
 fn printed_id(program: &str, arguments: &[&str]) -> Option<Vec<u8>> {
     let output = Command::new(program).args(arguments).output().ok()?;
     (output.status.success() && !output.stdout.trim_ascii().is_empty()).then_some(output.stdout)

@@ -216,7 +216,7 @@ pub(crate) fn replica(batches: Bytes) -> LogAppend {
 }
 
 pub(crate) fn read(lease: &Lease, offset: i64) -> Result<ReadBatches, Error> {
-    lease.view.read(Offset(offset), 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock)
+    lease.view.read(Offset(offset), 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock)
 }
 
 /// Every batch from the log's start to its end.
@@ -312,7 +312,7 @@ fn reads_stop_at_their_bound() {
         bench.produce(&lease, produced(2)).unwrap();
     }
     let read_to = |up_to| {
-        lease.view.read(Offset(0), 1 << 20, up_to, true, ReadMode::MayBlock).unwrap().next_offset
+        lease.view.read(Offset(0), 1 << 20, up_to, ReadMode::MayBlock).unwrap().next_offset
     };
     assert_eq!(read_to(ReadUpTo::HighWatermark), Offset(0));
     advance(&lease, 4);
@@ -328,14 +328,15 @@ fn reads_respect_max_bytes_but_may_return_one_whole_batch() {
     for _ in 0..3 {
         bench.produce(&lease, produced(2)).unwrap();
     }
-    let read = |bytes: usize, at_least_one| {
+    let read = |bytes: usize| {
         let up_to = ReadUpTo::LogEnd;
-        lease.view.read(Offset(0), bytes, up_to, at_least_one, ReadMode::MayBlock).unwrap()
+        lease.view.read_within_limit(Offset(0), bytes, up_to, ReadMode::MayBlock).unwrap()
     };
-    assert_eq!(read(size * 2 + 1, false).bytes.len(), size * 2);
-    assert_eq!(read(size - 1, false).bytes.len(), 0);
-    assert_eq!(read(size - 1, true).bytes.len(), size);
-    assert_eq!(read(0, false).next_offset, Offset(0));
+    assert_eq!(read(size * 2 + 1).bytes.len(), size * 2);
+    assert_eq!(read(size - 1).bytes.len(), 0);
+    let oversized = lease.view.read(Offset(0), size - 1, ReadUpTo::LogEnd, ReadMode::MayBlock);
+    assert_eq!(oversized.unwrap().bytes.len(), size);
+    assert_eq!(read(0).next_offset, Offset(0));
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) struct Writers {
     threads: Vec<(ThreadId, Mutex<Option<JoinHandle<()>>>)>,
 }
 
-/// What the threads share.
+/// The state that the threads share.
 struct Runner {
     path: PathBuf,
     /// By writer.
@@ -164,8 +164,9 @@ impl Runner {
         // If any writer has crashed or panicked, the directory ends like a killed process.
         let Some(closes) = closes.into_iter().collect::<Option<Vec<_>>>() else { return };
         let is_clean = closes.iter().all(|close| close.clean);
-        let stop = || if is_clean { stop_cleanly(&mut writers) } else { Ok(()) };
-        let Some(outcome) = self.catch_panic(stop) else { return };
+        let outcome =
+            self.catch_panic(|| if is_clean { stop_cleanly(&mut writers) } else { Ok(()) });
+        let Some(outcome) = outcome else { return };
         // Before the replies, so that the caller can reopen the directory immediately.
         drop(writers);
         for command in self.queues.iter().flat_map(|queue| queue.close()) {

@@ -107,14 +107,16 @@ fn is_short(files: &Files, dir: &Arc<Path>, base: Offset, next: Offset) -> Resul
 fn indexed_position(files: &Files, dir: &Path, base: Offset) -> Result<Option<u64>, Error> {
     let size = |file: SegmentFile| files.disk.size(&file.path(dir, base)).unwrap_or(0);
     let entry = offset_index::ENTRY_BYTES as u64;
-    let Some(at) = size(SegmentFile::OffsetIndex).checked_sub(entry) else {
+    let Some(position) = size(SegmentFile::OffsetIndex).checked_sub(entry) else {
         // Any entry in the time index means that there is a first batch.
         return Ok((size(SegmentFile::TimeIndex) > 0).then_some(0));
     };
     let path = SegmentFile::OffsetIndex.path(dir, base);
     let mut last = [0; offset_index::ENTRY_BYTES];
-    let read =
-        files.disk.open(&path).and_then(|file| file.read_at(at, &mut last, ReadMode::MayBlock));
+    let read = files
+        .disk
+        .open(&path)
+        .and_then(|file| file.read_at(position, &mut last, ReadMode::MayBlock));
     read.map_err(|error| Error::io("read", &path, &error))?;
     let position = last.last_chunk::<4>().copied().unwrap_or_default();
     Ok(Some(u64::from(u32::from_be_bytes(position))))

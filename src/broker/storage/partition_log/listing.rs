@@ -14,7 +14,7 @@ pub(super) struct SegmentListing {
     pub(super) bases: Vec<Offset>,
     /// Indexes and snapshots; `None` once a repair may have added or removed some.
     pub(super) others: Option<BTreeSet<(Offset, SegmentFile)>>,
-    /// What a clean stop has saved about the last segment; `None` after any other stop.
+    /// The state that a clean stop has saved for the last segment; `None` after any other stop.
     pub(super) saved: Option<SavedState>,
 }
 

@@ -88,7 +88,7 @@ pub(crate) struct Opening {
     pub(crate) sync_failed: bool,
     /// The view that readers already hold, if the log is reopened.
     pub(crate) view: Option<Arc<ReadView>>,
-    /// What the last clean stop has saved about the log.
+    /// The state that the last clean stop has saved for the log.
     pub(crate) saved: Option<SavedState>,
 }
 
@@ -246,16 +246,16 @@ impl PartitionLog {
         let recovery_point = if recovered.trusted {
             recovered.log_end
         } else {
-            checkpoint
-                .recovery_point
-                .unwrap_or(recovered.log_start)
-                .clamp(recovered.log_start, recovered.log_end)
+            let recorded = checkpoint.recovery_point.unwrap_or(recovered.log_start);
+            recorded.clamp(recovered.log_start, recovered.log_end)
         };
         let view = view.unwrap_or_else(|| Arc::new(ReadView::new(id.clone(), files.clone())));
         let segments = &recovered.segments;
         reopen_undecided(&files, &dir, segments, high_watermark, &mut recovered.producers)?;
         recovered.producers.advance_log_start(recovered.log_start);
-        segments.iter().rev().for_each(|segment| segment.close_unwritten(&files));
+        for segment in segments.iter().rev() {
+            segment.close_unwritten(&files);
+        }
         let loss = loss_of(&dir, &recovered, log_end_min);
         let next_offset = recovered.log_end;
         let log_start = recovered.log_start;

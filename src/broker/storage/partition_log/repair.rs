@@ -33,7 +33,7 @@ use crate::error::Error;
 use crate::read_view::ReadView;
 use crate::segment::Segment;
 
-/// What a repair would change. [`LogDir::repair`](crate::LogDir::repair) carries it out.
+/// The changes that a repair would make. [`LogDir::repair`](crate::LogDir::repair) makes them.
 pub struct RepairPlan {
     /// The offsets whose batches are restored as they were.
     pub restored: Vec<Range<Offset>>,
@@ -64,7 +64,7 @@ struct Rewrite {
     replacements: Vec<Replacement>,
 }
 
-/// What takes the place of damaged bytes.
+/// The replacement for damaged bytes.
 struct Replacement {
     damage: Damage,
     batches: Vec<RecordBatch>,

@@ -65,7 +65,8 @@ impl PartitionLog {
         self.complete_epochs()
     }
 
-    /// What the next opening of the log needs besides the [completed](Self::complete_files) files.
+    /// The state that the next opening of the log needs besides the
+    /// [completed](Self::complete_files) files.
     pub(crate) fn saved_state(&self) -> SavedState {
         SavedState {
             extent: self.active.extent(),

@@ -157,7 +157,7 @@ impl<'a> ProducerUpdate<'a> {
         }
     }
 
-    /// What their producers write after `last_offset` begins new transactions.
+    /// Aborts all open transactions. Their producers' writes after `last_offset` begin new ones.
     fn abort_open_transactions(&mut self, last_offset: Offset) {
         let completed: BTreeSet<Offset> =
             self.changes.completed.iter().map(|completed| completed.first_offset).collect();

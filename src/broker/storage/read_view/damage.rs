@@ -19,8 +19,8 @@ impl ReadView {
     pub(crate) fn note_damage(&self, error: &Error) {
         if let Error::CorruptBatch { segment: Some(base), .. } = error {
             self.mark_damaged(*base, error);
-        } else if let Error::Io { operation, path, kind, reason } = error
-            && is_file_to_blame(operation, *kind, reason)
+        } else if let Error::Io { operation, path, kind, os_code, .. } = error
+            && is_file_to_blame(operation, *kind, *os_code)
             && path.extension().is_some_and(|extension| extension == "log")
         {
             self.mark_file(path, error);
@@ -97,12 +97,12 @@ impl ReadView {
 }
 
 /// Whether a failure lies with the file, and not with a process that lacks descriptors or memory.
-fn is_file_to_blame(operation: &str, kind: ErrorKind, reason: &str) -> bool {
+fn is_file_to_blame(operation: &str, kind: ErrorKind, os_code: Option<i32>) -> bool {
     // The standard library has no kind that distinguishes EIO from EMFILE.
-    let is_eio = || reason == std::io::Error::from(rustix::io::Errno::IO).to_string();
+    let is_eio = os_code == Some(rustix::io::Errno::IO.raw_os_error());
     match operation {
         "read" => kind != ErrorKind::OutOfMemory,
-        "open" => kind == ErrorKind::IsADirectory || is_eio(),
+        "open" => kind == ErrorKind::IsADirectory || is_eio,
         _ => false,
     }
 }

@@ -117,13 +117,12 @@ impl ReadView {
         bytes_max: usize,
         mode: ReadMode,
     ) -> Result<ReadBatches, Error> {
-        let at_least_one = true;
-        self.read(offset, bytes_max, ReadUpTo::LogEnd, at_least_one, mode)
+        self.read(offset, bytes_max, ReadUpTo::LogEnd, mode)
     }
 
     /// Reads at most `bytes_max` bytes of whole batches from one segment, starting with the batch
-    /// that contains `offset`. With `at_least_one`, the first batch is returned even if it is
-    /// larger. Batches that reach above the bound of `up_to` are left out.
+    /// that contains `offset`. The first batch is returned even if it is larger. Batches that
+    /// reach above the bound of `up_to` are left out.
     ///
     /// # Errors
     /// [`Error::OffsetOutOfRange`] below the log's start or above its end; [`Error::WouldBlock`]
@@ -134,15 +133,31 @@ impl ReadView {
         offset: Offset,
         bytes_max: usize,
         up_to: ReadUpTo,
-        at_least_one: bool,
         mode: ReadMode,
     ) -> Result<ReadBatches, Error> {
-        let request = ReadRequest { offset, bytes_max, up_to, at_least_one, mode };
+        self.run_read(ReadRequest { offset, bytes_max, up_to, at_least_one: true, mode })
+    }
+
+    /// Like [`ReadView::read`], but returns no batch if the first is larger than `bytes_max`.
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn read_within_limit(
+        &self,
+        offset: Offset,
+        bytes_max: usize,
+        up_to: ReadUpTo,
+        mode: ReadMode,
+    ) -> Result<ReadBatches, Error> {
+        self.run_read(ReadRequest { offset, bytes_max, up_to, at_least_one: false, mode })
+    }
+
+    fn run_read(&self, request: ReadRequest) -> Result<ReadBatches, Error> {
         let read = self.retry_on_truncation(|truncations| self.try_read(request, truncations));
-        if up_to == ReadUpTo::LogEnd
+        if request.up_to == ReadUpTo::LogEnd
             && matches!(read, Err(Error::CorruptBatch { .. } | Error::Io { .. }))
         {
-            self.unreadable_at.store(offset.0, Ordering::Relaxed);
+            self.unreadable_at.store(request.offset.0, Ordering::Relaxed);
         }
         read
     }

@@ -17,7 +17,7 @@ use protocol::ids::Offset;
 use super::ReadView;
 use crate::pending_write::Chunk;
 
-/// What an entry takes of the budget besides its batches.
+/// The bytes that an entry counts against the budget, besides its batches.
 const ENTRY_BYTES: usize = 128;
 
 /// The memory for the tails of several logs. A write that does not fit is not kept.

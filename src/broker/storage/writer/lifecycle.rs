@@ -1,4 +1,4 @@
-//! What concerns all writers of a directory together: their creation, the boot id in the lock
+//! The operations that concern all writers of a directory: their creation, the boot id in the lock
 //! file, and the clean stop. Never runs a command.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,7 +132,7 @@ pub(super) fn record_registration(writer: &mut LogWriter) {
     warn_if_unrecorded(recorded);
 }
 
-/// What a power cut took from an unopened log is not known yet.
+/// Whether a log is still unopened, so that its losses from a power cut are not known yet.
 fn has_unopened_log(writer: &LogWriter) -> bool {
     writer.logs.iter().flatten().any(PartitionLog::is_unopened)
 }

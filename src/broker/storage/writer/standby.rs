@@ -1,4 +1,5 @@
-//! What a writer does only for a standby: it seeds staging logs, and runs their takeovers.
+//! The part of a writer that only a standby needs: it seeds staging logs, and runs their
+//! takeovers.
 
 mod seeds;
 mod takeovers;
@@ -19,7 +20,7 @@ use crate::standby::{Lineage, OldLogFate};
 pub(super) use self::seeds::on_seeded;
 pub(super) use self::takeovers::{dispose_of_old_log, run_takeovers};
 
-/// What a writer remembers of its staging logs and swapped logs.
+/// A writer's state for its staging logs and swapped logs.
 #[derive(Default)]
 pub(super) struct WriterStandby {
     /// Staging logs whose seeds are being built.

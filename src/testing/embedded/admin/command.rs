@@ -119,14 +119,19 @@ fn by_name<S: Serializer>(state: &impl Display, serializer: S) -> Result<S::Ok, 
 fn from_scalars<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<BTreeMap<String, String>, D::Error> {
-    let as_text = |(name, value)| match value {
-        Value::String(text) => Ok((name, text)),
-        Value::Number(_) | Value::Bool(_) => Ok((name, value.to_string())),
-        Value::Null | Value::Array(_) | Value::Object(_) => {
-            Err(D::Error::custom(format!("'{name}' must be a string, a number or a boolean")))
-        }
-    };
-    BTreeMap::<String, Value>::deserialize(deserializer)?.into_iter().map(as_text).collect()
+    let mut texts = BTreeMap::new();
+    for (name, value) in BTreeMap::<String, Value>::deserialize(deserializer)? {
+        let text = match value {
+            Value::String(text) => text,
+            Value::Number(_) | Value::Bool(_) => value.to_string(),
+            Value::Null | Value::Array(_) | Value::Object(_) => {
+                let message = format!("'{name}' must be a string, a number or a boolean");
+                return Err(D::Error::custom(message));
+            }
+        };
+        texts.insert(name, text);
+    }
+    Ok(texts)
 }
 
 fn from_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<MirroringState, D::Error> {

@@ -102,14 +102,16 @@ fn modified(file: &Path) -> Option<SystemTime> {
 
 /// Reads a file without the byte order mark that some editors add.
 pub(super) fn read_text(path: &Path) -> Result<String, Error> {
-    let read = || {
-        let mut text = String::new();
-        let mut file = File::open(path)?.take(FILE_BYTES_MAX + 1);
-        file.read_to_string(&mut text)?;
-        if file.limit() == 0 {
-            return Err(io::Error::other(format!("it has over {} MiB", FILE_BYTES_MAX >> 20)));
-        }
-        Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
-    };
-    read().map_err(|error| Error(format!("cannot read {}: {error}", path.display())))
+    read_limited(path).map_err(|error| Error(format!("cannot read {}: {error}", path.display())))
+}
+
+/// Reads a file of at most [`FILE_BYTES_MAX`], without its byte order mark.
+fn read_limited(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    let mut file = File::open(path)?.take(FILE_BYTES_MAX + 1);
+    file.read_to_string(&mut text)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(format!("it has over {} MiB", FILE_BYTES_MAX >> 20)));
+    }
+    Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }

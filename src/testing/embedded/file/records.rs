@@ -48,7 +48,7 @@ pub struct SeedRecord {
     pub(crate) partition: Option<u16>,
     /// By default the time of seeding.
     pub(crate) timestamp_ms: Option<i64>,
-    /// What the record has for the [`EXTRA_KEYS`], as it was written.
+    /// The record's values for the [`EXTRA_KEYS`], as they were written.
     extras: Vec<(&'static str, String)>,
     pub(crate) place: FilePlace,
 }

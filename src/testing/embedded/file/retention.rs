@@ -67,7 +67,9 @@ impl ClusterFile {
                     old.clone_into(&mut new);
                     spec.node_overrides.entry(node).or_default().insert(name.into(), old.into());
                 }
-                current.extend((new != default).then_some((entry, new)));
+                if new != default {
+                    current.insert(entry, new);
+                }
             }
         }
         if current != earlier {

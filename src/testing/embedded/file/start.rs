@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use actors::process::dev::{DevSpec, NODES_MAX};
+use actors::process::dev::{DevSpec, IgnoredSettings, NODES_MAX};
 use actors::runtime::clock::Clock;
 use anyhow::{Result, bail, ensure};
 use client::text::plural;
@@ -46,13 +46,13 @@ impl ClusterFile {
     /// one for `command`. Also returns the warnings about settings without effect.
     ///
     /// # Errors
-    /// One line for each invalid setting, or if `strict` for each without effect. Otherwise the
-    /// first topic or record that the cluster would refuse.
+    /// One line for each invalid setting, and for each ignored one if those are refused. Otherwise
+    /// the first topic or record that the cluster would refuse.
     pub fn prepare(
         &mut self,
         spec: &mut DevSpec,
         (dir, command): (Option<&Path>, &str),
-        strict: bool,
+        on_ignored: IgnoredSettings,
     ) -> Result<(DataDirectory, Security, Vec<String>)> {
         spec.overrides.clone_from(&self.settings);
         spec.node_overrides.clone_from(&self.node_settings);
@@ -63,7 +63,7 @@ impl ClusterFile {
         let scratch_path = scratch.as_ref().map_or(Path::new("data"), DataDirectory::path);
         let mut trial = DevSpec { dir: scratch_path.to_owned(), ..spec.clone() };
         self.security.apply(&mut trial)?;
-        let mut warnings = self.check_settings(&trial, strict)?;
+        let mut warnings = self.check_settings(&trial, on_ignored)?;
         warnings.extend(self.check_topics(spec)?);
         let directory = DataDirectory::open(dir, command)?;
         directory.path().clone_into(&mut spec.dir);
@@ -74,14 +74,14 @@ impl ClusterFile {
         Ok((directory, security, warnings))
     }
 
-    fn check_settings(&self, spec: &DevSpec, strict: bool) -> Result<Vec<String>> {
+    fn check_settings(&self, spec: &DevSpec, on_ignored: IgnoredSettings) -> Result<Vec<String>> {
         let single = self.node_settings.iter().map(|(id, settings)| (Some(*id), settings));
         let mut warnings = Vec::new();
         for (node, settings) in [(None, &self.settings)].into_iter().chain(single) {
             let mut faults: Vec<_> =
                 settings.keys().filter_map(|key| misplaced(spec, node, key)).collect();
             if faults.is_empty() {
-                match spec.check(node, strict) {
+                match spec.check(node, on_ignored) {
                     Ok(warning) => warnings.extend(warning.filter(|new| !warnings.contains(new))),
                     Err(error) => faults.extend(error.faults().iter().map(ConfigFault::to_string)),
                 }
@@ -143,14 +143,7 @@ impl ClusterFile {
         declared: &DeclaredTopic,
         node: NodeId,
     ) -> Result<Option<String>, Error> {
-        let setting = |name: &str| {
-            let key = config::topic_keys().iter().find(|key| key.name == name)?;
-            let of_broker = key.synonyms.iter().find_map(|name| {
-                let own = self.node_settings.get(&node).and_then(|own| own.get(*name));
-                own.or(self.settings.get(*name))
-            });
-            declared.topic.settings.get(name).or(of_broker).map(String::as_str).or(key.default)
-        };
+        let setting = |name: &str| self.topic_setting(declared, node, name);
         let needs_keys = setting("cleanup.policy").is_some_and(|list| list.contains("compact"));
         let bytes_max = setting("max.message.bytes").and_then(|bytes| bytes.parse().ok());
         let bytes_max = bytes_max.unwrap_or(usize::MAX);
@@ -185,6 +178,21 @@ impl ClusterFile {
         let expired = declared.records.iter().find(|record| age(record) > retention_ms);
         let advice = "is older than the retention: to keep it, give its topic 'retention.ms: -1'";
         Ok(expired.map(|record| format!("{}: this record {advice}", record.place)))
+    }
+
+    /// A topic's setting on `node`: its own value, or that of the broker, or the default.
+    fn topic_setting<'a>(
+        &'a self,
+        declared: &'a DeclaredTopic,
+        node: NodeId,
+        name: &str,
+    ) -> Option<&'a str> {
+        let key = config::topic_keys().iter().find(|key| key.name == name)?;
+        let of_broker = key.synonyms.iter().find_map(|name| {
+            let own = self.node_settings.get(&node).and_then(|own| own.get(*name));
+            own.or(self.settings.get(*name))
+        });
+        declared.topic.settings.get(name).or(of_broker).map(String::as_str).or(key.default)
     }
 }
 

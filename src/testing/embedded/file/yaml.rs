@@ -16,7 +16,7 @@ use super::place::{Error, FilePlace};
 
 const DEPTH_MAX: usize = 64;
 
-/// What anchors and aliases may copy in all. A few nested ones could otherwise fill the memory.
+/// Limits the bytes that anchors and aliases copy. A few nested ones could fill the memory.
 const COPIED_BYTES_MAX: usize = 64 << 20;
 
 /// The key that includes the entries of other maps.

@@ -142,7 +142,7 @@ pub fn batches(log: &ReadView) -> Vec<RecordBatch> {
     let mut batches = Vec::new();
     let mut next = log.log_start();
     while next < log.log_end() {
-        let read = log.read(next, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock).unwrap();
+        let read = log.read(next, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock).unwrap();
         if read.next_offset <= next {
             break;
         }

@@ -86,7 +86,8 @@ impl Comparer<'_> {
         Ok(code == ErrorCode::GroupAuthorizationFailed.code())
     }
 
-    /// Also removes from the source's transactional `ids` those that can be forwarded.
+    /// Checks whether transactions can be forwarded. Removes from the source's transactional `ids`
+    /// those that can be forwarded.
     pub(super) async fn forwarded_transactions(
         &self,
         ids: &mut Vec<String>,

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use config::standby::CHECK_EXCLUDE;
-use config::{ListenerKind, LoginCheck, SaslConfig, ScramMechanism};
+use config::{ListenerKind, LoginCheck, SaslConfig, ScramMechanism, SecurityProtocol};
 use futures_util::future::join_all;
 use mirror::problem::{Item, List, Problem};
 use mirror::standby::verdict::comparison::Comparison;
@@ -33,7 +33,7 @@ pub fn source_principal(image: &MetadataImage, mirror: &str) -> Option<String> {
             let name = sasl.username().filter(|name| !config::has_file_placeholder(name))?;
             Some(format!("User:{name}"))
         }
-        None => (protocol.name() == "PLAINTEXT").then(|| "User:ANONYMOUS".to_owned()),
+        None => (protocol == SecurityProtocol::Plaintext).then(|| "User:ANONYMOUS".to_owned()),
     }
 }
 

@@ -11,14 +11,14 @@ use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::options::BackfillCluster;
 use crate::backfill::topics::partition::PartitionPair;
 
-/// What a completed transaction has written to one partition.
+/// The records that a completed transaction has written to one partition.
 pub struct CompletedPart {
     pub epoch: ProducerEpoch,
     pub offsets: Vec<StandbyOffset>,
     pub at_source: CompletedOutcome,
 }
 
-/// What the source's log says about those records.
+/// The outcome of a [`CompletedPart`] according to the source's log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum CompletedOutcome {
     /// Its consumers get at least one of them.

@@ -13,7 +13,7 @@ use crate::backfill::tail::Tail;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{losses, padding};
 
-/// What the source's log holds beyond a checkpoint.
+/// The result of reading the source's log beyond a checkpoint.
 pub struct SourceScan {
     /// The checkpoint, advanced past the backfilled batches that were found.
     pub checkpoint: Checkpoint,

@@ -25,7 +25,7 @@ pub struct SpanningTransactions {
     pub has_deleted_records: bool,
 }
 
-/// What shows how those transactions have ended.
+/// The evidence of how the transactions have ended.
 #[derive(Default)]
 enum Outcomes {
     /// The failover has written no marker.

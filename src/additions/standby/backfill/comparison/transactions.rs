@@ -126,15 +126,21 @@ pub async fn abort_hanging(
     context: &BackfillContext<'_>,
     confirmed: &[OpenTransaction],
 ) -> Result<()> {
-    let round = || async {
-        let hanging = Box::pin(context.source.hanging_transactions(confirmed)).await;
-        let hanging = hanging.map_err(Error::at_source)?.found;
-        for transaction in &hanging {
-            Box::pin(abort(context, transaction.clone())).await?;
-        }
-        Ok(hanging)
-    };
+    let round = || abort_once(context, confirmed);
     Wait::new(timeout(context), PAUSE).try_until(round, Vec::is_empty).await.map(drop)
+}
+
+/// Aborts the `confirmed` transactions that still hang, and returns them.
+async fn abort_once(
+    context: &BackfillContext<'_>,
+    confirmed: &[OpenTransaction],
+) -> Result<Vec<OpenTransaction>> {
+    let hanging = Box::pin(context.source.hanging_transactions(confirmed)).await;
+    let hanging = hanging.map_err(Error::at_source)?.found;
+    for transaction in &hanging {
+        Box::pin(abort(context, transaction.clone())).await?;
+    }
+    Ok(hanging)
 }
 
 async fn abort(context: &BackfillContext<'_>, transaction: OpenTransaction) -> Result<()> {

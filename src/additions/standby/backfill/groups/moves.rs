@@ -21,7 +21,7 @@ use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::Blocker;
 
-/// What is needed to place groups in one partition.
+/// The data that is needed to place groups in one partition.
 struct TranslatedPartition<'a> {
     checkpoint: &'a Checkpoint,
     starts: LogStarts,

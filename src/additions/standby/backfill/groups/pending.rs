@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::group::GroupClient;
 use client::wait::Wait;
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, Request};
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
@@ -75,15 +75,7 @@ async fn has_pending_offsets(
     group: &GroupClient,
     query: &OffsetFetchRequestGroup,
 ) -> client::Result<bool> {
-    let request = |version: i16| {
-        let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
-            OffsetFetchRequest::for_single_group(query.clone())
-        } else {
-            OffsetFetchRequest { groups: vec![query.clone()], ..Default::default() }
-        };
-        request.require_stable = version >= OffsetFetchRequest::STABLE_VERSION;
-        request.into()
-    };
+    let request = |version| fetch_request(query, version);
     let mut response: OffsetFetchResponse =
         group.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
     group.check(response.error_code, None)?;
@@ -91,4 +83,14 @@ async fn has_pending_offsets(
     group.check(found.error_code, None)?;
     let mut partitions = found.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(partitions.any(|partition| partition.error_code == ErrorCode::UnstableOffsetCommit.code()))
+}
+
+fn fetch_request(query: &OffsetFetchRequestGroup, version: i16) -> Request {
+    let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
+        OffsetFetchRequest::for_single_group(query.clone())
+    } else {
+        OffsetFetchRequest { groups: vec![query.clone()], ..Default::default() }
+    };
+    request.require_stable = version >= OffsetFetchRequest::STABLE_VERSION;
+    request.into()
 }

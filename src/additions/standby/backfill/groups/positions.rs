@@ -46,7 +46,7 @@ type GroupOffsets = BTreeMap<String, StoredOffsets>;
 struct GroupAtSwap<'a> {
     group: &'a BackfillGroup,
     stored: &'a StoredOffsets,
-    /// The same group as this run's MovingGroups has left it.
+    /// The group's state after this run's phase MovingGroups.
     after_move: Option<&'a BackfillGroup>,
     /// The group's offsets at the source; empty if the mirror does not copy this group's offsets.
     at_source: Commits,

@@ -1,4 +1,4 @@
-//! What it means for groups that retried writes are not backfilled. No I/O.
+//! The consequences for groups of leaving retried writes out of a backfill. No I/O.
 //!
 //! The source has its own copies of these records, in front of the backfilled ones. A group that
 //! has yet to read one of them must resume there, even if it then reads other records again.

@@ -24,14 +24,14 @@ use crate::backfill::topics::partition::PartitionPair;
 const INCLUDE_KEY: &str = "mirror.groups.include";
 const EXCLUDE_KEY: &str = "mirror.groups.exclude";
 
-/// What to do about offsets that belong to a transaction which is still open.
+/// How to treat offsets that belong to a transaction which is still open.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum PendingOffsets {
     Ignore,
     Await,
 }
 
-/// What is needed to examine each group.
+/// The inputs for examining each group.
 struct Search<'a> {
     partitions: &'a [PartitionPair],
     pending: PendingOffsets,
@@ -78,7 +78,7 @@ async fn examine_group(
     let is_reading_on_standby = description.is_some_and(|description| {
         let mut assigned = description.members.iter().flat_map(|member| &member.assignment);
         // During a rebalance, the assignments do not show what the group reads.
-        let is_rebalancing = description.state != "Stable";
+        let is_rebalancing = !description.is_stable();
         assigned.any(|id| search.backfilled.contains(id))
             || (is_rebalancing && !commits.is_empty())
     });

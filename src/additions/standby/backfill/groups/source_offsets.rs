@@ -17,7 +17,7 @@ use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
 
-/// What both clusters know about a group's offsets.
+/// A group's offsets on both clusters.
 struct BothOffsets {
     /// For each offset on the standby, whether the mirror has copied it or a client has committed
     /// it.
@@ -128,7 +128,9 @@ pub async fn compare_offsets(
         }
         group.compared_with.clone_from(&comparison.at_source);
         comparison.note_missing(group, partitions);
-        compared.iter().for_each(|compared| apply(group, compared, cluster(compared)));
+        for compared in compared {
+            apply(group, compared, cluster(compared));
+        }
     }
 
     // The plan that leaves a transaction out must say what that costs its groups.

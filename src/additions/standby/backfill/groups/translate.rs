@@ -34,7 +34,7 @@ pub enum ShiftedOffsets {
     Estimate,
 }
 
-/// What earlier translations in a partition have found, so that later ones need not read it again.
+/// Caches the results of earlier translations in a partition, so that it need not be read again.
 #[derive(Default)]
 pub struct Lookups {
     /// The checkpoint at the last translation.
@@ -48,19 +48,14 @@ pub struct Lookups {
 impl Lookups {
     /// Keeps the cached results only if the backfill has done nothing but append records since.
     fn advance_to(self, checkpoint: &Checkpoint) -> Lookups {
-        let layout = |checkpoint: &Checkpoint| {
-            let losses = checkpoint.known_offsets.losses();
-            (
-                checkpoint.start,
-                checkpoint.origin,
-                checkpoint.equal_end,
-                checkpoint.producer_ids,
-                losses,
-            )
-        };
-        let is_valid = layout(&self.checkpoint) == layout(checkpoint)
-            && self.checkpoint.retried == checkpoint.retried
-            && self.checkpoint.next <= checkpoint.next;
+        let earlier = &self.checkpoint;
+        let is_valid = earlier.start == checkpoint.start
+            && earlier.origin == checkpoint.origin
+            && earlier.equal_end == checkpoint.equal_end
+            && earlier.producer_ids == checkpoint.producer_ids
+            && earlier.known_offsets.losses() == checkpoint.known_offsets.losses()
+            && earlier.retried == checkpoint.retried
+            && earlier.next <= checkpoint.next;
         let kept = if is_valid { self } else { Lookups::default() };
         Lookups { checkpoint: checkpoint.clone(), ..kept }
     }

@@ -19,7 +19,7 @@ const SAMPLE_RECORDS: usize = 25_000;
 const MEGABYTES_PER_SECOND: u32 = 30;
 const PADDING_PER_SECOND: u64 = 4_000_000;
 const FILLERS_PER_SECOND: u64 = 2_000;
-/// What one partition gets done in a round trip. Five transactions may be in flight, but the
+/// One partition's throughput per round trip. Five transactions may be in flight, but the
 /// checkpoints take time too: over a link of 80 ms, a partition copies 44 transactions a second.
 const FILLER_REQUESTS_PER_TEN_TRIPS: u64 = 35;
 const BYTES_PER_TRIP: u64 = 1_000_000;

@@ -35,7 +35,7 @@ pub struct OffsetPair<'a> {
     pub is_transaction_left_out: bool,
 }
 
-/// What the two offsets say about a group.
+/// The conclusion from a group's offsets on the two clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupFinding {
     /// It has not worked on the standby, so the source's offset counts.

@@ -17,7 +17,7 @@ pub struct SwapOffsets<'a> {
     pub origin: OffsetOrigin,
     /// The offset at the source that matches `on_standby`.
     pub translated: SourceOffset,
-    /// What this run has committed at the source.
+    /// The offset that this run has committed at the source.
     pub moved: Option<SourceOffset>,
     pub at_source: Option<SourceOffset>,
     pub source_end: SourceOffset,

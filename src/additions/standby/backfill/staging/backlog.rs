@@ -17,7 +17,7 @@ pub const REPLICA_TIMEOUT: Duration = Duration::from_secs(30);
 /// as progress for this long, because the replica may also be stuck.
 const SEED_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// What the staging logs lacked when they were last described.
+/// The backlog of the staging logs when they were last described.
 #[derive(Default)]
 pub struct CopyBacklog {
     /// The logs that cannot be swapped yet. If there are none, the logs with lagging replicas.

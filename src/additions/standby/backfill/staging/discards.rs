@@ -20,7 +20,7 @@ use crate::backfill::offsets::{SourceOffset, SourceOffsets, StandbyOffset};
 use crate::backfill::rereading::despite_deletions;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::backfill::{Backfill, topics};
-use crate::requests::staging::LogSync;
+use crate::requests::staging::StagingSync;
 
 /// Records that the standby may give up only with the operator's consent.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl Consents {
         source_starts: &SourceOffsets,
     ) -> Result<Option<Discards>> {
         let Backfill { context, partitions, .. } = backfill;
-        let logs = describe(backfill, LogSync::ToDisk).await?;
+        let logs = describe(backfill, StagingSync::ToDisk).await?;
         let starts = context.standby_offsets(partitions, OffsetSpec::Earliest).await?;
         let searches = partitions.iter().map(async |partition| {
             let id = &partition.id;
@@ -112,7 +112,9 @@ impl Consents {
             let is_behind = discards.partitions.iter().any(|(id, range)| {
                 group.offset_in(id).is_some_and(|offset| offset < range.offsets.end)
             });
-            discards.groups.extend(is_behind.then_some(group.id));
+            if is_behind {
+                discards.groups.push(group.id);
+            }
         }
         Ok(Some(discards))
     }

@@ -19,7 +19,7 @@ use crate::backfill::{self, Backfill, staging, topics};
 use crate::codes::FailbackDetail;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::requests::staging::LogSync;
+use crate::requests::staging::StagingSync;
 
 /// Clients are asked to leave once a pass over the partitions takes less time than this.
 const SHORT_PASS: Duration = Duration::from_secs(3);
@@ -133,7 +133,7 @@ impl Copying {
             return Ok(false);
         }
         // With a sync now, the one before the swap has little to write.
-        staging::describe(backfill, LogSync::ToDisk).await?;
+        staging::describe(backfill, StagingSync::ToDisk).await?;
         let Backfill { context, partitions, .. } = backfill;
         let groups = Box::pin(find_groups(context, partitions, PendingOffsets::Ignore)).await?;
         Box::pin(positions::locate(partitions, &groups)).await?;

@@ -57,7 +57,7 @@ pub(super) struct PendingSwap {
     pub staging_topics: StagingTopics,
     pub consents: Consents,
     failed_attempts: usize,
-    /// What has kept the brokers from swapping in the last attempt.
+    /// The obstacles that kept the brokers from swapping in the last attempt.
     obstacles: Vec<(TopicPartition, SwapObstacle)>,
 }
 
@@ -225,7 +225,7 @@ impl PendingSwap {
         }
     }
 
-    /// What the brokers must find in each staging log, or else they refuse the swap.
+    /// The conditions that each staging log must meet, or else the brokers refuse the swap.
     async fn requirements(
         &self,
         partitions: &[PartitionPair],

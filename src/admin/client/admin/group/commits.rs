@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, Request};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::offset_commit_request::{
@@ -38,7 +38,7 @@ pub type Commits = BTreeMap<TopicPartition, GroupCommit>;
 /// says when it may be stored with another offset.
 pub type CommitMetadata = BTreeMap<TopicPartition, String>;
 
-/// What a read of committed offsets does about the offsets of open transactions.
+/// How a read of committed offsets treats the offsets of open transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PendingCommits {
     /// Returns the offsets that were committed before.
@@ -47,7 +47,7 @@ pub enum PendingCommits {
     Await,
 }
 
-/// Who commits.
+/// The identity under which offsets are committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committer {
     pub member_id: String,
@@ -142,18 +142,7 @@ impl GroupClient {
         &self,
         pending: PendingCommits,
     ) -> Result<BTreeMap<TopicPartition, OffsetFetchResponsePartitions>> {
-        let request = |version: i16| {
-            let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
-                OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(
-                    &self.id,
-                ))
-            } else {
-                OffsetFetchRequest::for_groups(&[&self.id])
-            };
-            request.require_stable =
-                pending == PendingCommits::Await && version >= OffsetFetchRequest::STABLE_VERSION;
-            request.into()
-        };
+        let request = |version| self.fetch_request(pending, version);
         let response: OffsetFetchResponse =
             self.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
         self.check(response.error_code, None)?;
@@ -175,6 +164,17 @@ impl GroupClient {
             }
         }
         Ok(fetched)
+    }
+
+    fn fetch_request(&self, pending: PendingCommits, version: i16) -> Request {
+        let mut request = if version < OffsetFetchRequest::MANY_GROUPS_VERSION {
+            OffsetFetchRequest::for_single_group(OffsetFetchRequestGroup::all_offsets(&self.id))
+        } else {
+            OffsetFetchRequest::for_groups(&[&self.id])
+        };
+        request.require_stable =
+            pending == PendingCommits::Await && version >= OffsetFetchRequest::STABLE_VERSION;
+        request.into()
     }
 
     /// Leaves out the offsets of topics that have been deleted.

@@ -12,10 +12,11 @@ use protocol::messages::{
     streams_group_describe_response,
 };
 
-use super::GroupClient;
 use super::commits::GroupCommit;
+use super::{DEAD, EMPTY, GroupClient, SHARE_TYPE, STABLE};
 use crate::admin::fetch::Isolation;
 use crate::admin::offsets::OffsetSpec;
+use crate::admin::topics::TopicDescription;
 use crate::admin::versioned;
 use crate::{Error, Result, only};
 
@@ -36,6 +37,22 @@ pub struct GroupDescription {
     /// The group epoch and that of the target assignment; `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
     pub members: Vec<MemberDescription>,
+}
+
+impl GroupDescription {
+    pub fn is_share_group(&self) -> bool {
+        self.group_type == SHARE_TYPE
+    }
+
+    /// Whether the group has members, and is not rebalancing.
+    pub fn is_stable(&self) -> bool {
+        self.state == STABLE
+    }
+
+    /// Whether the coordinator reports the state of a group without members.
+    pub fn is_empty(&self) -> bool {
+        self.state == EMPTY
+    }
 }
 
 /// A member of a group.
@@ -124,33 +141,16 @@ impl GroupClient {
         self.check(group.error_code, group.error_message.as_deref())?;
         let coordinator = self.coordinator().await?;
         let mut inputs = BTreeMap::new();
-        for mut it in
-            group.topology.and_then(|topology| topology.subtopologies).unwrap_or_default()
-        {
-            it.source_topics
-                .extend(it.repartition_source_topics.into_iter().map(|topic| topic.name));
-            inputs.insert(it.subtopology_id, it.source_topics);
+        let subtopologies = group.topology.and_then(|topology| topology.subtopologies);
+        for subtopology in subtopologies.unwrap_or_default() {
+            let mut names = subtopology.source_topics;
+            names
+                .extend(subtopology.repartition_source_topics.into_iter().map(|topic| topic.name));
+            inputs.insert(subtopology.subtopology_id, names);
         }
         let names: Vec<_> = inputs.values().flatten().cloned().collect();
         let topics = self.admin.topics(&names).await?;
-        let partitions = |assignment: streams_group_describe_response::Assignment| {
-            let mut all = Vec::new();
-            for tasks in assignment.active_tasks {
-                let names = inputs.get(&tasks.subtopology_id).map_or(&[][..], Vec::as_slice);
-                // A topic may have fewer partitions than its subtopology has tasks.
-                for topic in
-                    topics.iter().filter(|topic| names.iter().any(|name| **name == *topic.name))
-                {
-                    all.extend(
-                        topic
-                            .topic_partitions()
-                            .filter(|partition| tasks.partitions.contains(&partition.partition.0)),
-                    );
-                }
-            }
-            all.sort();
-            all
-        };
+        let partitions = |assignment| streams_partitions(assignment, &inputs, &topics);
         let members = group.members.into_iter().map(|member| MemberDescription {
             id: member.member_id,
             instance_id: member.instance_id,
@@ -180,22 +180,14 @@ impl GroupClient {
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, group.error_message.as_deref())?;
         let coordinator = self.coordinator().await?;
-        let partitions = |assignment: consumer_group_describe_response::Assignment| {
-            sorted(
-                assignment
-                    .topic_partitions
-                    .into_iter()
-                    .map(|partition| (partition.topic_name, partition.partitions)),
-            )
-        };
         let members = group.members.into_iter().map(|member| MemberDescription {
             id: member.member_id,
             instance_id: member.instance_id,
             client_id: member.client_id,
             host: member.client_host,
             topics: member.subscribed_topic_names,
-            assignment: partitions(member.assignment),
-            progress: Some((member.member_epoch, partitions(member.target_assignment))),
+            assignment: consumer_partitions(member.assignment),
+            progress: Some((member.member_epoch, consumer_partitions(member.target_assignment))),
             is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
         });
         Ok(GroupDescription {
@@ -227,7 +219,7 @@ impl GroupClient {
             }
         });
         Ok(GroupDescription {
-            group_type: "share",
+            group_type: SHARE_TYPE,
             coordinator,
             state: group.group_state,
             assignor: group.assignor_name,
@@ -269,12 +261,41 @@ impl GroupClient {
     }
 }
 
+/// The partitions that the active tasks read, sorted. `inputs` has the topics of each subtopology.
+fn streams_partitions(
+    assignment: streams_group_describe_response::Assignment,
+    inputs: &BTreeMap<String, Vec<String>>,
+    topics: &[TopicDescription],
+) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for tasks in assignment.active_tasks {
+        let names = inputs.get(&tasks.subtopology_id).map_or(&[][..], Vec::as_slice);
+        // A topic may have fewer partitions than its subtopology has tasks.
+        for topic in topics.iter().filter(|topic| names.iter().any(|name| **name == *topic.name)) {
+            let partitions = topic.topic_partitions();
+            all.extend(
+                partitions.filter(|partition| tasks.partitions.contains(&partition.partition.0)),
+            );
+        }
+    }
+    all.sort();
+    all
+}
+
+/// The partitions in an assignment of the protocol of KIP-848, sorted.
+fn consumer_partitions(
+    assignment: consumer_group_describe_response::Assignment,
+) -> Vec<TopicPartition> {
+    let topics = assignment.topic_partitions.into_iter();
+    sorted(topics.map(|topic| (topic.topic_name, topic.partitions)))
+}
+
 /// `None` if the group is missing or of another type, or the cluster has no groups of this type.
 fn found(described: Result<GroupDescription>) -> Result<Option<GroupDescription>> {
     match described {
         Err(error) if is_absent(&error) => Ok(None),
         // Before Kafka 4.0, this state stands for an unknown group.
-        described => described.map(|group| Some(group).filter(|group| group.state != "Dead")),
+        described => described.map(|group| Some(group).filter(|group| group.state != DEAD)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What only the standby's failback needs of groups.
+//! The operations on groups that only the standby's failback needs.
 
 pub mod origins;
 

@@ -33,6 +33,7 @@ const TRANSACTIONAL_ID: i8 = 5;
 const PROBE: &str = "~probe";
 /// The states in which a coordinator has no marker left to write.
 const ENDED_STATES: [&str; 4] = ["Empty", "CompleteCommit", "CompleteAbort", "Dead"];
+const ONGOING_STATE: &str = "Ongoing";
 
 /// A transaction that has no marker in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +56,7 @@ impl OpenTransaction {
     /// Whether a coordinator in this state may still end it.
     fn is_known_in(&self, state: &TransactionState) -> bool {
         let TopicPartition { topic, partition } = &self.partition;
-        if state.transaction_state != "Ongoing" {
+        if state.transaction_state != ONGOING_STATE {
             return !ENDED_STATES.contains(&state.transaction_state.as_str());
         }
         state.topics.iter().any(|listed| {

@@ -278,7 +278,9 @@ impl ConsumerGroup {
         let instance_id = request.group_instance_id.as_deref();
         self.classic_member(id, instance_id, request.generation_id)?;
         self.touch(cx, id);
-        self.refresh(cx, false);
+        // A classic heartbeat carries no subscription.
+        let has_member_changed = false;
+        self.refresh(cx, has_member_changed);
         let ConsumerMember { progress, target, .. } = &self.members()[id];
         let mut awaited =
             target.iter().filter(|partition| !progress.assigned.contains_key(partition));

@@ -33,7 +33,7 @@ impl GroupMachine {
         };
         DescribedGroup {
             group_id,
-            group_state: group.state_name().to_owned(),
+            group_state: group.state().name().to_owned(),
             group_epoch: group.epoch,
             assignment_epoch: group.assignment_epoch,
             assignor_name: group.assignor(&cx).name().to_owned(),

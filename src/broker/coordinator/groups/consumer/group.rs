@@ -1,4 +1,4 @@
-//! What a consumer group adds to the other kinds: regular expressions, and classic members.
+//! The features that only consumer groups have: regular expressions, and classic members.
 
 use std::collections::{BTreeMap, BTreeSet};
 

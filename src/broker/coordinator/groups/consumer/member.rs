@@ -6,7 +6,8 @@ use protocol::messages::consumer_group_member_metadata_value::ClassicMemberMetad
 use crate::groups::modern;
 use crate::groups::modern::member::MemberPartition;
 
-/// What a member has reported about itself, as it is stored. Its topics are sorted and distinct.
+/// The metadata that a member has reported, in its stored form. Its topics are sorted and
+/// distinct.
 pub(super) type Profile = ConsumerGroupMemberMetadataValue;
 
 pub(super) type ConsumerMember = modern::member::ModernMember<Profile, MemberPartition>;

@@ -93,21 +93,23 @@ fn stored(held: &Held) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
+/// A partition without a stored assignment epoch gets the member's epoch.
+fn loaded_partitions(topics: &[TopicPartitions], member_epoch: i32) -> Held {
+    let mut held = Held::new();
+    for topic in topics {
+        let epochs = topic.assignment_epochs.iter().flatten().copied();
+        let epochs = epochs.chain(std::iter::repeat(member_epoch.max(0)));
+        held.extend(of_topic(topic.topic_id, &topic.partitions).zip(epochs));
+    }
+    held
+}
+
 fn loaded_progress(value: &ProgressValue) -> MemberProgress {
-    let held = |topics: &[TopicPartitions]| {
-        let mut held = Held::new();
-        for topic in topics {
-            let epochs = topic.assignment_epochs.iter().flatten().copied();
-            let epochs = epochs.chain(std::iter::repeat(value.member_epoch.max(0)));
-            held.extend(of_topic(topic.topic_id, &topic.partitions).zip(epochs));
-        }
-        held
-    };
     MemberProgress {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: MemberState::from_code(value.state),
-        assigned: held(&value.assigned_partitions),
-        revoking: held(&value.partitions_pending_revocation),
+        assigned: loaded_partitions(&value.assigned_partitions, value.member_epoch),
+        revoking: loaded_partitions(&value.partitions_pending_revocation, value.member_epoch),
     }
 }

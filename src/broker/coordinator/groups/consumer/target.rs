@@ -68,13 +68,12 @@ impl ConsumerGroup {
         differs
     }
 
-    /// Raises the epoch if the target `is_outdated` or the topics have changed, and computes the
-    /// target if it is due.
-    pub(super) fn refresh(&mut self, cx: &mut Context<'_>, mut is_outdated: bool) {
-        if self.must_check_topics(cx) {
-            is_outdated |= self.set_hash(hash(&self.topics(cx)));
-        }
-        if is_outdated {
+    /// Raises the epoch if a member or the topics have changed, and computes the target if it is
+    /// due.
+    pub(super) fn refresh(&mut self, cx: &mut Context<'_>, has_member_changed: bool) {
+        let have_topics_changed =
+            self.must_check_topics(cx) && self.set_hash(hash(&self.topics(cx)));
+        if has_member_changed || have_topics_changed {
             self.on_outdated(cx);
         }
         if self.is_assignment_due(cx) {
@@ -89,9 +88,9 @@ impl ConsumerGroup {
     /// The assignor that most members prefer, or the default.
     pub(super) fn assignor(&self, cx: &Context<'_>) -> Assignor {
         let votes = |assignor: &Assignor| {
-            let wishes =
+            let preferences =
                 self.members().values().map(|member| member.profile.server_assignor.as_deref());
-            wishes.filter(|wish| *wish == Some(assignor.name())).count()
+            preferences.filter(|name| *name == Some(assignor.name())).count()
         };
         // Of several with the most votes, `max_by_key` takes the last.
         let assignors = cx.config.consumer.assignors.iter().copied().rev();

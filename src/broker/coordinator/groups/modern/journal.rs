@@ -77,7 +77,8 @@ impl Batch {
     }
 }
 
-/// What the log lacks of one group. It outlives a group that is deleted or converted.
+/// One group's changes that are not in the log yet. The journal outlives a group that is deleted
+/// or converted.
 #[derive(Debug, Default)]
 pub(in crate::groups) struct Journal {
     appending: Option<(EffectToken, Batch)>,

@@ -8,7 +8,7 @@ use protocol::error_code::ErrorCode;
 use super::member::JOIN_EPOCH;
 use super::records::GroupRecordKey;
 use super::sessions::HeartbeatSender;
-use super::{GroupRefusal, ModernGroup, Protocol};
+use super::{GroupRefusal, ModernGroup, ModernState, Protocol};
 use crate::groups::{Context, Groups};
 
 /// The types of group in which the coordinator assigns the work.
@@ -36,8 +36,7 @@ impl GroupKind {
 /// A [`ModernGroup`] of any kind.
 pub(in crate::groups) trait AnyGroup {
     fn kind(&self) -> GroupKind;
-    /// Kafka's name of the group's state.
-    fn state(&self) -> &'static str;
+    fn state(&self) -> ModernState;
     fn has_members(&self) -> bool;
     /// Whether a member's rebalance timeout is running.
     fn has_rebalance_timer(&self, member_id: &str) -> bool;
@@ -63,8 +62,8 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
         P::KIND
     }
 
-    fn state(&self) -> &'static str {
-        self.state_name()
+    fn state(&self) -> ModernState {
+        ModernGroup::state(self)
     }
 
     fn has_members(&self) -> bool {

@@ -23,7 +23,7 @@ use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 /// A call whose outcome has not been reported after this long may be repeated.
 const CALL_TIMEOUT_MS: i32 = 30_000;
 
-/// What a group knows about its state in one topic.
+/// A group's view of its share state in one topic.
 #[derive(Debug, Default)]
 pub(super) struct TopicState {
     pub name: String,

@@ -355,42 +355,45 @@ impl GroupMachine {
     /// The existing partitions that a command would commit, fetch or delete at the source.
     fn owned_partitions(&self, group_id: &str, command: &GroupCommand) -> OwnedPartitions {
         let mut owned = OwnedPartitions::new();
-        let mut add = |name: &str, indexes: &mut dyn Iterator<Item = i32>| {
-            if let Some((topic_id, count)) = self.metadata.topic(name)
-                && self.mirrored.source_owns(group_id, TopicId(topic_id))
-            {
-                let existing = indexes.filter(|index| (0..count).contains(index));
-                owned.extend(
-                    existing
-                        .map(|index| (partition_id(topic_id, index), (name.to_owned(), index))),
-                );
-            }
-        };
         if let GroupCommand::CommitOffsets { request, .. } = command {
             for topic in &request.topics {
-                add(
-                    &topic.name,
-                    &mut topic.partitions.iter().map(|partition| partition.partition_index),
-                );
+                let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+                self.add_if_owned(&mut owned, group_id, &topic.name, indexes);
             }
         } else if let GroupCommand::FetchOffsets(request)
         | GroupCommand::FetchStableOffsets(request) = command
         {
             for topic in request.topics.iter().flatten() {
-                add(&topic.name, &mut topic.partition_indexes.iter().copied());
+                let indexes = topic.partition_indexes.iter().copied();
+                self.add_if_owned(&mut owned, group_id, &topic.name, indexes);
             }
         } else if let GroupCommand::DeleteOffsets(request) = command
             && let Ok(subscriptions) = self.groups.subscriptions(group_id)
         {
             for topic in request.topics.iter().filter(|topic| !subscriptions.contain(&topic.name))
             {
-                add(
-                    &topic.name,
-                    &mut topic.partitions.iter().map(|partition| partition.partition_index),
-                );
+                let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+                self.add_if_owned(&mut owned, group_id, &topic.name, indexes);
             }
         }
         owned
+    }
+
+    /// Adds those partitions of a topic that exist, if the source owns the group's offsets in it.
+    fn add_if_owned(
+        &self,
+        owned: &mut OwnedPartitions,
+        group_id: &str,
+        name: &str,
+        indexes: impl Iterator<Item = i32>,
+    ) {
+        if let Some((topic_id, count)) = self.metadata.topic(name)
+            && self.mirrored.source_owns(group_id, TopicId(topic_id))
+        {
+            for index in indexes.filter(|index| (0..count).contains(index)) {
+                owned.insert(partition_id(topic_id, index), (name.to_owned(), index));
+            }
+        }
     }
 
     fn on_call_ended(

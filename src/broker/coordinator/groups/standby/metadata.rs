@@ -1,4 +1,4 @@
-//! What a coordinator needs to know about the failbacks and the forwarding of a standby.
+//! The metadata that a coordinator needs about the failbacks and the forwarding of a standby.
 
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 

@@ -1,5 +1,5 @@
-//! What forwarding changes in the origin of an offset. The offset of a forwarded transaction
-//! becomes a floor, which a copy that was read before the transaction committed must not undo.
+//! How forwarding changes the origin of an offset. The offset of a forwarded transaction becomes a
+//! floor, which a copy that was read before the transaction committed must not undo.
 
 use protocol::ids::TopicIdPartition;
 use protocol::offset_origin::OffsetOrigin;

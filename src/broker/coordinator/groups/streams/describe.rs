@@ -35,7 +35,7 @@ impl GroupMachine {
         let members = group.members().iter().map(|(id, member)| group.describe_member(id, member));
         GroupResponse::DescribeStreamsGroup(Box::new(DescribedGroup {
             group_id: group_id.to_owned(),
-            group_state: group.state_name().to_owned(),
+            group_state: group.state().name().to_owned(),
             group_epoch: group.epoch,
             assignment_epoch: group.assignment_epoch,
             topology: Some(describe_topology(&cx, &group.protocol.topology)),

@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 3;
 /// The number of partitions of each topic.
 type Sizes = BTreeMap<String, i32>;
 
-/// What is wrong with a subtopology. Each message is printed after the words "Subtopology ID".
+/// An error in a subtopology. Each message is printed after the words "Subtopology ID".
 #[derive(Debug, thiserror::Error)]
 enum SubtopologyFault {
     #[error("is listed twice")]

@@ -116,7 +116,7 @@ pub fn on_result(
     machine.run_held(now, &id);
 }
 
-/// Has the source asked again after a pause, because the decision could not be written.
+/// Repeats the call to the source after a pause, because the decision could not be written.
 pub fn decide_later(machine: &mut TransactionMachine, id: &str) {
     machine.set_timer(TransactionTimer::Standby(DecisionTimer(id.to_owned())), ABORT_RETRY_MS);
 }

@@ -1,4 +1,4 @@
-//! What a transaction coordinator needs to know about the mirrors that forward transactions.
+//! The metadata that a transaction coordinator needs about the mirrors that forward transactions.
 
 use protocol::ids::TopicPartition;
 

@@ -1,4 +1,4 @@
-//! What the state of a transactional id has for forwarding, and how its record stores that.
+//! The forwarding state of a transactional id, and how its record stores that state.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use protocol::messages::TransactionLogValue;
 
 use super::messages::TransactionStandbyResponse;
 use super::metadata::StandbyMetadata;
+use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::standby::forwarding_call::{FirstOffsets, ForwardingStep};
 use crate::transactions::command::TransactionProtocol;
 
@@ -38,7 +39,7 @@ impl Issuer {
         [Issuer::Local, Issuer::Source, Issuer::FormerSource, Issuer::Revoked];
 }
 
-/// What a forwarded transaction has until only the markers of its groups are missing.
+/// The state of a forwarded transaction, kept until only the markers of its groups are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TransactionForwarding {
     pub mirror: String,
@@ -130,7 +131,7 @@ impl TransactionStandby {
 
 /// Whether a partition of a transaction holds offsets, rather than the producer's own records.
 pub(super) fn is_group_partition(partition: &TopicPartition) -> bool {
-    partition.topic == "__consumer_offsets"
+    partition.topic == CONSUMER_OFFSETS
 }
 
 impl TransactionForwarding {

@@ -31,7 +31,7 @@ struct Partition<'a> {
     fault: Option<ObservedFault>,
 }
 
-/// What has happened to a partition at the source.
+/// A fault of a partition at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ObservedFault {
     Unavailable,
@@ -77,14 +77,7 @@ impl<'a> SourceObservation<'a> {
     /// as healthy.
     #[must_use]
     pub fn trigger(&self, tolerances: &Tolerances) -> Option<Trigger> {
-        let blocks_by_loss = |partition: &Partition<'_>| match partition.blocking_fault() {
-            Some(ObservedFault::Lost) => true,
-            Some(ObservedFault::Diverged) => {
-                tolerances.get(partition.topic).is_some_and(|tolerance| tolerance.keeps_records)
-            }
-            Some(ObservedFault::Unavailable | ObservedFault::Deleted) | None => false,
-        };
-        if self.existing().any(blocks_by_loss) {
+        if self.existing().any(|partition| partition.is_blocked_by_loss(tolerances)) {
             return Some(Trigger::LostRecords);
         }
         self.is_mostly_unavailable(tolerances).then_some(Trigger::Unavailable)
@@ -169,6 +162,17 @@ impl<'a> SourceObservation<'a> {
 }
 
 impl Partition<'_> {
+    /// Whether writes are blocked because the source has lost records.
+    fn is_blocked_by_loss(&self, tolerances: &Tolerances) -> bool {
+        match self.blocking_fault() {
+            Some(ObservedFault::Lost) => true,
+            Some(ObservedFault::Diverged) => {
+                tolerances.get(self.topic).is_some_and(|tolerance| tolerance.keeps_records)
+            }
+            Some(ObservedFault::Unavailable | ObservedFault::Deleted) | None => false,
+        }
+    }
+
     /// A transaction's marker is a write too, and its producer sends no other while it waits.
     fn blocking_fault(&self) -> Option<ObservedFault> {
         let ForwardingStatus { has_failed_write, awaits_marker, .. } = self.row.forwarding;

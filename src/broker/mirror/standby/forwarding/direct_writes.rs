@@ -21,7 +21,7 @@ const IN_DOUBT_MS: i64 = 60_000;
 /// How long the writes that an earlier leader has forwarded may still reach the source.
 const HANDOVER_MS: i64 = super::ATTEMPT_MS;
 
-/// What a leader has seen since it began to forward.
+/// The direct writes that a leader has seen since it began to forward.
 #[derive(Debug)]
 pub(super) struct DirectWrites {
     since: TimestampMs,
@@ -47,7 +47,7 @@ pub(super) struct DirectWrites {
     longest_gap: Gap,
 }
 
-/// What one producer has written directly to the source.
+/// One producer's direct writes to the source.
 #[derive(Debug)]
 struct Activity {
     records: i64,
@@ -130,7 +130,7 @@ impl DirectWrites {
         }
     }
 
-    /// Offsets will be used again, and the observation begins anew.
+    /// Offsets will be used again, and the observation restarts.
     pub(super) fn on_truncated(&mut self, now: TimestampMs) {
         self.since = now;
         self.end = Offset::ZERO;

@@ -58,7 +58,7 @@ impl<R> ClientWrite<R> {
     }
 }
 
-/// What can change about a client while its write is held.
+/// The properties of a client that can change while its write is held.
 pub trait ClientRequest {
     /// Whether the client has given up, so that it may have sent the batch again.
     fn is_abandoned(&self) -> bool;
@@ -95,7 +95,7 @@ pub struct WriteId {
 /// The state of the partition's leader at the time of an event.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderFacts {
-    /// What the mirror's state machine allows.
+    /// The write access that the mirror's state machine allows.
     pub write_access: WriteAccess,
     /// Whether a drain, or a stop that the partition has not seen yet, holds writes back.
     pub holds_writes: bool,
@@ -123,7 +123,7 @@ impl IsrSize {
 /// Looks up a batch among the producers of the local log.
 pub type SequenceLookup<'a> = &'a dyn Fn(&BatchHeader) -> LoggedSequences;
 
-/// What the local log knows about a batch's producer, also from before a reset.
+/// The sequences of a batch's producer in the local log, also from before a reset.
 #[derive(Debug, Clone, Copy)]
 pub struct LoggedSequences {
     /// Whether the producer has written since the last reset, so that the log checks its order.

@@ -8,7 +8,7 @@ use protocol::messages::produce_response::PartitionProduceResponse;
 
 use crate::problem::Problem;
 
-/// What became of a batch at the source.
+/// The outcome of a batch at the source.
 pub type ForwardOutcome = Result<SourceAppend, ForwardError>;
 
 /// Where the source has appended a batch.

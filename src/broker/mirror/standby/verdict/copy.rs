@@ -18,7 +18,7 @@ const IN_USE_FOR_MS: i64 = 600_000;
 /// the lag is briefly unknown whenever fetching begins.
 const SILENCE_MIN_MS: i64 = crate::describe::LAG_KNOWN_FOR_MS;
 
-/// What a mirror is doing.
+/// The phase that a mirror is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CopyPhase {
     /// Every partition has caught up once, and is being copied from a live source.

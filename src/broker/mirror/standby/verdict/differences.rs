@@ -3,8 +3,8 @@
 use super::finding::Finding;
 use crate::problem::{Item, List, Problem};
 
-/// What a broker has found out about one subject. Names that the operator has excluded from the
-/// check are already left out.
+/// The differences that a broker has found for one subject. Names that the operator has excluded
+/// from the check are already left out.
 #[derive(Clone, Debug)]
 pub enum Differences {
     Topics(TopicFacts),

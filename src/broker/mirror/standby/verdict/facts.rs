@@ -1,4 +1,4 @@
-//! What a broker knows about a mirror when it asks for the verdict. All times are wall times.
+//! The facts from which a broker computes a mirror's verdict. All times are wall times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,13 +22,13 @@ pub struct Facts<'a> {
     pub now_ms: i64,
     /// Without those of topics that were deleted at the source, which a failover leaves alone.
     pub partitions: Vec<PartitionFacts<'a>>,
-    /// What the source has lost of the topics that are not stopped.
+    /// The losses at the source, for the topics that are not stopped.
     pub losses: BTreeMap<&'a str, TopicLoss>,
     /// The topics whose restore has begun.
     pub frozen_topics: BTreeSet<&'a str>,
-    /// What the mirror's coordinator reports about the mirror as a whole.
+    /// The problems that the mirror's coordinator reports about the mirror as a whole.
     pub mirror_problems: Vec<Problem>,
-    /// What the coordinator reports about topics, with each topic's name.
+    /// The problems that the coordinator reports about topics, with each topic's name.
     pub topic_problems: Vec<(&'a str, Problem)>,
     pub syncs: Vec<SyncFacts>,
     pub timeline: Timeline,
@@ -61,7 +61,7 @@ pub struct Facts<'a> {
     pub refused_ids: Vec<&'a str>,
 }
 
-/// What is known of one partition.
+/// The facts about one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionFacts<'a> {
     pub topic: &'a str,

@@ -1,4 +1,4 @@
-//! What an operator can do about a finding of a check. `wording` turns it into commands.
+//! The remedies for the findings of a check. `wording` turns them into commands.
 
 use serde::{Deserialize, Serialize};
 
@@ -46,7 +46,7 @@ pub enum Remedy {
     AllowForwardingTransactions,
 }
 
-/// What a remedy's commands need apart from the finding's items.
+/// An argument that a remedy's commands need apart from the finding's items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Argument {
     /// The mirror's user at the source, such as `User:mirror`.

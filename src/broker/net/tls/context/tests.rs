@@ -96,7 +96,7 @@ async fn replaced_keystore_is_used_at_once_and_a_damaged_one_is_not() {
     let path = file.path().display().to_string();
     let store = TlsStore::File { path, format: None, password: None };
     let server = TlsContext::new("SSL", listener(&old.certificate, store, ClientAuth::None));
-    assert!(server.check(false).await.is_err());
+    assert!(server.check(TlsCheck::Stores).await.is_err());
     let first = issue(&old, "node");
     let second = issue(&new, "node");
     for (text, is_new) in
@@ -114,17 +114,20 @@ async fn keystore_change_must_keep_subject_hosts_and_trust() {
     let config =
         |keystore| listener(&ours.certificate, TlsStore::Pem(keystore), ClientAuth::Required);
     let server = TlsContext::new("SSL", config(issue(&ours, "node")));
-    server.check_change(config(issue(&ours, "node")), true).await.unwrap();
+    server.check_change(config(issue(&ours, "node")), TlsCheck::MutualTrust).await.unwrap();
     for (keystore, expected) in [
         (issue(&ours, "other"), "ssl.allow.dn.changes"),
         (ours.issue("node", &[]).unwrap(), "ssl.allow.san.changes"),
         (issue(&authority(), "node"), "would refuse"),
     ] {
-        let error = server.check_change(config(keystore.clone()), true).await.unwrap_err();
+        let error = server
+            .check_change(config(keystore.clone()), TlsCheck::MutualTrust)
+            .await
+            .unwrap_err();
         assert!(error.to_string().contains(expected), "{error}");
         let lenient =
             ListenerTls { allow_dn_changes: true, allow_san_changes: true, ..config(keystore) };
-        server.check_change(lenient, false).await.unwrap();
+        server.check_change(lenient, TlsCheck::Stores).await.unwrap();
     }
 }
 

@@ -83,7 +83,7 @@ fn consume(lease: &Lease, from: i64) -> Vec<RecordBatch> {
     let end = lease.view.last_stable_offset();
     while offset < end {
         let mode = ReadMode::MayBlock;
-        let read = lease.view.read(offset, 300, ReadUpTo::LastStable, true, mode).unwrap();
+        let read = lease.view.read(offset, 300, ReadUpTo::LastStable, mode).unwrap();
         assert!(read.next_offset > offset, "a reader is stuck at {offset}, below {end}");
         let mut aborted = lease.view.aborted_transactions(offset, read.next_offset);
         aborted.sort_by_key(|aborted| aborted.first_offset);

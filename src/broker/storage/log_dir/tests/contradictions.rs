@@ -138,7 +138,7 @@ fn results(lease: &Lease, end: Offset) -> Vec<Lookup> {
     };
     // Read backwards, so that a read cannot rely on the checks that the previous read has made.
     for offset in (view.log_start().0..end.0).rev() {
-        let read = view.read(Offset(offset), 1, ReadUpTo::LogEnd, true, mode);
+        let read = view.read(Offset(offset), 1, ReadUpTo::LogEnd, mode);
         let header = read.map(|read| format!("{:?}", BatchHeader::parse(&read.bytes)));
         add(&format!("the batch at {offset}"), header);
     }

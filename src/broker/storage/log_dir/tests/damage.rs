@@ -112,8 +112,7 @@ fn read(lease: &Lease) -> Result<i64, Error> {
     let mut offset = lease.view.log_start();
     let mut records = 0;
     while offset < lease.view.log_end() {
-        let result =
-            lease.view.read(offset, 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+        let result = lease.view.read(offset, 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
         for batch in protocol::batch::split(result.bytes) {
             let batch = batch.unwrap();
             batch.verify_crc().expect("a reader gets what was written");
@@ -352,7 +351,7 @@ fn check_nothing_hidden(bench: &Bench, file: &str) -> Result<(), String> {
     for bytes_max in [1, 1 << 20] {
         let mut offset = Offset::ZERO;
         while offset < LOG_END {
-            let read = view.read(offset, bytes_max, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+            let read = view.read(offset, bytes_max, ReadUpTo::LogEnd, ReadMode::MayBlock);
             let batches = match read {
                 Err(error) if error.to_string().contains(".log") => break,
                 read => read.map_err(|error| error.to_string())?.bytes,

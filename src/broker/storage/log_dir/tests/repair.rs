@@ -265,13 +265,7 @@ fn flipped_bit_in_a_header_is_noticed_wherever_a_read_begins() {
                 bench.lease_with(LogConfig { index_interval_bytes, ..LogConfig::default() });
             bench.append(&lease, replica(batches.concat().into())).unwrap();
             let read = |offset, bytes_max| {
-                lease.view.read(
-                    Offset(offset),
-                    bytes_max,
-                    ReadUpTo::LogEnd,
-                    true,
-                    ReadMode::MayBlock,
-                )
+                lease.view.read(Offset(offset), bytes_max, ReadUpTo::LogEnd, ReadMode::MayBlock)
             };
             let size = batches[0].len();
             read(0, if has_hint { damaged * size } else { usize::MAX }).unwrap();

@@ -144,7 +144,7 @@ fn mirror_gap_aborts_open_transactions_and_ends_committed_reads() {
         let read = |offset| {
             let up_to = crate::ReadUpTo::LastStable;
             let mode = crate::ReadMode::MayBlock;
-            let read = lease.view.read(Offset(offset), 1 << 20, up_to, true, mode).unwrap();
+            let read = lease.view.read(Offset(offset), 1 << 20, up_to, mode).unwrap();
             (read.next_offset.0, read.aborted.len())
         };
         assert_eq!(read(4), (20, 2));

@@ -47,7 +47,7 @@ pub(super) fn read_summaries(
     Ok(summaries)
 }
 
-/// What is known about the gaps of a segment that is being checked.
+/// The recorded gaps of a segment that is being checked.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum RecordedGaps {
     /// Any gap may be real.
@@ -118,7 +118,7 @@ impl Walk<'_> {
         Ok(None)
     }
 
-    /// What is known about the gaps of a segment.
+    /// The recorded gaps of a segment.
     pub(super) fn recorded_gaps(&self, segment: &Segment) -> Result<RecordedGaps, Error> {
         Ok(match self.summaries.get(&segment.base) {
             None => RecordedGaps::None,

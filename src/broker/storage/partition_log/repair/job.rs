@@ -48,7 +48,7 @@ pub(crate) struct RepairJob {
     is_stopping: Arc<AtomicBool>,
 }
 
-/// What the writer has to do next.
+/// The writer's next step.
 pub(crate) enum RepairStep {
     Replace(Box<RewrittenSegment>),
     Append(Bytes),

@@ -86,7 +86,7 @@ pub(super) fn rewrite_lost(
 /// The markers that belong into a damage, by their offsets.
 type Markers = BTreeMap<Offset, (ProducerId, TransactionEnd)>;
 
-/// What is known about how a segment's transactions have ended.
+/// The known outcomes of a segment's transactions.
 struct Outcomes {
     still_open: Vec<OpenTransaction>,
     aborted: Vec<AbortedTransaction>,

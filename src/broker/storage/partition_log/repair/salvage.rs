@@ -27,7 +27,7 @@ use crate::set_aside::{PendingFile, pending_files};
 /// Bytes to append at a time, so that other logs do not wait long.
 const PIECE_BYTES: u64 = 4 << 20;
 
-/// What becomes of damaged batches that cannot be restored.
+/// The policy for damaged batches that cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unrestorable {
     /// They are given up.
@@ -39,7 +39,7 @@ pub enum Unrestorable {
     Keep,
 }
 
-/// What remains to be appended.
+/// The salvaged data that remains to be appended.
 pub(super) struct Salvage {
     pub(super) pieces: VecDeque<Piece>,
     /// Where the log must end before the first piece.

@@ -1,4 +1,4 @@
-//! What a single log does when a staging log takes the place of a live one. The order of these
+//! The steps of a single log when a staging log takes the place of a live one. The order of these
 //! steps is in `writer/takeovers.rs`.
 
 use std::path::{Path, PathBuf};

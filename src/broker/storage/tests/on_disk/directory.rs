@@ -41,7 +41,7 @@ fn open_many(path: &Path, open_files: &Arc<OpenFiles>, logs: i32) -> (LogDir, Ve
 }
 
 fn read_end(log: &Lease) -> Offset {
-    let read = log.view.read(Offset(0), 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+    let read = log.view.read(Offset(0), 1 << 20, ReadUpTo::LogEnd, ReadMode::MayBlock);
     read.unwrap().next_offset
 }
 

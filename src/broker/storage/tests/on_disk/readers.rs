@@ -15,7 +15,7 @@ fn read_on(view: &ReadView, stop: &AtomicBool) -> u64 {
     while !stop.load(Ordering::Relaxed) {
         let mut offset = view.log_start();
         loop {
-            let read = view.read(offset, 4_000, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+            let read = view.read(offset, 4_000, ReadUpTo::LogEnd, ReadMode::MayBlock);
             match read {
                 Ok(read) if read.bytes.is_empty() => break,
                 Ok(read) => {

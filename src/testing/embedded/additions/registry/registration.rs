@@ -64,7 +64,7 @@ async fn register_one(
     registry.change(move |state| state.decide_register(&name, &schema)).await
 }
 
-/// What a subject has beyond its declaration.
+/// Describes what a subject has in the registry beyond its declaration.
 fn leftovers(state: &RegistryState, subject: &Subject, declared: Option<&Version>) -> Vec<String> {
     let Subject { name, place, .. } = subject;
     let mut kept = Vec::new();

@@ -76,7 +76,7 @@ impl Subject {
         })
     }
 
-    /// What to register. Fails with the first referenced subject that is not `registered`.
+    /// The schema to register. Fails with the first referenced subject that is not `registered`.
     pub fn new_schema(&self, registered: &BTreeMap<String, Version>) -> Result<NewSchema, &str> {
         let mut references = Vec::new();
         for (name, subject) in &self.references {
@@ -101,12 +101,13 @@ impl Subject {
         Ok(response)
     }
 
-    /// Points into the schema's own file if the parser knows the line.
+    /// Points into the schema's own file if the parser knows the line. An error that occurs
+    /// without the references too cannot be in one of their files.
     fn explain(&self, refusal: &registry::Error) -> Error {
         if let Some(source) = &self.source
-            && let Err(schemas::Error::InvalidSchema { message, line: Some(line) }) =
-                Schema::parse(self.format, &self.text, &[])
-            && refusal.message.contains(&message)
+            && let Err(error) = Schema::parse(self.format, &self.text, &[])
+            && refusal.parse_error.as_deref() == Some(&error)
+            && let schemas::Error::InvalidSchema { message, line: Some(line) } = error
         {
             return source.at_line(line).error(message);
         }

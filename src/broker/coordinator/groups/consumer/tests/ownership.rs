@@ -321,7 +321,7 @@ proptest! {
 
         let stored = |world: &World| {
             let group = &world.machine.groups.consumer["g"];
-            (group.state_name(), group.epoch, group.metadata_hash, group.members().clone())
+            (group.state().name(), group.epoch, group.metadata_hash, group.members().clone())
         };
         let before = stored(&world);
         prop_assert_eq!(before.0, "Stable");

@@ -158,7 +158,9 @@ impl GroupMachine {
                         if position.offset != result.committed_offset {
                             result.committed_offset = position.offset;
                             result.committed_leader_epoch = LeaderEpoch::NONE.0;
-                            replaced.extend((position.offset >= 0).then_some(id));
+                            if position.offset >= 0 {
+                                replaced.insert(id);
+                            }
                         }
                         result.metadata = Some(position.metadata.clone());
                     }
