@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Properties;
+use mirror::standby::backfill::BackfillPhase;
 use operations::standby::check::Verdict;
 use serde_json::Value;
-use tokio::time::timeout;
+use standby::wording::failback::UNUSED;
+use tokio::time::{sleep, timeout};
 
 use super::new_topic::{NEW_TOPIC, NewTopic};
 use crate::harness::faults::kill_plan::{KillPlan, Kills};
@@ -206,24 +208,8 @@ impl RoundTrip<'_> {
 
     async fn fail_back(&mut self) {
         self.pair.standby.cluster.to_source.heal();
-        let follow_instructions = async |trip: &mut Self| {
-            if trip.has_shown("Start your applications") {
-                trip.returned.write_batch(&trip.pair.source).await.unwrap();
-                trip.returned.consume(&trip.pair.source, GROUPS[0]).await;
-                if let Some(topic) = &mut trip.new_topic {
-                    topic.work(&trip.pair.source).await;
-                }
-            } else if !trip.has_shown("Stop your applications")
-                && !trip.has_shown("Stop the applications that use the standby")
-            {
-                trip.on_standby.write_batch(&trip.pair.standby).await.unwrap();
-                trip.on_standby.consume(&trip.pair.standby, GROUPS[0]).await;
-                if let Some(topic) = &mut trip.new_topic {
-                    topic.work(&trip.pair.standby).await;
-                }
-            }
-        };
-        self.repeat("failback --yes", Verdict::Ready, follow_instructions).await;
+        let after_kill = async |trip: &mut Self| trip.follow_instructions().await;
+        self.repeat("failback --yes", Verdict::Ready, after_kill).await;
         self.check_kafka().await;
         let mut topics = vec![SCHEMAS, TOPIC];
         if let Some(topic) = &self.new_topic {
@@ -234,6 +220,53 @@ impl RoundTrip<'_> {
         assert_eq!(self.stored_settings().await, self.settings, "the settings are restored");
         self.check_copy().await;
         assert!(self.has_shown("Start your applications"), "no run says to start applications");
+    }
+
+    /// Runs the applications where the killed failbacks have last said that they may run.
+    async fn follow_instructions(&mut self) {
+        let are_stopped = self.has_shown("Stop your applications")
+            || self.has_shown("Stop the applications that use the standby");
+        if self.has_shown("Start your applications") {
+            self.use_kafka().await;
+        } else if !are_stopped && self.has_shown(UNUSED) {
+            self.arrive_at_unused_standby().await;
+        } else if !are_stopped {
+            self.use_standby().await;
+        }
+    }
+
+    /// The failback of an unused standby asks nobody to stop, so an application may arrive at any
+    /// moment. Its write must either be refused or reach Kafka.
+    async fn arrive_at_unused_standby(&mut self) {
+        // Lets all brokers apply the last request of the killed run.
+        sleep(Duration::from_secs(1)).await;
+        let mut rows = self.rows().await;
+        rows.retain(|row| row.topic == TOPIC);
+        if !rows.iter().any(|row| row.has_left_source()) {
+            // The standby mirrors again, and sends its clients back to their bootstrap servers.
+            self.use_kafka().await;
+        } else if rows.iter().all(|row| row.backfill == Some(BackfillPhase::ReadOnly)) {
+            let written = self.on_standby.write_batch(&self.pair.standby).await;
+            assert!(written.is_err(), "a read-only standby has accepted a write");
+        } else {
+            self.use_standby().await;
+        }
+    }
+
+    async fn use_kafka(&mut self) {
+        self.returned.write_batch(&self.pair.source).await.unwrap();
+        self.returned.consume(&self.pair.source, GROUPS[0]).await;
+        if let Some(topic) = &mut self.new_topic {
+            topic.work(&self.pair.source).await;
+        }
+    }
+
+    async fn use_standby(&mut self) {
+        self.on_standby.write_batch(&self.pair.standby).await.unwrap();
+        self.on_standby.consume(&self.pair.standby, GROUPS[0]).await;
+        if let Some(topic) = &mut self.new_topic {
+            topic.work(&self.pair.standby).await;
+        }
     }
 }
 
