@@ -78,7 +78,7 @@ pub struct History {
 pub struct Input {
     pub kind: InputKind,
     /// For a request, [`Input::place_of_requests`].
-    pub at: TopicPartition,
+    pub topic_partition: TopicPartition,
     pub key: String,
     pub offered_ms: f64,
     /// `None` until it is stored, and after a failover that has lost it.
@@ -177,15 +177,19 @@ impl History {
     pub fn append(&mut self, entry: &Entry) {
         let time_ms = entry.time_ms;
         match entry.event.clone() {
-            Event::Offered { kind, at, key } => {
+            Event::Offered { kind, topic_partition, key } => {
                 let request = self.plan.requests.as_ref().map(|_| {
                     Box::new(Attempts { number: self.inputs.len(), ..Attempts::default() })
                 });
-                return self.inputs.push(Input { key, request, ..Input::new(kind, at, time_ms) });
+                return self.inputs.push(Input {
+                    key,
+                    request,
+                    ..Input::new(kind, topic_partition, time_ms)
+                });
             }
             Event::Stored { record, offset } => return self.store(record, offset, time_ms),
-            Event::PartStored { record, at, offset } => {
-                let part = self.inputs[record].copy_at(at, offset);
+            Event::PartStored { record, topic_partition, offset } => {
+                let part = self.inputs[record].copy_at(topic_partition, offset);
                 return self.inputs[record].parts.push(part);
             }
             Event::Varied { record, field, adjective } => {
@@ -234,7 +238,9 @@ impl History {
             Event::Moved => self.leave_cluster(),
             Event::Excused(records) => self.set_excused(&records, true),
             Event::Reinstated(records) => self.set_excused(&records, false),
-            Event::Positioned { at, offset } => _ = self.positions.insert(at, offset),
+            Event::Positioned { topic_partition, offset } => {
+                _ = self.positions.insert(topic_partition, offset)
+            }
             Event::Commits(offsets) => self.commits = offsets.into_iter().collect(),
             Event::RebalanceBegan | Event::RebalanceEnded => self.rebalanced_ms = time_ms,
             Event::TransactionStaysOpen(id) => self.round.open_transaction = Some(id),
@@ -314,7 +320,7 @@ impl History {
     fn sight(&mut self, topic: String, records: Vec<Number>, places: &[ResultPlace]) {
         // A round can search a topic more than once.
         for hops in self.round.hops.values_mut() {
-            hops.retain(|hop| hop.at.topic.as_str() != topic);
+            hops.retain(|hop| hop.topic_partition.topic.as_str() != topic);
         }
         if self.passages().any(|passage| *passage == topic) {
             for (record, (partition, offset)) in records.iter().zip(places) {
@@ -378,7 +384,8 @@ impl History {
 
     fn advance_to(&mut self, record: Number) {
         if self.has_results(record) {
-            let furthest = self.furthest.entry(self.inputs[record].at.clone()).or_default();
+            let furthest =
+                self.furthest.entry(self.inputs[record].topic_partition.clone()).or_default();
             *furthest = record.max(*furthest);
         }
     }
@@ -499,7 +506,7 @@ impl History {
         let mut ends = OffsetMap::new();
         for input in inputs.flat_map(|input| input.parts.iter().chain([input])) {
             let offset = input.offset.filter(|_| !input.is_request());
-            ends.extend(offset.map(|offset| (input.at.clone(), offset + 1)));
+            ends.extend(offset.map(|offset| (input.topic_partition.clone(), offset + 1)));
         }
         ends
     }
@@ -556,7 +563,7 @@ impl History {
     /// The commits past a record that have taken effect.
     pub fn commits_past<'a>(&'a self, input: &'a Input) -> impl Iterator<Item = &'a RequestEntry> {
         self.requests_since(input.offered_ms).filter(|request| {
-            let mut entries = entries_for(request, &input.at);
+            let mut entries = entries_for(request, &input.topic_partition);
             is_commit(request)
                 && entries.any(|entry| entry.stored && entry.offset > input.offset)
                 && (request.transactional_id.is_none()
@@ -572,9 +579,9 @@ impl History {
         }
         let is_past = |entry: &&Entry| {
             let Event::Commits(offsets) = &entry.event else { return false };
-            offsets
-                .iter()
-                .any(|(partition, offset)| *partition == input.at && Some(*offset) > input.offset)
+            offsets.iter().any(|(partition, offset)| {
+                *partition == input.topic_partition && Some(*offset) > input.offset
+            })
         };
         let seen = || Some(self.entries_since(input.offered_ms).iter().find(is_past)?.time_ms);
         self.commits_past(input).next().map(|commit| commit.time_ms).or_else(seen)
@@ -582,9 +589,9 @@ impl History {
 }
 
 impl Input {
-    fn new(kind: InputKind, at: TopicPartition, offered_ms: f64) -> Input {
+    fn new(kind: InputKind, topic_partition: TopicPartition, offered_ms: f64) -> Input {
         let (key, offset, is_excused, parts, request) = Default::default();
-        Input { kind, at, key, offered_ms, offset, is_excused, parts, request }
+        Input { kind, topic_partition, key, offered_ms, offset, is_excused, parts, request }
     }
 
     /// Another record with the same id.
@@ -605,12 +612,15 @@ impl Input {
     pub fn is_in(&self, fetch: &RequestEntry) -> bool {
         is_delivery(fetch)
             && self.offset.is_some_and(|offset| {
-                entries_for(fetch, &self.at).any(|entry| entry.offsets().contains(&offset))
+                entries_for(fetch, &self.topic_partition)
+                    .any(|entry| entry.offsets().contains(&offset))
             })
     }
 
     fn is_below(&self, offsets: &OffsetMap) -> bool {
-        self.offset.zip(offsets.get(&self.at)).is_some_and(|(own, other)| own < *other)
+        self.offset
+            .zip(offsets.get(&self.topic_partition))
+            .is_some_and(|(own, other)| own < *other)
     }
 }
 
@@ -620,7 +630,7 @@ impl fmt::Display for Input {
         if let Some(attempts) = &self.request {
             return write!(f, "request {}", attempts.number + 1);
         }
-        write!(f, "{}", self.at)?;
+        write!(f, "{}", self.topic_partition)?;
         if let Some(offset) = self.offset {
             write!(f, "@{offset}")?;
         }

@@ -59,7 +59,7 @@ impl Stage<'_> {
         let mut orders = writer.valid(count);
         let mut partitions = self.history(|history| {
             let inputs = history.inputs[history.round.first..].iter();
-            inputs.map(|input| input.at.clone()).collect::<Vec<_>>()
+            inputs.map(|input| input.topic_partition.clone()).collect::<Vec<_>>()
         });
         partitions.sort();
         partitions.dedup();

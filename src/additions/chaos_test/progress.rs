@@ -56,7 +56,7 @@ impl History {
     }
 
     fn furthest_beside(&self, number: Number) -> Option<Number> {
-        self.furthest.get(&self.inputs[number].at).copied()
+        self.furthest.get(&self.inputs[number].topic_partition).copied()
     }
 
     pub fn progress(&self) -> RoundProgress {
@@ -81,8 +81,10 @@ impl History {
 
     /// `end` is the first offset that the partition still has.
     fn refuses_gap(&self, partition: &TopicPartition, end: i64) -> bool {
-        let later: Vec<_> =
-            self.round_inputs().filter(|number| self.inputs[*number].at == *partition).collect();
+        let later: Vec<_> = self
+            .round_inputs()
+            .filter(|number| self.inputs[*number].topic_partition == *partition)
+            .collect();
         if later.iter().any(|number| self.has_results(*number) || self.is_committed(*number)) {
             return false;
         }
@@ -106,7 +108,7 @@ impl History {
     fn has_result_beyond_gap(&self) -> bool {
         let ends = self.deleted_ends();
         let mut finished = self.round_inputs().filter(|number| self.has_results(*number));
-        finished.any(|number| ends.contains_key(&self.inputs[number].at))
+        finished.any(|number| ends.contains_key(&self.inputs[number].topic_partition))
     }
 
     /// The first remaining offset of each partition in which this round has deleted records.
@@ -123,7 +125,9 @@ impl History {
     pub fn has_fetched_everything(&self) -> bool {
         let mut missing = self.missing().map(|number| &self.inputs[number]);
         missing.all(|input| {
-            self.positions.get(&input.at).is_some_and(|position| *position > input.offset)
+            self.positions
+                .get(&input.topic_partition)
+                .is_some_and(|position| *position > input.offset)
         })
     }
 
@@ -194,7 +198,8 @@ impl History {
     /// application that usually leaves records uncommitted, a commit in any partition is enough.
     pub fn owed_commits(&self) -> impl Iterator<Item = Number> {
         let is_per_partition = self.habits.commits_everything && self.commits_offsets();
-        let scope = move |number: Number| is_per_partition.then_some(&self.inputs[number].at);
+        let scope =
+            move |number: Number| is_per_partition.then_some(&self.inputs[number].topic_partition);
         let committed = self.after_fault().filter(|number| self.is_committed(*number));
         let settled: BTreeSet<_> = committed.map(scope).collect();
         self.after_fault().filter(move |number| !settled.contains(&scope(*number)))

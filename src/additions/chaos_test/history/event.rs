@@ -76,7 +76,7 @@ pub enum Event {
     /// The record with the next number is on its way to the application.
     Offered {
         kind: InputKind,
-        at: TopicPartition,
+        topic_partition: TopicPartition,
         key: String,
     },
     /// The receipt for a record, from which on the application is responsible for it. For a
@@ -88,7 +88,7 @@ pub enum Event {
     /// With `--same-ids`: the record's id was also written to another topic.
     PartStored {
         record: Number,
-        at: TopicPartition,
+        topic_partition: TopicPartition,
         offset: i64,
     },
     /// In this odd record, the field is negative, zero, null, missing or empty.
@@ -144,7 +144,7 @@ pub enum Event {
     Request(Box<RequestEntry>),
     /// The application has chosen a position in a partition. A share consumer has no offset.
     Positioned {
-        at: TopicPartition,
+        topic_partition: TopicPartition,
         offset: Option<i64>,
     },
     /// The offsets of the application's groups. Those of a share group follow its

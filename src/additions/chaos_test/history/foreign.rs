@@ -66,7 +66,7 @@ impl History {
 
     fn has_passed_before(&self, record: Number, partition: &TopicPartition, end: i64) -> bool {
         let earlier = &self.inputs[..record];
-        match earlier.iter().rposition(|input| input.at == *partition) {
+        match earlier.iter().rposition(|input| input.topic_partition == *partition) {
             Some(last) => earlier[last].offset >= Some(end) && self.is_passed(last),
             // The keys of the samples may all belong to other partitions.
             None => {

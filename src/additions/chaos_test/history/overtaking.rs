@@ -41,7 +41,7 @@ impl History {
                 let is_respected = self.requests_since(overtaken_ms).any(|request| {
                     is_commit(request)
                         && (overtaken_ms + MARGIN_MS..read_ms).contains(&request.time_ms)
-                        && offset_in(request, &input.at) == input.offset
+                        && offset_in(request, &input.topic_partition) == input.offset
                 });
                 gaps.respected.extend(is_respected.then_some(number));
             }
@@ -51,9 +51,9 @@ impl History {
 
     /// When a later record of the same partition has first had a result in a sink.
     pub fn overtaken_ms(&self, results: &Results, number: Number) -> Option<f64> {
-        let partition = &self.inputs[number].at;
+        let partition = &self.inputs[number].topic_partition;
         let later = results.by_record.range(number + 1..);
-        let beside = later.filter(|(other, _)| self.inputs[**other].at == *partition);
+        let beside = later.filter(|(other, _)| self.inputs[**other].topic_partition == *partition);
         beside.map(|(_, found)| found.seen_ms).reduce(f64::min)
     }
 
@@ -64,7 +64,7 @@ impl History {
         let mut earliest = BTreeMap::new();
         results.by_record.iter().rev().any(|(number, found)| {
             let input = &self.inputs[*number];
-            let earliest_ms = earliest.entry(&input.at).or_insert(found.seen_ms);
+            let earliest_ms = earliest.entry(&input.topic_partition).or_insert(found.seen_ms);
             *earliest_ms = found.seen_ms.min(*earliest_ms);
             let unfinished_ms = found.seen_ms - MARGIN_MS;
             *earliest_ms < unfinished_ms

@@ -53,7 +53,10 @@ impl History {
     pub fn most_repeated_fetches<'a>(&'a self, input: &'a Input) -> Option<GroupFetches<'a>> {
         let mut by_groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for fetch in self.deliveries(input) {
-            let groups = self.habits.readers.groups_of_client(&input.at.topic, &fetch.client_id);
+            let groups = self
+                .habits
+                .readers
+                .groups_of_client(&input.topic_partition.topic, &fetch.client_id);
             by_groups.entry(groups).or_default().push(fetch);
         }
         let all = by_groups.into_iter().map(|(groups, fetches)| GroupFetches { groups, fetches });

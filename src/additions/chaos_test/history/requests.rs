@@ -20,7 +20,7 @@ pub fn is_refused(request: &RequestEntry) -> bool {
 pub fn error_name(code: ErrorCode) -> &'static str {
     static NAMES: LazyLock<BTreeMap<ErrorCode, String>> = LazyLock::new(|| {
         let codes = ErrorCode::ALL.iter();
-        codes.map(|code| (*code, client::upper_snake_case(&format!("{code:?}")))).collect()
+        codes.map(|code| (*code, client::error_code_name(code))).collect()
     });
     &NAMES[&code]
 }

@@ -148,8 +148,8 @@ impl<'a> InputCaller<'a> {
     fn offer(&self, kind: InputKind, lane: usize) -> Result<Number> {
         let record = self.stage.history(|history| history.inputs.len());
         ensure!(record < RECORDS_MAX, "all ids of this run are used up");
-        let at = Input::place_of_requests();
-        self.stage.record(Event::Offered { kind, at, key: lane.to_string() });
+        let topic_partition = Input::place_of_requests();
+        self.stage.record(Event::Offered { kind, topic_partition, key: lane.to_string() });
         Ok(record)
     }
 

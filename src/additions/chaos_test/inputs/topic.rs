@@ -49,7 +49,7 @@ const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
 pub struct Order {
     pub kind: InputKind,
     /// By default, the key decides.
-    pub at: Option<TopicPartition>,
+    pub topic_partition: Option<TopicPartition>,
 }
 
 /// The topic of a record itself, or the other topics that get its id.
@@ -70,7 +70,7 @@ pub struct InputWriter<'a> {
 /// A record that has been offered, but not yet written.
 pub struct Draft {
     number: Number,
-    at: TopicPartition,
+    topic_partition: TopicPartition,
     key: Vec<u8>,
     value: Option<Vec<u8>>,
     /// It only repeats the record's id in another topic.
@@ -90,7 +90,7 @@ impl<'a> InputWriter<'a> {
         (first..first + count)
             .map(|number| Order {
                 kind: InputKind::Valid(number % self.stage.subject.samples.len()),
-                at: None,
+                topic_partition: None,
             })
             .collect()
     }
@@ -98,21 +98,23 @@ impl<'a> InputWriter<'a> {
     /// Returns orders for records that need no result.
     pub fn unusual(&self, count: usize, kind: fn(usize) -> InputKind) -> Vec<Order> {
         let samples = self.valid(count).into_iter().filter_map(|order| order.kind.sample());
-        samples.map(|sample| Order { kind: kind(sample), at: None }).collect()
+        samples.map(|sample| Order { kind: kind(sample), topic_partition: None }).collect()
     }
 
     /// An order for a valid record in one partition, if possible one that has results. `None` if
     /// the keys of all samples belong to other partitions.
-    pub fn valid_in(&self, at: TopicPartition) -> Option<Order> {
+    pub fn valid_in(&self, topic_partition: TopicPartition) -> Option<Order> {
         let fits = |sample: &InputSample| {
-            sample.topic == at.topic.as_str()
-                && sample.fixed_key().is_none_or(|key| sample.partition_of(key) == at.partition.0)
+            sample.topic == topic_partition.topic.as_str()
+                && sample
+                    .fixed_key()
+                    .is_none_or(|key| sample.partition_of(key) == topic_partition.partition.0)
         };
         let samples =
             self.stage.subject.samples.iter().enumerate().filter(|(_, sample)| fits(sample));
         let sample =
             samples.map(|(index, _)| index).max_by_key(|index| self.results_of(*index))?;
-        Some(Order { kind: InputKind::Valid(sample), at: Some(at) })
+        Some(Order { kind: InputKind::Valid(sample), topic_partition: Some(topic_partition) })
     }
 
     /// Returns an order for a valid record in any partition of a topic.
@@ -177,7 +179,7 @@ impl<'a> InputWriter<'a> {
         for variation in variations {
             let follower = self.valid_beside(&samples[variation.sample]);
             for kind in [InputKind::Odd(variation.sample), InputKind::Valid(variation.sample)] {
-                orders.push(Order { kind, at: follower.at.clone() });
+                orders.push(Order { kind, topic_partition: follower.topic_partition.clone() });
             }
             orders.extend(std::iter::repeat_n(follower, ODD_FOLLOWERS - 1));
         }
@@ -210,15 +212,15 @@ impl<'a> InputWriter<'a> {
         let mut copies = Vec::new();
         let mut followers = BTreeMap::new();
         for number in numbers {
-            let (kind, at, key) = self.stage.history(|history| {
+            let (kind, topic_partition, key) = self.stage.history(|history| {
                 let input = &history.inputs[number];
-                (input.kind, input.at.clone(), input.key.clone())
+                (input.kind, input.topic_partition.clone(), input.key.clone())
             });
             let index = kind.pattern().expect("an odd record has a sample");
             let key = samples[index].encode_key(&key)?;
             let value = Some(samples[index].encoded_value(&ids.of(number))?);
-            followers.insert(at.clone(), self.valid_beside(&samples[index]));
-            let own = Draft { number, at, key, value, is_part: true };
+            followers.insert(topic_partition.clone(), self.valid_beside(&samples[index]));
+            let own = Draft { number, topic_partition, key, value, is_part: true };
             match side {
                 JoinSide::Others => copies.extend(self.parts_of(&own, index)?),
                 JoinSide::Own => copies.push(own),
@@ -231,19 +233,10 @@ impl<'a> InputWriter<'a> {
     /// Writes one batch to each partition that the drafts need.
     pub async fn send(&mut self, drafts: Vec<Draft>) -> Result<()> {
         let batches = self.batches(drafts, |batch| batch);
-        let stage = self.stage;
-        let write = |(at, (batch, drafts)): (TopicPartition, (Bytes, Vec<Draft>))| async move {
-            let attempt = || async {
-                let topic = Topic::open(stage.admin.client(), &at.topic).await?;
-                topic.write(at.partition.0, batch.clone()).await
-            };
-            let wait = Wait::new(RECOVERY_TIMEOUT + stage.plan.outage, INTERVAL);
-            let written = wait.until(|| Box::pin(attempt()), Result::is_ok).await;
-            let base_offset = written.with_context(|| format!("cannot write to {at}"))?;
-            note_stored(stage, drafts, base_offset);
-            anyhow::Ok(())
-        };
-        try_join_all(batches.into_iter().map(write)).await.map(drop)
+        let writes = batches.into_iter().map(|(topic_partition, (batch, drafts))| {
+            write_batch(self.stage, topic_partition, batch, drafts)
+        });
+        try_join_all(writes).await.map(drop)
     }
 
     /// Writes records in a transaction, and aborts it.
@@ -269,21 +262,31 @@ impl<'a> InputWriter<'a> {
         self.id = ProducerId(producer_id);
         self.epoch = ProducerEpoch(producer_epoch);
         let (_, drafts) = self.offer(orders)?;
-        for (at, (batch, drafts)) in self.batches(drafts, BatchBuilder::transactional) {
+        for (topic_partition, (batch, drafts)) in self.batches(drafts, BatchBuilder::transactional)
+        {
             let write = || async {
-                let topic = client::only(&at.topic, admin.topics(&[at.topic.to_string()]).await?)?;
-                let index = at.partition.0;
+                let topic = client::only(
+                    &topic_partition.topic,
+                    admin.topics(&[topic_partition.topic.to_string()]).await?,
+                )?;
+                let index = topic_partition.partition.0;
                 let batch = batch.clone();
-                let mut request =
-                    ProduceRequest::for_partition(&at.topic, topic.id, index, batch, 5000);
+                let mut request = ProduceRequest::for_partition(
+                    &topic_partition.topic,
+                    topic.id,
+                    index,
+                    batch,
+                    5000,
+                );
                 request.transactional_id.clone_from(&transactional_id);
                 let leader = topic.leader(index).unwrap_or_default();
                 let response: ProduceResponse = admin.call(leader, request).await?;
                 let result = client::only(
-                    &at.topic,
-                    client::only(&at.topic, response.responses)?.partition_responses,
+                    &topic_partition.topic,
+                    client::only(&topic_partition.topic, response.responses)?.partition_responses,
                 )?;
-                client::check(&at, result.error_code, None).map(|()| result.base_offset)
+                client::check(&topic_partition, result.error_code, None)
+                    .map(|()| result.base_offset)
             };
             note_stored(self.stage, drafts, admin.retry(write).await?);
         }
@@ -306,21 +309,31 @@ impl<'a> InputWriter<'a> {
         let first = self.stage.history(|history| history.inputs.len());
         ensure!(first + orders.len() < RECORDS_MAX, "all ids of this run are used up");
         for (order, number) in orders.iter().zip(first..) {
-            let (sample, at, key) = self.place(order, number);
+            let (sample, topic_partition, key) = self.place(order, number);
             let id = subject.ids.of(number);
             let value = match order.kind.pattern() {
                 Some(_) => Some(sample.encoded_value(&id)?),
                 None if order.kind == InputKind::Tombstone => None,
                 None => Some([UNPARSABLE, id.as_bytes()].concat()),
             };
-            let draft = Draft { number, at, key: sample.encode_key(&key)?, value, is_part: false };
+            let draft = Draft {
+                number,
+                topic_partition,
+                key: sample.encode_key(&key)?,
+                value,
+                is_part: false,
+            };
             let is_joined = order.kind.sample().is_some() || order.kind.is_odd();
             if let Some(index) =
                 order.kind.pattern().filter(|_| is_joined && subject.plan.has_same_ids)
             {
                 parts.extend(self.parts_of(&draft, index)?);
             }
-            self.stage.record(Event::Offered { kind: order.kind, at: draft.at.clone(), key });
+            self.stage.record(Event::Offered {
+                kind: order.kind,
+                topic_partition: draft.topic_partition.clone(),
+                key,
+            });
             records.push(draft);
         }
         Ok((parts, records))
@@ -339,12 +352,16 @@ impl<'a> InputWriter<'a> {
             // A join needs equal keys in equal partitions, also in one that is new.
             let is_alike =
                 own.key(&id).as_ref() == Some(&key) && own.partitions == other.partitions;
-            let index = if is_alike { record.at.partition.0 } else { other.partition_of(&key) };
+            let index = if is_alike {
+                record.topic_partition.partition.0
+            } else {
+                other.partition_of(&key)
+            };
             let key = other.encode_key(&key)?;
             let value = Some(other.encoded_value(&id)?);
             let number = record.number;
-            let at = TopicPartition::new(topic, index);
-            Ok(Draft { number, at, key, value, is_part: true })
+            let topic_partition = TopicPartition::new(topic, index);
+            Ok(Draft { number, topic_partition, key, value, is_part: true })
         };
         plan.input_topics().filter(|topic| *topic != own.topic).map(part).collect()
     }
@@ -357,15 +374,23 @@ impl<'a> InputWriter<'a> {
     ) -> BTreeMap<TopicPartition, (Bytes, Vec<Draft>)> {
         let mut batches = BTreeMap::new();
         for draft in drafts {
-            let sequence = self.sequences.entry(draft.at.clone()).or_insert(Sequence(0));
-            let (batch, drafts) = batches.entry(draft.at.clone()).or_insert_with(|| {
-                (adapt(BatchBuilder::new().producer(self.id, self.epoch, *sequence)), Vec::new())
-            });
+            let sequence =
+                self.sequences.entry(draft.topic_partition.clone()).or_insert(Sequence(0));
+            let (batch, drafts) =
+                batches.entry(draft.topic_partition.clone()).or_insert_with(|| {
+                    (
+                        adapt(BatchBuilder::new().producer(self.id, self.epoch, *sequence)),
+                        Vec::new(),
+                    )
+                });
             batch.append(tools::now(), Some(&draft.key), draft.value.as_deref(), &[]);
             drafts.push(draft);
             *sequence = sequence.plus(1);
         }
-        batches.into_iter().map(|(at, (batch, drafts))| (at, (batch.build(), drafts))).collect()
+        batches
+            .into_iter()
+            .map(|(topic_partition, (batch, drafts))| (topic_partition, (batch.build(), drafts)))
+            .collect()
     }
 
     /// The sample whose schemas a record follows, and the record's place and key.
@@ -373,17 +398,17 @@ impl<'a> InputWriter<'a> {
         let subject = self.stage.subject;
         let id = self.stage.subject.ids.of(number);
         let Some(index) = order.kind.pattern() else {
-            let at = order.at.clone().expect("it has no sample's topic");
-            let sample = self.first_sample(&at.topic);
+            let topic_partition = order.topic_partition.clone().expect("it has no sample's topic");
+            let sample = self.first_sample(&topic_partition.topic);
             // A key of its own, so that a tombstone deletes nothing. A bad record can have any.
             let mut samples = subject.samples.iter().filter(|other| other.topic == sample.topic);
             let key =
                 samples.find_map(|sample| sample.unused_key(number)).or_else(|| sample.key(&id));
-            return (sample, at, key.unwrap_or_else(|| generated_key(0)));
+            return (sample, topic_partition, key.unwrap_or_else(|| generated_key(0)));
         };
         let sample = &subject.samples[index];
         let turn = number / subject.samples.len();
-        let given = order.at.as_ref().map(|target| target.partition.0);
+        let given = order.topic_partition.as_ref().map(|target| target.partition.0);
         let mut key = sample.key(&id).unwrap_or_else(|| {
             let wanted =
                 given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % sample.partitions;
@@ -406,12 +431,30 @@ impl<'a> InputWriter<'a> {
     }
 }
 
+/// Tries again for as long as a fault can last.
+async fn write_batch(
+    stage: &Stage<'_>,
+    topic_partition: TopicPartition,
+    batch: Bytes,
+    drafts: Vec<Draft>,
+) -> Result<()> {
+    let attempt = || async {
+        let topic = Topic::open(stage.admin.client(), &topic_partition.topic).await?;
+        topic.write(topic_partition.partition.0, batch.clone()).await
+    };
+    let wait = Wait::new(RECOVERY_TIMEOUT + stage.plan.outage, INTERVAL);
+    let written = wait.until(|| Box::pin(attempt()), Result::is_ok).await;
+    let base_offset = written.with_context(|| format!("cannot write to {topic_partition}"))?;
+    note_stored(stage, drafts, base_offset);
+    Ok(())
+}
+
 fn note_stored(stage: &Stage<'_>, drafts: Vec<Draft>, base_offset: i64) {
-    for (Draft { number: record, at, is_part, .. }, offset) in
+    for (Draft { number: record, topic_partition, is_part, .. }, offset) in
         drafts.into_iter().zip(base_offset..)
     {
         stage.record(if is_part {
-            Event::PartStored { record, at, offset }
+            Event::PartStored { record, topic_partition, offset }
         } else {
             Event::Stored { record, offset }
         });

@@ -20,7 +20,8 @@ fn sequences(history: &History) -> impl Iterator<Item = (&Results, Sequences)> {
         for (number, appearances) in &results.by_record {
             let input = &history.inputs[*number];
             let (partition, position) = appearances.first;
-            let sequence = sequences.entry((&input.at, &input.key, partition)).or_default();
+            let sequence =
+                sequences.entry((&input.topic_partition, &input.key, partition)).or_default();
             // A caller that has got no promise cannot expect any order.
             let has_order =
                 input.request.as_ref().is_none_or(|attempts| attempts.declined.is_none());
@@ -115,7 +116,7 @@ impl Stream<'_> {
         Some(if input.is_request() {
             Stream::Requests { sample }
         } else {
-            Stream::Key { topic: &input.at.topic, key: &input.key }
+            Stream::Key { topic: &input.topic_partition.topic, key: &input.key }
         })
     }
 }
@@ -126,7 +127,10 @@ fn spread_warning(history: &History, results: &Results) -> Option<String> {
         let input = &history.inputs[*number];
         let Some(stream) = Stream::of(input) else { continue };
         // The test itself moves a key when it writes to a new partition.
-        partitions.entry((stream, &input.at)).or_default().insert(appearances.first.0);
+        partitions
+            .entry((stream, &input.topic_partition))
+            .or_default()
+            .insert(appearances.first.0);
     }
     let ((stream, _), spread) = partitions.iter().find(|(_, spread)| spread.len() > 1)?;
     let subject = match stream {

@@ -68,7 +68,7 @@ impl InputStory {
 
 fn moments(case: &Case<'_>) -> Vec<(f64, String)> {
     let Case { history, origin, input, .. } = *case;
-    let hop = (input.at != origin.at).then_some(input);
+    let hop = (input.topic_partition != origin.topic_partition).then_some(input);
     let copies = origin.parts.iter().chain([origin]).chain(hop);
     let mut moments: Vec<_> = copies
         .flat_map(|copy| match &copy.request {
@@ -141,7 +141,9 @@ fn ending(case: &Case<'_>) -> String {
                  became a dead letter."
             )
         }
-        FindingKind::Lost | FindingKind::Inconsistent if input.at != origin.at => {
+        FindingKind::Lost | FindingKind::Inconsistent
+            if input.topic_partition != origin.topic_partition =>
+        {
             format!("The id of {origin} went on as {input}, but never appeared in {sink}.")
         }
         FindingKind::Lost | FindingKind::Inconsistent if count > 0 => {

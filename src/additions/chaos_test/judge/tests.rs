@@ -49,7 +49,7 @@ impl Script {
         self.time_ms += 100.0;
         let (command, rest) = line.split_once(' ').unwrap_or((line, ""));
         let mut numbers: Vec<_> = rest.split(' ').filter_map(|word| word.parse().ok()).collect();
-        let at = TopicPartition::new("orders", 0);
+        let topic_partition = TopicPartition::new("orders", 0);
         match command {
             "test" => self.begin(rest, 1),
             "test-two-samples" => self.begin(rest, 2),
@@ -83,8 +83,8 @@ impl Script {
             }
             "post" => {
                 let kind = InputKind::Valid(0);
-                let at = Input::place_of_requests();
-                self.add(Event::Offered { kind, at, key: String::new() });
+                let topic_partition = Input::place_of_requests();
+                self.add(Event::Offered { kind, topic_partition, key: String::new() });
             }
             "promise" => {
                 self.add_json(json!({"stored": {"record": numbers[0], "offset": numbers[0]}}))
@@ -106,7 +106,7 @@ impl Script {
                 self.request(&format!("Fetch count={count} offset={rest}"));
             }
             "commit" => return self.run(&format!("send OffsetCommit offset={rest}; at {rest}")),
-            "at" => self.add_json(json!({"commits": [[at, numbers[0]]]})),
+            "at" => self.add_json(json!({"commits": [[topic_partition, numbers[0]]]})),
             "produce" => self.request(&format!("Produce topic=invoices count=1 acks=-1 {rest}")),
             "send" => self.request(rest),
             "committed" | "aborted" => {
@@ -194,9 +194,9 @@ impl Script {
     }
 
     fn write(&mut self, kind: InputKind) {
-        let at = TopicPartition::new("orders", 0);
+        let topic_partition = TopicPartition::new("orders", 0);
         let record = self.judge.history.inputs.len();
-        self.add(Event::Offered { kind, at, key: format!("key-{}", record % 2) });
+        self.add(Event::Offered { kind, topic_partition, key: format!("key-{}", record % 2) });
         self.add(Event::Stored { record, offset: record.try_into().unwrap() });
     }
 

@@ -123,7 +123,7 @@ impl Rehearsal<'_> {
             let is_copied = async || {
                 let commits = Box::pin(copy.committed()).await.unwrap_or_default();
                 let is_past = |input: &Input| {
-                    commits.get(&input.at).map(|commit| commit.offset) > input.offset
+                    commits.get(&input.topic_partition).map(|commit| commit.offset) > input.offset
                 };
                 stage.history(|history| {
                     history.round_inputs().any(|index| is_past(&history.inputs[index]))

@@ -116,7 +116,7 @@ fn note_positions(stage: &Stage<'_>, request: &RequestEntry) {
             entry.offset.filter(|_| is_api(request, ApiKey::Fetch) && entry.count.is_none());
         let known = stage.history(|history| history.positions.get(&partition).copied());
         if known.is_none_or(|known| offset.is_some() && known != offset) {
-            stage.record(Event::Positioned { at: partition, offset });
+            stage.record(Event::Positioned { topic_partition: partition, offset });
         }
     }
 }

@@ -77,7 +77,7 @@ async fn try_sample(stage: &Stage<'_>, sample: usize, exits_max: usize) -> Resul
     let (record, began_ms) =
         stage.history(|history| (history.round.first, history.round.began_ms));
     let mut writer = InputWriter::new(stage).await?;
-    writer.write(&[Order { kind: InputKind::Valid(sample), at: None }]).await?;
+    writer.write(&[Order { kind: InputKind::Valid(sample), topic_partition: None }]).await?;
     stage
         .watch_progress(|history, quiet| {
             let needed = match (history.is_committed(record), is_handled(history, record)) {

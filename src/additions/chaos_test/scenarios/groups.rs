@@ -102,7 +102,7 @@ async fn replace_and_wake(stage: &Stage<'_>) -> Result<(BTreeSet<String>, bool)>
     // Other instances get on in their own partitions in any case.
     let has_taken_over = || {
         stage.history(|history| {
-            let partition = |number: Number| &history.inputs[number].at;
+            let partition = |number: Number| &history.inputs[number].topic_partition;
             let passed = history.valid_from(first).filter(|number| {
                 // A commit of the input says nothing about a later service of a chain.
                 history.is_passed(*number)

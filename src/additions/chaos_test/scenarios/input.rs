@@ -42,7 +42,9 @@ async fn await_fetches(stage: &Stage<'_>) -> Result<()> {
         let inputs = &history.inputs[history.round.first..];
         let fetched: Vec<_> =
             inputs.iter().filter(|input| history.deliveries(input).next().is_some()).collect();
-        inputs.iter().all(|input| fetched.iter().any(|other| other.at == input.at))
+        inputs.iter().all(|input| {
+            fetched.iter().any(|other| other.topic_partition == input.topic_partition)
+        })
     };
     let is_fetched = stage.until_history(stage.plan.stuck_after, is_fetched).await;
     ensure!(is_fetched, Miss::NoMoment("it has not fetched that input"));
@@ -65,7 +67,7 @@ async fn write_unusual(stage: &Stage<'_>, kind: InputKind, what: &str) -> Result
     for topic in stage.plan.input_topics() {
         let follower = writer.valid_in_topic(topic);
         let number = stage.history(|history| history.inputs.len());
-        let mut orders = vec![Order { kind, at: follower.at.clone() }];
+        let mut orders = vec![Order { kind, topic_partition: follower.topic_partition.clone() }];
         orders.extend(std::iter::repeat_n(follower, FOLLOWERS));
         writer.write(&orders).await?;
         let (time_ms, sentence) = stage.history(|history| {

@@ -58,7 +58,10 @@ async fn await_refusal(stage: &Stage<'_>, rules: &[String], timeout: Duration) -
 async fn with_bad_record(stage: &Stage<'_>) -> Result<bool> {
     let mut writer = InputWriter::new(stage).await?;
     let follower = writer.valid_in_topic(&stage.plan.inputs[0].topic);
-    let orders = [Order { kind: InputKind::Unparsable, at: follower.at.clone() }, follower];
+    let orders = [
+        Order { kind: InputKind::Unparsable, topic_partition: follower.topic_partition.clone() },
+        follower,
+    ];
     let mut write = async || {
         let record = stage.history(|history| history.inputs.len());
         writer.write(&orders).await.map(|()| record)

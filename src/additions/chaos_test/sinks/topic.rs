@@ -121,7 +121,7 @@ impl<'a> TopicReader<'a> {
     /// Searches both a record's bytes and its decoded form, in which a number has its digits.
     fn ids_in(
         &self,
-        at: &TopicPartition,
+        topic_partition: &TopicPartition,
         record: &Record,
     ) -> Result<BTreeSet<Number>, Undecodable> {
         let subject = self.stage.subject;
@@ -134,7 +134,10 @@ impl<'a> TopicReader<'a> {
         match record.value.as_ref().map(|value| decoder.decode(value)) {
             Some(Ok(text)) => decoded.push(text),
             Some(Err(reason)) if needs_schema && !self.has_odd_record(&found) => {
-                return Err(Undecodable { place: format!("{at}@{}", record.offset.0), reason });
+                return Err(Undecodable {
+                    place: format!("{topic_partition}@{}", record.offset.0),
+                    reason,
+                });
             }
             Some(Err(_)) | None => {}
         }

@@ -97,7 +97,7 @@ fn early_commit<'a>(case: &Case<'a>) -> Option<&'a RequestEntry> {
         || case.failed_dependency_since(delivered_ms).is_some()
         || !is_overtaken_before(case, end_ms)
         || case.results.is_some_and(|results| history.finishes_records_behind_commits(results));
-    let is_handed_on = case.input.at == case.origin.at
+    let is_handed_on = case.input.topic_partition == case.origin.topic_partition
         && case.other_topics(case.number).any(|topic| case.reads(topic));
     let is_early =
         (delivered_ms..end_ms).contains(&commit.time_ms) && commit.transactional_id.is_none();
@@ -108,7 +108,7 @@ fn early_commit<'a>(case: &Case<'a>) -> Option<&'a RequestEntry> {
 /// A program with checkpoints of its own does not.
 fn resumption_from_commit_ms(case: &Case<'_>, commit: &RequestEntry) -> Option<f64> {
     let history = case.history;
-    let partition = &case.input.at;
+    let partition = &case.input.topic_partition;
     let end_ms = history.first_end_since(commit.time_ms)?;
     let mut lookups = history.requests_since(end_ms).filter(|request| {
         is_api(request, ApiKey::OffsetFetch)

@@ -16,18 +16,20 @@ pub fn starts_at_end(case: &Case<'_>) -> Option<Advice> {
     require(case.deliveries.is_empty() && case.committed_ms.is_some())?;
     let requests = || history.requests_since(input.offered_ms);
     let lookup = requests().find(|request| {
-        is_api(request, ApiKey::ListOffsets) && offset_in(request, &input.at) > input.offset
+        is_api(request, ApiKey::ListOffsets)
+            && offset_in(request, &input.topic_partition) > input.offset
     })?;
     // A consumer that has an offset and still goes to the end does so by its own code.
     let mut earlier = requests().filter(|request| request.time_ms < lookup.time_ms);
     require(!earlier.any(|request| {
-        is_api(request, ApiKey::OffsetFetch) && offset_in(request, &input.at).is_some()
+        is_api(request, ApiKey::OffsetFetch)
+            && offset_in(request, &input.topic_partition).is_some()
     }))?;
     let setting = spelling(history, lookup, |library| library.from_start);
     Some(Advice {
         evidence: format!(
             "The group had no offset in {}, and the consumer began at its end.",
-            input.at
+            input.topic_partition
         ),
         cure: format!("Let the consumer begin at the start of such a partition{setting}."),
     })

@@ -24,7 +24,8 @@ pub fn not_fenced(case: &Case<'_>) -> Option<Advice> {
     let stale = history.commits_past(input).find(|commit| {
         outcome_ms(commit) > Some(woken_ms)
             && commit.transactional_id != successor.transactional_id
-            && offset_in(commit, &input.at) <= offset_in(successor, &input.at)
+            && offset_in(commit, &input.topic_partition)
+                <= offset_in(successor, &input.topic_partition)
     })?;
     let old = stale.transactional_id.as_ref()?;
     let new = successor.transactional_id.as_ref()?;
@@ -54,7 +55,7 @@ fn can_commit_in_transactions(case: &Case<'_>) -> bool {
 
 pub fn offsets_outside_transaction(case: &Case<'_>) -> Option<Advice> {
     let history = case.history;
-    let partition = &case.input.at;
+    let partition = &case.input.topic_partition;
     require(has_transactions(case) && !history.habits.commits_in_transactions)?;
     require(can_commit_in_transactions(case))?;
     // An application with checkpoints of its own does not resume from its group's offsets.

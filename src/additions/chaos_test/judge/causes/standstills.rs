@@ -34,13 +34,14 @@ pub fn odd_record(case: &Case<'_>) -> Option<Advice> {
 
 pub fn unreadable_record(case: &Case<'_>) -> Option<Advice> {
     let Case { history, input, .. } = case;
-    let unreadable =
-        history.unreadable().find(|other| other.at == input.at && other.offset < input.offset)?;
+    let unreadable = history.unreadable().find(|other| {
+        other.topic_partition == input.topic_partition && other.offset < input.offset
+    })?;
     history.deliveries(unreadable).next()?;
     require(
         history
             .furthest
-            .get(&input.at)
+            .get(&input.topic_partition)
             .is_none_or(|last| history.inputs[*last].offset < unreadable.offset),
     )?;
     let cure = "Skip such records, or send them to a topic for dead letters.";

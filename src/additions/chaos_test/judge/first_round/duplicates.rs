@@ -198,14 +198,15 @@ pub fn hints(history: &History, results: &Results) -> Vec<String> {
 fn hints_for(history: &History, number: Number) -> Vec<String> {
     let input = &history.inputs[number];
     let mut hints = Vec::new();
-    let groups: Vec<_> = history.habits.readers.groups_of(&input.at.topic).into_iter().collect();
+    let groups: Vec<_> =
+        history.habits.readers.groups_of(&input.topic_partition.topic).into_iter().collect();
     if let [others @ .., last] = &groups[..]
         && !others.is_empty()
     {
         hints.push(format!(
             "The groups {} and {last} each read {}, and may each write a result.",
             others.join(", "),
-            input.at.topic
+            input.topic_partition.topic
         ));
     }
     let Some(GroupFetches { groups, fetches }) = history.most_repeated_fetches(input) else {
