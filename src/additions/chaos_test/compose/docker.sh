@@ -32,7 +32,7 @@ refuse_if_of_team() {
   survey
   if [[ $team == *" $project "* ]]; then
     local advice="use docker compose and its service"
-    [ "$1" != network ] || advice='use the network "$COMPOSE_PROJECT_NAME"'
+    [ "$1" != network ] || advice="use the network \"\$COMPOSE_PROJECT_NAME\""
     echo "$2 is your own $1, not the test's: $advice" >&2
     exit 125
   fi
