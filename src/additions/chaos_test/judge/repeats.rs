@@ -45,17 +45,11 @@ impl History {
     }
 }
 
-/// Whether a loss has a proven cause, and none of its records shows another one. A loss has the
-/// cause of its first record. The later ones often have none, because a second fault blurs it.
+/// Whether a loss has a proven cause. A loss has the cause of its first record, so a longer wait
+/// would not name that of any other.
 pub(super) fn is_repeat(history: &History, outcome: &ScenarioOutcome, loss: &TestFinding) -> bool {
-    let proven: Vec<_> = proven_causes(history, outcome).collect();
-    let mut found = loss.records.iter().map(|record| {
-        let single = TestFinding { kind: loss.kind, records: vec![*record] };
-        Case::of(history, &single).as_ref().and_then(causes::find)
-    });
-    let first = found.next().flatten();
-    first.is_some_and(|cause| proven.contains(&cause.name))
-        && found.flatten().all(|cause| proven.contains(&cause.name))
+    let cause = Case::of(history, loss).as_ref().and_then(causes::find);
+    cause.is_some_and(|cause| proven_causes(history, outcome).any(|proven| proven == cause.name))
 }
 
 /// The causes of the losses that have had the whole wait, and fail the run whatever comes later.
