@@ -93,7 +93,6 @@ pub enum Error {
     /// The listener uses SASL, and the client has not logged in.
     #[error("no login within {for_ms} ms")]
     NoLogin {
-        /// The timeout.
         for_ms: u128,
     },
     /// The broker is still starting, and the client has waited for `request.timeout.ms`.
@@ -128,7 +127,6 @@ pub enum Error {
     /// The response cannot be encoded in the request's version.
     #[error("encoding the response to {key:?} version {version}: {error}")]
     Unencodable {
-        /// The API.
         key: ApiKey,
         /// The request's version.
         version: i16,
@@ -140,13 +138,11 @@ pub enum Error {
 /// An accepted connection.
 #[derive(Debug)]
 pub struct Connection<S> {
-    /// The node.
     pub broker: Arc<Broker>,
     /// The listener it came in on.
     pub listener: ListenerPurpose,
     /// That listener's name.
     pub listener_name: Arc<str>,
-    /// The socket.
     pub stream: S,
     /// The other side.
     pub peer: SocketAddr,

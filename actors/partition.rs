@@ -262,7 +262,6 @@ pub(crate) enum PartitionMsg {
         leader_epoch: LeaderEpoch,
         /// Whether the log has deleted them.
         result: Result<(), Error>,
-        /// The request.
         deletion: Deletion,
     },
     /// Report where this replica's log ends, once the queued changes to it are done.

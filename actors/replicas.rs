@@ -221,7 +221,7 @@ impl Supervisor for ReplicasState {
 #[derive(Debug, Clone, Copy)]
 enum LogDisposal {
     Delete,
-    /// Keeps it for a while as a stray.
+    /// Keeps the log for a while as a stray.
     SetAside,
 }
 

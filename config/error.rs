@@ -17,7 +17,6 @@ pub enum ConfigFault {
     /// A key of librdkafka, where those of Kafka's Java clients are expected.
     #[error("'{name}' is a setting of librdkafka: use '{java}', as for Kafka's Java clients.")]
     LibrdkafkaKey {
-        /// The key.
         name: &'static str,
         /// The key that takes its place.
         java: &'static str,
@@ -25,7 +24,6 @@ pub enum ConfigFault {
     /// The value has the wrong type or lies out of range.
     #[error("Invalid value '{value}' for '{name}': {reason}.")]
     InvalidValue {
-        /// The key.
         name: String,
         /// As given, or a placeholder for a secret.
         value: String,
@@ -35,7 +33,6 @@ pub enum ConfigFault {
     /// A Kafka setting that is not built here.
     #[error("'{name}' is not built yet: remove it{}.", leave(default.as_deref()))]
     NotBuilt {
-        /// The key.
         name: String,
         /// The only value that is accepted.
         default: Option<String>,
@@ -43,7 +40,6 @@ pub enum ConfigFault {
     /// A Kafka setting that is not built here, and that protects data or restricts access.
     #[error("'{name}' is not built yet, and cannot be ignored: {risk}. Remove it to run without.")]
     UnsafeToIgnore {
-        /// The key.
         name: String,
         /// What would go wrong.
         risk: &'static str,
@@ -51,7 +47,6 @@ pub enum ConfigFault {
     /// A setting without a default was not given.
     #[error("'{name}' is required: {reason}.")]
     Missing {
-        /// The key.
         name: String,
         /// Advice on the value to set.
         reason: String,
@@ -64,7 +59,6 @@ pub enum ConfigFault {
         "'{name}' cannot be changed while the broker runs: set it in its settings and restart it."
     )]
     ReadOnly {
-        /// The key.
         name: String,
     },
     /// A cluster-wide setting, changed for one broker.
@@ -73,7 +67,6 @@ pub enum ConfigFault {
          --entity-type brokers --entity-default), or for a topic."
     )]
     ClusterDefaultOnly {
-        /// The key.
         name: String,
     },
     /// A line of a properties text that does not parse as `key=value`.

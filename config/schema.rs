@@ -84,7 +84,6 @@ pub enum Valid {
 pub struct SettingKey {
     /// Kafka's name.
     pub name: &'static str,
-    /// Its type.
     pub kind: SettingKind,
     /// The default as text; `None` is Kafka's null.
     pub default: Option<&'static str>,

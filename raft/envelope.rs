@@ -112,7 +112,6 @@ pub enum Error {
     TooLong {
         /// The type of the payload.
         kind: EnvelopeKind,
-        /// Its length.
         actual: usize,
         /// The longest allowed.
         limit: usize,

@@ -41,9 +41,9 @@ impl Callers {
     }
 }
 
-/// Hands over the leadership once the majority of the voters cannot call this node. After every
-/// other check, calls `on_reachable` with the time at which the node is known to have been
-/// reachable, and ends if that returns false.
+/// Hands over the leadership once the majority of the voters cannot call this node. After each
+/// check that does not hand over, calls `on_reachable` with the time at which the node was last
+/// known to be reachable. Returns when that callback returns false.
 pub async fn lead_while_reachable(
     host: Arc<Host>,
     consensus: Consensus,

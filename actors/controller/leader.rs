@@ -376,7 +376,8 @@ impl ControllerLeaderState {
         };
         if let Request::BrokerRegistration(registration) = incoming.request() {
             let id = NodeId(registration.broker_id);
-            // After a restart of the whole cluster, brokers may all return on other hosts.
+            // After a restart of the whole cluster, brokers may all return on other hosts. So a
+            // session without a heartbeat does not block a broker that has the same directory.
             inputs.session_alive = self.sessions.is_alive(id, Instant::now())
                 && (!self.has_same_directory(registration)
                     || self.sessions.has_sent_heartbeat(id));

@@ -115,13 +115,14 @@ pub trait AnyShard: Any + fmt::Debug + Send + Sync {
     /// Counts its appends in progress.
     fn in_flight(&self) -> InFlight;
 
-    /// Notifies it that this node leads in a new epoch; `continued` if no other led in between.
+    /// Notifies the shard that this node leads in a new epoch; `continued` if no other node has
+    /// led in between.
     fn leader_epoch_changed(&self, leader_epoch: LeaderEpoch, continued: bool);
 
-    /// Has it remove data that is no longer used.
+    /// Lets the shard remove data that is no longer used.
     fn remove_stale(&self, stale: &Arc<Stale>);
 
-    /// Makes it complete its pending requests, and stop.
+    /// Makes the shard complete its pending requests, and stop.
     fn resign(&self);
 }
 

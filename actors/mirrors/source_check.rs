@@ -53,7 +53,6 @@ type Topics = BTreeMap<TopicName, TopicId>;
 /// One check of a source.
 pub struct SourceChecker<'a> {
     pub host: &'a Host,
-    /// The mirror.
     pub shared: &'a MirrorShared,
     /// The client for its source.
     pub client: Client,

@@ -37,7 +37,6 @@ pub enum TopicRef {
 /// A partition as a request names it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionRef {
-    /// The topic.
     pub topic: TopicRef,
     /// The partition's index.
     pub partition: PartitionIndex,

@@ -69,11 +69,9 @@ pub enum TlsVersion {
 pub enum TlsStore {
     /// In a file on every broker.
     File {
-        /// Its path.
         path: String,
         /// Its format; `None` if the content decides.
         format: Option<StoreFormat>,
-        /// Its password.
         password: Option<Secret>,
     },
     /// In the settings themselves, as PEM text.
@@ -158,9 +156,7 @@ pub struct IssuedToken {
 /// A user and the password.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Credentials {
-    /// The user.
     pub username: String,
-    /// The password.
     pub password: Secret,
 }
 

@@ -39,7 +39,6 @@ const VERSION: u16 = 1;
 pub struct ProgressPath {
     /// The disk that holds the data.
     pub disk: Disk,
-    /// The file.
     pub path: PathBuf,
 }
 

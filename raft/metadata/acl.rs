@@ -148,7 +148,6 @@ pub fn first_match<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> Option<&'a s
 /// A mirror has copied an ACL, or has given up its claim to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorAcl {
-    /// The mirror.
     pub mirror: MirrorName,
     /// Created if it is missing and `is_copy` is set. This record never deletes it.
     pub acl: Acl,
@@ -159,7 +158,6 @@ pub struct MirrorAcl {
 /// Whether a new mirror topic is unreadable because its ACLs have not been copied yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicAwaitsAcls {
-    /// The topic.
     pub topic: TopicName,
     /// The mirror that is to copy them; `None` once it has.
     pub mirror: Option<MirrorName>,

@@ -254,13 +254,11 @@ pub enum ReplayError {
     /// The broker is not registered.
     #[error("the log changes broker {broker}, which is not registered")]
     UnknownBroker {
-        /// The broker.
         broker: NodeId,
     },
     /// The record refers to another registration.
     #[error("the log changes broker {broker} at epoch {record}, but it is registered at {image}")]
     BrokerEpoch {
-        /// The broker.
         broker: NodeId,
         /// The epoch in the record.
         record: BrokerEpoch,
@@ -270,21 +268,17 @@ pub enum ReplayError {
     /// The topic does not exist.
     #[error("the log changes topic {topic_id}, which does not exist")]
     UnknownTopic {
-        /// The topic.
         topic_id: TopicId,
     },
     /// The topic exists already.
     #[error("the log creates topic {topic_id}, which exists")]
     TopicExists {
-        /// The topic.
         topic_id: TopicId,
     },
     /// The partition does not exist.
     #[error("the log changes partition {partition} of topic {topic_id}, which does not exist")]
     UnknownPartition {
-        /// The topic.
         topic_id: TopicId,
-        /// The partition.
         partition: PartitionIndex,
     },
 }

@@ -212,7 +212,6 @@ pub struct SupportedFeature {
 /// A change of a registered broker's status. `None` leaves a flag as it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerChanged {
-    /// The broker.
     pub id: NodeId,
     /// The registration this refers to.
     pub epoch: BrokerEpoch,
@@ -225,7 +224,6 @@ pub struct BrokerChanged {
 /// A broker that is no longer part of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnregisterBroker {
-    /// The broker.
     pub id: NodeId,
     /// Its last registration.
     pub epoch: BrokerEpoch,
@@ -243,14 +241,12 @@ pub struct TopicRecord {
 /// The deletion of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveTopic {
-    /// The topic.
     pub topic_id: TopicId,
 }
 
 /// A partition as it is created, or as a snapshot holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionRecord {
-    /// The topic.
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,
@@ -287,7 +283,6 @@ pub struct Reassignment {
 /// PartitionChangeRecord; `mirrors/bump_leader_epochs.rs` applies it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionChange {
-    /// The topic.
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,
@@ -419,7 +414,6 @@ pub struct MirrorClientsRedirected {
 /// The cluster id of a mirror's source, learned once and then fixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSourceClusterId {
-    /// The mirror.
     pub mirror: MirrorName,
     /// The source's cluster id.
     pub cluster_id: String,
@@ -439,9 +433,7 @@ pub enum MirrorDesired {
 /// The desired state of a topic in a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopicState {
-    /// The topic.
     pub topic_id: TopicId,
-    /// The mirror.
     pub mirror: MirrorName,
     /// The requested state.
     pub desired: MirrorDesired,
@@ -479,7 +471,6 @@ impl Default for DeletedMirrorTopics {
 /// The end of a topic's membership in a mirror; its partitions accept writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopicRemoved {
-    /// The topic.
     pub topic_id: TopicId,
     /// See [`crate::TopicImage::log_incarnation`].
     pub log_incarnation: MirrorIncarnation,
@@ -488,7 +479,6 @@ pub struct MirrorTopicRemoved {
 /// A partition whose failover is complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPartitionStopped {
-    /// The topic.
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,
@@ -499,7 +489,6 @@ pub struct MirrorPartitionStopped {
 /// A stopped partition that a mirror started again; its last stop is kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPartitionStarted {
-    /// The topic.
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,
@@ -517,7 +506,6 @@ pub enum Listing {
 /// How a mirror treats one topic name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopicListing {
-    /// The mirror.
     pub mirror: MirrorName,
     /// The topic's name on the source.
     pub topic: TopicName,

@@ -64,7 +64,6 @@ pub struct CreationArgs<'a> {
 /// A topic that the cluster creates on first use, unless a client has done so already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
-    /// Its name.
     pub name: &'static str,
     /// The number of partitions, at least 1.
     pub partitions: i32,

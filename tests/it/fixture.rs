@@ -154,7 +154,6 @@ impl DerefMut for Nodes {
 
 /// A running cluster and a client to it.
 pub struct Fixture {
-    /// The cluster.
     pub cluster: Nodes,
     /// A client that knows every node that was running when it was created.
     pub client: Client,

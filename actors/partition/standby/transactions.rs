@@ -38,7 +38,7 @@ pub(crate) struct WrittenPart<'a> {
     pub(crate) handle: PartitionHandle,
     pub(crate) view: Arc<ReadView>,
     pub(crate) serving: Serving,
-    /// With the epoch of the transaction's records.
+    /// The producer, at the epoch in which it wrote the transaction's records.
     pub(crate) producer: Producer,
 }
 
@@ -101,9 +101,10 @@ impl WrittenPart<'_> {
         let shared = self.handle.shared();
         let image = self.host.image();
         let role = image.mirror_of(shared.topic_id, shared.partition)?;
-        // It gets no marker from the source, and a failover must not wait for its stop.
+        // A topic that the source has deleted gets no more markers, and a failover must not wait
+        // for its mirroring to stop.
         let is_deleted = image.is_deleted_copy(image.topics.by_id(shared.topic_id)?);
-        // Read before the log, which may get the marker until then.
+        // Read this flag before the log, because the marker can arrive until the flag is set.
         let has_copy_ended =
             shared.standby.has_copy_ended.load(Ordering::Acquire) || !role.is_read_only();
         let is_swapped = self.host.image().topics.partition(shared.id())?.history.is_swapped;
@@ -121,7 +122,8 @@ impl WrittenPart<'_> {
             None if has_first => self.search(first).await,
             // A restore leaves out the transactions that were open in the copy.
             None if is_swapped => Some(PartState::Aborted),
-            // A gap or a stop has aborted it in its own epoch, or the log has lost its records.
+            // A gap or a mirror stop has aborted the transaction without raising the producer's
+            // epoch, or the log has lost its records.
             Some(_) | None => (has_first || has_copy_ended).then_some(PartState::Aborted),
         }
     }

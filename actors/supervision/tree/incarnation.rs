@@ -81,7 +81,7 @@ impl Incarnation {
         self.must_panic.load(Ordering::Acquire)
     }
 
-    /// Kills it and its descendants, even in the middle of a message.
+    /// Kills the actor and its descendants, even in the middle of a message.
     pub fn kill(&self) {
         if let Some((cell, _)) = self.running() {
             cell.kill();
@@ -89,7 +89,7 @@ impl Incarnation {
         }
     }
 
-    /// Makes it panic as soon as it has finished its current message.
+    /// Makes the actor panic as soon as it has finished its current message.
     pub fn panic(&self) {
         self.must_panic.store(true, Ordering::Release);
         self.wake();
@@ -100,7 +100,7 @@ impl Incarnation {
         self.paused.store(true, Ordering::Release);
     }
 
-    /// Lets it handle the messages that were held, in their order.
+    /// Lets the actor handle the messages that were held, in their order.
     pub fn resume(&self) {
         if self.paused.swap(false, Ordering::AcqRel) {
             self.wake();

@@ -52,7 +52,7 @@ pub(crate) struct OpenStore {
     pub(crate) handle: StoreHandle,
     /// Reports when it is closed.
     pub(crate) guard: StoreGuard,
-    /// Closes it as a crash would.
+    /// Closes the store as a crash would.
     pub(crate) abort: Abort,
     /// The progress recorded before it was opened.
     pub(crate) last_progress: Progress,

@@ -59,7 +59,6 @@ pub struct TopicImage {
 /// A topic's membership in a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorTopic {
-    /// The mirror.
     pub mirror: MirrorName,
     /// The state the operator requested.
     pub desired: MirrorDesired,
@@ -148,7 +147,6 @@ pub enum MirrorRole {
     },
     /// A mirror partition that is not STOPPED: read-only.
     Mirroring {
-        /// The mirror.
         mirror: MirrorName,
         /// The state the operator requested.
         desired: MirrorDesired,
@@ -162,7 +160,6 @@ pub enum MirrorRole {
     },
     /// A mirror partition that failed over: it accepts writes.
     Stopped {
-        /// The mirror.
         mirror: MirrorName,
         /// How it ended.
         stop: Arc<MirrorStop>,

@@ -72,7 +72,6 @@ pub enum TruncationCause {
 /// A replica that once had every committed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastKnownReplica {
-    /// Its broker.
     pub broker: NodeId,
     /// The log directory that had the records.
     pub directory_id: DirectoryId,

@@ -9,7 +9,6 @@ use crate::metadata::standby::records::LogSwap;
 /// The new history of a mirror partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPartitionHistory {
-    /// The topic.
     pub topic_id: TopicId,
     /// The partition's index in it.
     pub partition: PartitionIndex,

@@ -40,7 +40,7 @@ impl Stage<'_> {
         Ok(tokio::try_join!(Box::pin(work), Box::pin(stream))?.0)
     }
 
-    /// Gives it so many valid records, which take the samples in turn.
+    /// Gives the application this many valid records, which take the samples in turn.
     pub async fn write_valid(&self, count: usize) -> Result<()> {
         if let Some(caller) = InputCaller::of(self) {
             return Box::pin(caller.send_accepted(count)).await;

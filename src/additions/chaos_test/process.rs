@@ -180,7 +180,7 @@ impl Cleanup {
         Ok(Cleanup { child: waiting.process_group(0).spawn()?, output })
     }
 
-    /// Runs it now, and fails if it does.
+    /// Runs the cleanup now, and returns its failure.
     pub async fn run(mut self) -> Result<()> {
         drop(self.child.stdin.take());
         let status = await_end(&mut self.child, COMMAND_TIMEOUT)

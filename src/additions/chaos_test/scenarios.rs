@@ -178,7 +178,7 @@ impl Choice<'_> {
         Some(&stage.subject.dependencies[self.planned.dependency?])
     }
 
-    /// Causes it and undoes its faults. Returns the reason if it has not hit.
+    /// Runs the scenario and undoes its faults. Returns the reason if it was not exercised.
     pub async fn cause(&self, stage: &Stage<'_>) -> Result<Option<Miss>> {
         stage.application(|application| application.target = self.planned.service);
         let miss = Box::pin(self.aim(stage)).await;

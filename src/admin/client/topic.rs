@@ -133,7 +133,6 @@ impl Topic {
         )
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -205,7 +205,7 @@ impl Verifier<'_> {
 }
 
 impl Report {
-    /// Makes it a difference if a copy lacks offsets that the source has.
+    /// Counts the offsets that only the source has as a difference.
     pub fn require_complete(&mut self) {
         for partition in &mut self.partitions {
             if let Ok(findings) = &mut partition.findings

@@ -9,14 +9,12 @@ use protocol::ids::TopicPartition;
 pub enum CoordinatorEvent {
     /// A group has to rebalance, or has one more reason to.
     RebalanceCause {
-        /// The group.
         group_id: String,
         /// Such as "billing-1 joined".
         cause: String,
     },
     /// A group is stable or empty again.
     RebalanceResult {
-        /// The group.
         group_id: String,
         /// The generation of a classic group, or else the group epoch.
         generation: i32,

@@ -116,31 +116,24 @@ impl Default for GroupLimits {
 pub enum GroupTimer {
     /// A member did not heartbeat.
     Member {
-        /// The group.
         group_id: String,
-        /// The member.
         member_id: String,
     },
     /// Members did not rejoin in time, or the first rebalance has waited long enough.
     Join {
-        /// The group.
         group_id: String,
     },
     /// Members did not sync in time.
     Sync {
-        /// The group.
         group_id: String,
     },
     /// A member of a modern group did not revoke its partitions, rejoin or sync in time.
     Rebalance {
-        /// The group.
         group_id: String,
-        /// The member.
         member_id: String,
     },
     /// Time to repeat a modern group's failed append.
     Retry {
-        /// The group.
         group_id: String,
     },
     /// The timer of a group whose offsets the source of a standby owns.

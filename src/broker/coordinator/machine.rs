@@ -32,9 +32,7 @@ pub struct CoordinatorRecord {
 /// A producer in whose transaction a machine writes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionalProducer {
-    /// Its id.
     pub id: ProducerId,
-    /// Its epoch.
     pub epoch: ProducerEpoch,
     /// Has the log refuse the records if the transaction has ended.
     pub guard: TransactionGuard,
@@ -68,21 +66,17 @@ pub enum CoordinatorEffect<Response, Timer> {
     },
     /// Respond to a request.
     Reply {
-        /// The request.
         to: RequestId,
-        /// The response.
         response: Response,
     },
     /// Set a timer, replacing one with the same name.
     SetTimer {
-        /// Its name.
         timer: Timer,
         /// Milliseconds until it fires, on the monotonic clock.
         after_ms: i32,
     },
     /// Cancel a timer.
     CancelTimer {
-        /// Its name.
         timer: Timer,
     },
     /// Have the leaders of other partitions write markers, however long that takes, and report
@@ -109,7 +103,6 @@ pub struct Markers {
     pub producer_id: ProducerId,
     /// The epoch of the markers. If it is above that of the records, it fences their producer.
     pub producer_epoch: ProducerEpoch,
-    /// The outcome.
     pub end: TransactionEnd,
     /// The level of `transaction.version` whose rules apply to them (KIP-1228).
     pub transaction_version: i8,
@@ -148,7 +141,6 @@ pub enum UnreadableRecord {
 pub trait Machine: Sized {
     /// The requests it handles.
     type Command;
-    /// Its responses.
     type Response;
     /// The names of its timers.
     type Timer: Clone + Ord + fmt::Debug;

@@ -50,7 +50,6 @@ pub enum MirrorStateCommand {
     Write(WriteMirrorStatesRequest),
     /// ReadMirrorStates; the request has only names, so the caller adds the ids it knows.
     Read {
-        /// The request.
         request: ReadMirrorStatesRequest,
         /// Topic ids by name.
         topic_ids: BTreeMap<String, Uuid>,

@@ -5,9 +5,7 @@ use protocol::ids::{ProducerEpoch, ProducerId};
 /// One incarnation of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
-    /// Its id.
     pub id: ProducerId,
-    /// Its epoch.
     pub epoch: ProducerEpoch,
 }
 

@@ -59,7 +59,6 @@ macro_rules! state_batches {
 pub struct ShareKey {
     /// The group's id.
     pub group: Arc<str>,
-    /// The topic.
     pub topic_id: Uuid,
     /// The partition's index.
     pub partition: i32,

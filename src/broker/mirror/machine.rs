@@ -112,7 +112,6 @@ impl Lead {
 /// The leadership and the newest durable row: what every state needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Context {
-    /// The leadership.
     pub lead: Lead,
     /// The newest row known to be durable.
     pub row: StoredState,
@@ -160,7 +159,6 @@ pub enum PartitionMirror {
     Following,
     /// We lead, but the stored row has not been read yet.
     Loading {
-        /// The leadership.
         lead: Lead,
         /// Number of failed reads.
         attempt: u32,
@@ -211,7 +209,6 @@ pub enum PartitionMirror {
     },
     /// STOPPED.
     Stopped {
-        /// The leadership.
         lead: Lead,
         /// Whether the stop is also in the controller's log.
         step: StoppedStep,

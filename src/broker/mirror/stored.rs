@@ -21,7 +21,6 @@ pub const NEVER_COMPARED: Offset = Offset(-2);
 /// The durable row of one mirror partition, written by its leader and read by the next one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredState {
-    /// The state.
     pub state: MirroringState,
     /// The previous state. In a FAILED row it is the state to return to, and a stop copies it.
     /// STOPPING with the previous state STOPPING means that the last mirror epoch and offset are

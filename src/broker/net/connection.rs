@@ -61,8 +61,8 @@ pub struct ConnectionOptions {
     pub requires_topic_names: bool,
     /// Logs in, if the peer requires it.
     pub sasl: Option<Arc<Sasl>>,
-    /// Makes it a link to this node of our own cluster: requests run concurrently, and keepalives
-    /// show whether the peer is still there.
+    /// Set for a link to this node of our own cluster. Requests then run concurrently, and
+    /// keepalives show whether the peer is still there.
     pub link_to: Option<NodeId>,
 }
 

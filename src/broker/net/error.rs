@@ -49,13 +49,11 @@ pub enum Error {
          (port 0 takes a free one)."
     )]
     PortInUse {
-        /// The address.
         address: String,
     },
     /// The address cannot be bound for another reason.
     #[error("Address {address} cannot be bound: {source}.")]
     Bind {
-        /// The address.
         address: String,
         /// The system's error.
         source: io::Error,
@@ -84,7 +82,6 @@ pub enum Error {
     Disconnected {
         /// The peer's address.
         peer: String,
-        /// The reason.
         reason: String,
     },
     /// No response in time; the request may have taken effect.
@@ -92,7 +89,6 @@ pub enum Error {
     TimedOut {
         /// The peer's address.
         peer: String,
-        /// The timeout.
         after: Duration,
     },
     /// The peer supports no version of this API that this version of Heliograph supports.
@@ -100,7 +96,6 @@ pub enum Error {
     Unsupported {
         /// The peer's address.
         peer: String,
-        /// The API.
         key: ApiKey,
     },
     /// A request or response is not a valid message.

@@ -31,25 +31,21 @@ pub enum LinkError {
     /// The peer cannot be reached; the request did not take effect.
     #[error("The peer cannot be reached: {reason}.")]
     Unreachable {
-        /// The reason.
         reason: String,
     },
     /// No response in time; the request may have taken effect.
     #[error("The peer did not answer within {}.", rounded(.after))]
     TimedOut {
-        /// The timeout.
         after: Duration,
     },
     /// The link was lost before the response arrived; the request may have taken effect.
     #[error("The link to the peer was lost: {reason}.")]
     Lost {
-        /// The reason.
         reason: String,
     },
     /// The peer does not support this request.
     #[error("The peer does not support {key:?}.")]
     Unsupported {
-        /// The API.
         key: ApiKey,
     },
     /// The request or the response is not a valid message.

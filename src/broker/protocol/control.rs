@@ -62,7 +62,6 @@ pub enum ControlRecord {
     },
     /// A type that partition logs ignore.
     Other {
-        /// The type.
         kind: i16,
     },
 }
@@ -89,7 +88,6 @@ pub enum Error {
     Version {
         /// The record's offset.
         offset: Offset,
-        /// The version.
         version: i16,
     },
     /// The batch around the record is malformed.

@@ -99,21 +99,21 @@ mod generated {
     }
 
     impl ProduceRequest {
-        /// Encodes it after the bytes in `out`, as chunks that share its records.
+        /// Encodes the message after the bytes in `out`, as chunks that share its records.
         pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
             chunks(self, out, version)
         }
     }
 
     impl FetchResponse {
-        /// Encodes it after the bytes in `out`, as chunks that share its records.
+        /// Encodes the message after the bytes in `out`, as chunks that share its records.
         pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
             chunks(self, out, version)
         }
     }
 
     impl ShareFetchResponse {
-        /// Encodes it after the bytes in `out`, as chunks that share its records.
+        /// Encodes the message after the bytes in `out`, as chunks that share its records.
         pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
             chunks(self, out, version)
         }

@@ -82,7 +82,6 @@ pub enum Error {
     Impossible {
         /// The record's number in the batch, from 0.
         index: i32,
-        /// The field.
         what: &'static str,
     },
     /// Bytes follow the last announced record.

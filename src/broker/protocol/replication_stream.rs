@@ -74,7 +74,6 @@ pub struct Hello {
 pub struct Follow {
     /// Its number in later messages.
     pub number: FollowNumber,
-    /// The partition.
     pub id: TopicIdPartition,
     /// The leader epoch that the follower knows.
     pub leader_epoch: LeaderEpoch,
@@ -96,7 +95,6 @@ pub struct LogBounds {
 /// The header before the batches of a partition.
 #[derive(Debug, Clone, PartialEq)]
 pub struct AppendHeader {
-    /// The partition.
     pub number: FollowNumber,
     /// Whether the leader sends nothing more for it until [`ToLeader::Appended`].
     pub awaits_ack: bool,

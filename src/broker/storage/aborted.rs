@@ -27,7 +27,6 @@ pub const ENTRY_BYTES: usize = LAST_STABLE_OFFSET_AT + size_of::<i64>();
 /// One aborted transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
-    /// The producer.
     pub producer_id: ProducerId,
     /// Offset of its first record.
     pub first_offset: Offset,

@@ -22,7 +22,6 @@ pub(crate) const SECTOR_BYTES: usize = 512;
 /// Where an epoch begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EpochStart {
-    /// The epoch.
     pub epoch: LeaderEpoch,
     /// Its first offset.
     pub start: Offset,

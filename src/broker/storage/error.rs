@@ -33,7 +33,6 @@ pub enum Error {
          is full), and the log reopens automatically"
     )]
     Closed {
-        /// The log.
         log: String,
         /// The first failure.
         reason: Arc<str>,
@@ -44,7 +43,6 @@ pub enum Error {
     /// A newer lease on this log was granted, or the log was deleted.
     #[error("lease {held} of log {log} is stale: the newest is {current}")]
     StaleLease {
-        /// The log.
         log: String,
         /// The incarnation of the command's lease.
         held: u64,
@@ -54,7 +52,6 @@ pub enum Error {
     /// The directory was closed or crashed.
     #[error("log directory {path} is closed")]
     DirectoryClosed {
-        /// The directory.
         path: PathBuf,
     },
     /// The directory is already in use.
@@ -63,7 +60,6 @@ pub enum Error {
          directory"
     )]
     Locked {
-        /// The directory.
         path: PathBuf,
     },
     /// The files belong to another topic of the same name, or to another incarnation of this one.
@@ -72,7 +68,6 @@ pub enum Error {
         found.0, found.1, requested.0, requested.1
     )]
     OtherTopic {
-        /// The log.
         log: String,
         /// The topic in `partition.metadata`.
         found: (TopicId, MirrorIncarnation),
@@ -82,7 +77,6 @@ pub enum Error {
     /// A file in the directory cannot be parsed.
     #[error("{path} is corrupt: {reason}")]
     CorruptFile {
-        /// The file.
         path: PathBuf,
         /// What is wrong with it.
         reason: String,

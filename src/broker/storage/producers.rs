@@ -51,7 +51,6 @@ mod update;
 /// A transaction without a marker yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// The producer.
     pub producer_id: ProducerId,
     /// The producer's epoch when the transaction began.
     pub producer_epoch: ProducerEpoch,
@@ -62,7 +61,6 @@ pub struct OpenTransaction {
 /// A transaction whose marker was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompletedTransaction {
-    /// The producer.
     pub producer_id: ProducerId,
     /// Offset of its first record.
     pub first_offset: Offset,

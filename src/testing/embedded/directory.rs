@@ -47,7 +47,6 @@ impl DataDirectory {
         Ok(directory)
     }
 
-    /// Its path.
     pub fn path(&self) -> &Path {
         match self {
             DataDirectory::Kept(path) => path,

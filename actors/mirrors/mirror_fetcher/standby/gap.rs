@@ -51,6 +51,7 @@ impl PendingGap {
 }
 
 /// Where the next fetch of a log begins: at its end, or above the gap that follows its end.
+/// Forgets a pending gap that no longer starts at `log_end`.
 pub fn fetch_offset(partition: &mut FetchedPartitionStandby, log_end: Offset) -> Offset {
     partition.gap.take_if(|gap| gap.from != log_end);
     partition.gap.map_or(log_end, |gap| gap.to)

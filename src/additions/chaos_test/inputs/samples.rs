@@ -18,7 +18,7 @@ pub struct InputSample {
     pub topic: String,
     key: Option<String>,
     value: String,
-    /// Names it in errors.
+    /// Names the sample in errors.
     origin: String,
     /// How many partitions its topic has at first.
     pub partitions: i32,

@@ -15,7 +15,8 @@ const INTERVAL: Duration = Duration::from_millis(300);
 /// The exit codes with which a shell says that it cannot run a command.
 const NOT_RUNNABLE: [i32; 2] = [126, 127];
 
-/// Repeats it until it succeeds or the wait is over, unless it can no longer hold.
+/// Runs the command of `--verify` until it succeeds or the wait is over. Does nothing if an
+/// earlier failure or lost input has already broken the invariant.
 pub async fn run(stage: &Stage<'_>) -> Result<()> {
     let TestSubject { samples, ids, directory, .. } = stage.subject;
     let is_void = stage.history(|history| history.is_invariant_void);

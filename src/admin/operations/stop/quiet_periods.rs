@@ -33,7 +33,7 @@ struct Gap {
 }
 
 impl Gap {
-    /// Twice the gap, because no producer keeps exact time. In whole seconds.
+    /// Twice the gap, because producers are not punctual, rounded up to whole seconds.
     fn period(&self) -> Option<Duration> {
         let period = self.length?.saturating_mul(2) + Duration::from_millis(999);
         Some(Duration::from_secs(period.as_secs()).clamp(QUIET_PERIOD_MIN, QUIET_PERIOD_MAX))
@@ -68,7 +68,7 @@ impl QuietPeriods {
         }
     }
 
-    /// The topics whose gaps the next sample should have.
+    /// The topics whose gaps the next sample must measure.
     pub fn topics_to_measure(&self) -> Vec<String> {
         let due = self.partitions.iter().filter(|(_, gap)| gap.is_due);
         due.map(|((topic, _), _)| topic).collect::<BTreeSet<_>>().into_iter().cloned().collect()

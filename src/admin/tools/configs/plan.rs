@@ -37,7 +37,6 @@ pub enum ConfigScope {
 /// A resource that has settings, such as a topic or a broker.
 #[derive(Debug, PartialEq)]
 pub struct Entity {
-    /// Its type.
     pub kind: EntityType,
     /// Its name; empty for the default of all brokers.
     pub name: String,

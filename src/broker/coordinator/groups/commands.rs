@@ -42,7 +42,6 @@ pub struct ClientIdentity {
 pub enum GroupCommand {
     /// JoinGroup.
     JoinGroup {
-        /// The request.
         request: JoinGroupRequest,
         /// Its version: from 4 on a new member first gets an id, from 9 on a leader can be asked
         /// to skip the assignment.
@@ -58,7 +57,6 @@ pub enum GroupCommand {
     Heartbeat(HeartbeatRequest),
     /// LeaveGroup.
     LeaveGroup {
-        /// The request.
         request: LeaveGroupRequest,
         /// Its version: below 3 it names one member at the top level.
         api_version: i16,
@@ -67,7 +65,6 @@ pub enum GroupCommand {
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe: one group.
     DescribeConsumerGroup {
-        /// The group.
         group_id: String,
     },
     /// A request for the share group with this id.
@@ -78,7 +75,6 @@ pub enum GroupCommand {
     DescribeStreamsGroup(String),
     /// OffsetCommit for partitions that exist; each topic has its name and its id.
     CommitOffsets {
-        /// The request.
         request: OffsetCommitRequest,
         /// Its version: from 9 on a missing group has a code of its own.
         api_version: i16,
@@ -95,7 +91,6 @@ pub enum GroupCommand {
     },
     /// WriteTxnMarkers: commits or discards the offsets of a transaction.
     EndTransaction {
-        /// The marker.
         marker: EndTransactionMarker,
         /// The check that the log makes before it appends.
         guard: TransactionGuard,
@@ -110,14 +105,12 @@ pub enum GroupCommand {
     ListGroups(Arc<GroupFilter>),
     /// DescribeGroups: one group.
     DescribeGroup {
-        /// The group.
         group_id: String,
         /// The request's version: from 6 on a missing group is an error.
         api_version: i16,
     },
     /// DeleteGroups: one group.
     DeleteGroup {
-        /// The group.
         group_id: String,
     },
     /// OffsetDelete.
@@ -243,7 +236,6 @@ pub enum ShareCommand {
 /// A StreamsGroupHeartbeat request with its context.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StreamsHeartbeat {
-    /// The request.
     pub request: StreamsGroupHeartbeatRequest,
     /// Its version: from 1 on, missing client tags are reported.
     pub api_version: i16,
@@ -254,7 +246,6 @@ pub struct StreamsHeartbeat {
 /// A ConsumerGroupHeartbeat request with its context.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConsumerHeartbeat {
-    /// The request.
     pub request: ConsumerGroupHeartbeatRequest,
     /// The sender.
     pub client: ClientIdentity,

@@ -39,12 +39,10 @@ pub enum GroupRecord {
         record_type: i16,
         /// The group and partition.
         key: OffsetCommitKey,
-        /// The offset.
         value: Option<OffsetCommitValue>,
     },
     /// A group's generation.
     Group {
-        /// The group.
         key: GroupMetadataKey,
         /// Its members.
         value: Option<GroupMetadataValue>,

@@ -40,18 +40,14 @@ pub enum MirrorStateRecord {
     State {
         /// The version of the key.
         key_version: i16,
-        /// The partition.
         key: MirrorPartitionStateKey,
-        /// Its state.
         value: Option<MirrorPartitionStateValue>,
     },
     /// Last mirror epochs: of one partition, or of all of a mirror in version 0.
     Epochs {
         /// The version of the key.
         key_version: i16,
-        /// The partition.
         key: LastMirrorEpochsKey,
-        /// The epochs.
         value: Option<LastMirrorEpochsValue>,
     },
 }

@@ -15,7 +15,6 @@ pub struct RowKey {
     pub mirror: String,
     /// The topic's id, the same at source and destination.
     pub topic_id: Uuid,
-    /// The partition.
     pub partition: i32,
 }
 

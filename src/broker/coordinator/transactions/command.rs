@@ -42,14 +42,11 @@ impl TransactionProtocol {
 pub enum TransactionCommand {
     /// A producer's request that may change the state of its id.
     Change {
-        /// The id.
         transactional_id: String,
-        /// The request.
         request: ProducerRequest,
     },
     /// AddPartitionsToTxn with `VerifyOnly`.
     Verify {
-        /// The id.
         transactional_id: String,
         /// The producer that wants to write.
         producer: Producer,
@@ -58,7 +55,6 @@ pub enum TransactionCommand {
     },
     /// One id of DescribeTransactions.
     Describe {
-        /// The id.
         transactional_id: String,
     },
     /// ListTransactions. The caller applies the pattern.
@@ -70,7 +66,6 @@ pub enum TransactionCommand {
     Standby(TransactionStandbyCommand),
     /// Abort an open transaction as if it had timed out.
     Expire {
-        /// Its id.
         transactional_id: String,
     },
 }
@@ -104,7 +99,6 @@ pub enum ProducerRequest {
     End {
         /// The caller.
         producer: Producer,
-        /// The outcome.
         end: TransactionEnd,
         /// The caller's protocol.
         protocol: TransactionProtocol,

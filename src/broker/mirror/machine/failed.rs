@@ -139,6 +139,8 @@ pub(super) fn as_outdated(context: Box<Context>) -> TransitionOutcome {
     begin(context, row, PartitionFailure::ForGood)
 }
 
+/// Enters FAILED once its row is stored, or stays there after a probe, and sets the timer for the
+/// next attempt.
 pub(super) fn enter(
     context: Box<Context>,
     failure: PartitionFailure,

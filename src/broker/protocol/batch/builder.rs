@@ -103,7 +103,7 @@ impl BatchBuilder {
         self
     }
 
-    /// Marks it as a control batch.
+    /// Marks the batch as a control batch.
     #[must_use]
     pub fn control(mut self) -> BatchBuilder {
         self.attributes |= CONTROL_BIT;

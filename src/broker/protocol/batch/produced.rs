@@ -153,7 +153,6 @@ pub enum RefusedBatch {
     /// A producer id without a sequence.
     #[error("producer {producer_id} wrote a batch with the sequence {sequence}")]
     NoSequence {
-        /// The producer.
         producer_id: i64,
         /// The base sequence, which is below 0.
         sequence: i32,

@@ -203,7 +203,7 @@ struct SegmentExtent<'a> {
 
 impl<'a> SegmentExtent<'a> {
     fn of(view: &ReadView, segment: &'a Segment, next: Option<&Arc<Segment>>) -> Self {
-        // In this order, because the log may grow.
+        // Read the size first, so that an append cannot put a scanned batch beyond the end offset.
         let bytes = segment.bytes();
         let limit = next.map_or_else(|| view.written_end(), |next| next.base);
         let recorded = segment.summary().map(|summary| summary.extent);

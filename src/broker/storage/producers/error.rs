@@ -13,7 +13,6 @@ pub enum Error {
         "producer {producer_id} sent sequence {sequence} after {last_sequence} in epoch {epoch}"
     )]
     OutOfOrderSequence {
-        /// The producer.
         producer_id: ProducerId,
         /// The batch's epoch.
         epoch: ProducerEpoch,
@@ -25,7 +24,6 @@ pub enum Error {
     /// A newer instance of the producer has written.
     #[error("producer {producer_id} has epoch {epoch}, behind {current}")]
     InvalidProducerEpoch {
-        /// The producer.
         producer_id: ProducerId,
         /// The batch's epoch.
         epoch: ProducerEpoch,
@@ -35,7 +33,6 @@ pub enum Error {
     /// A batch outside of a transaction while one is open.
     #[error("producer {producer_id} wrote outside its transaction open since {first_offset}")]
     TransactionOpen {
-        /// The producer.
         producer_id: ProducerId,
         /// Where the transaction begins.
         first_offset: Offset,
@@ -43,7 +40,6 @@ pub enum Error {
     /// The transaction ended between its verification and the append.
     #[error("the transaction of producer {producer_id} has ended at offset {marker_offset}")]
     TransactionEnded {
-        /// The producer.
         producer_id: ProducerId,
         /// Where its marker is.
         marker_offset: Offset,
@@ -51,7 +47,6 @@ pub enum Error {
     /// A marker that would end the transaction after its own.
     #[error("the marker of producer {producer_id} is late: epoch {epoch} has begun a transaction")]
     LateMarker {
-        /// The producer.
         producer_id: ProducerId,
         /// The epoch of both.
         epoch: ProducerEpoch,
@@ -59,7 +54,6 @@ pub enum Error {
     /// A newer transaction coordinator has written a marker.
     #[error("coordinator epoch {epoch} for producer {producer_id} is behind {current}")]
     CoordinatorFenced {
-        /// The producer.
         producer_id: ProducerId,
         /// The marker's coordinator epoch.
         epoch: i32,

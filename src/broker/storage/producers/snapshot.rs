@@ -66,7 +66,6 @@ pub enum SnapshotError {
     /// Its version is not supported.
     #[error("the snapshot has version {version}, not {VERSION}")]
     Version {
-        /// Its version.
         version: i16,
     },
     /// Its checksum does not match.

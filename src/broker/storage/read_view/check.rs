@@ -34,7 +34,7 @@ pub(super) enum KnownPlace {
 
 /// Where the search for an offset in one segment has ended.
 pub(crate) struct SearchEnd {
-    /// The last batch that it has passed.
+    /// The last batch that ends below the offset.
     pub(crate) before: Option<FoundBatch>,
     /// The first batch that ends at or above the offset, with the bytes from its start on that
     /// were read with its header.
@@ -58,7 +58,7 @@ impl ReadView {
         })
     }
 
-    /// Searches `segment` for `offset`, and passes the batch before it if there is one.
+    /// Searches `segment` for `offset`. Starts early enough to check the preceding batch too.
     pub(crate) fn search(
         &self,
         segments: &[Arc<Segment>],
@@ -136,7 +136,7 @@ impl ReadView {
         let offset = batch.header.base_offset;
         match self.search(segments, segment, offset, mode)?.found {
             Some((found, _)) if found.position == position => Ok(()),
-            // A truncation has removed the batch, and is about to be counted.
+            // A truncation has removed the batch, but has not raised the counter yet.
             None if segment.bytes() <= position => Ok(()),
             Some(_) | None => Err(segment.damaged(format!(
                 "the batch at position {position} has the offset {offset}, which belongs elsewhere"
@@ -177,7 +177,8 @@ impl ReadView {
         Ok(())
     }
 
-    /// Where the batches end that readers can find. The log's end follows a moment later.
+    /// The end offset of the batches that readers can already find. It can briefly be ahead of the
+    /// log's end.
     #[must_use]
     pub fn written_end(&self) -> Offset {
         self.producers.lock().end().max(self.log_end())
@@ -200,7 +201,7 @@ impl ReadView {
             return Err(Error::WouldBlock);
         }
         let next = segments.iter().find(|other| other.base > segment.base);
-        // In this order: the log may grow.
+        // Read the size first, so that an append cannot put a scanned batch beyond the end offset.
         let bytes = segment.bytes();
         let end = next.map_or_else(|| self.written_end(), |next| next.base);
         let mut scan = Scan::headers(segment, &self.files, 0, bytes, ReadMode::MayBlock);

@@ -44,7 +44,6 @@ pub struct Client {
 /// The leader of a partition, as a client knows it.
 #[derive(Debug, Clone, Copy)]
 pub struct Leader {
-    /// The partition.
     pub id: TopicIdPartition,
     /// Its leader.
     pub node: NodeId,

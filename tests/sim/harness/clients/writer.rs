@@ -52,7 +52,7 @@ impl Writer {
         self.acknowledged.lock().unwrap().clone()
     }
 
-    /// Lets it finish its batch, and returns everything it wrote: all of it is acknowledged.
+    /// Lets the writer finish its batch, and returns its records, which are all acknowledged.
     pub async fn finish(self) -> Acknowledged {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.expect("the writer got an error that is not retriable");

@@ -62,7 +62,7 @@ impl SiteClient {
         SiteClient { is_final: |code| !code.is_retriable(), ..self }
     }
 
-    /// Makes it the client of another application.
+    /// Turns this into the client of another application.
     pub fn named(self, transactional_id: &'static str, group: &'static str) -> SiteClient {
         SiteClient { transactional_id, group, ..self }
     }

@@ -137,7 +137,7 @@ pub fn abort_without_rewind(case: &Case<'_>) -> Option<Advice> {
 
 pub fn ignored_write_error(case: &Case<'_>) -> Option<Advice> {
     let refusal = case.refusal_since(case.last_delivery_ms()?)?;
-    // One that exits at once has noticed the error, and can only have committed too early.
+    // An application that exits at once has noticed the error, so its commit was too early.
     let has_gone_on = case.history.first_end_since(refusal.time_ms).is_none_or(|end_ms| {
         case.committed_ms.is_some_and(|time_ms| (ended_ms(refusal)..end_ms).contains(&time_ms))
     });

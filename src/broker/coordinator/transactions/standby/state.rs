@@ -113,7 +113,7 @@ impl TransactionStandby {
         }
     }
 
-    /// Reads it from a record with these partitions; `None` if the issuer is unknown.
+    /// Reads the state from a record with these partitions; `None` if the issuer is unknown.
     pub fn read(
         value: &TransactionLogValue,
         partitions: &[TopicPartition],

@@ -26,7 +26,7 @@ impl SigningKey {
         SigningKey(id, EcdsaKeyPair::from_pkcs8(algorithm, encoded.as_ref(), &random).unwrap())
     }
 
-    /// Makes it the only usable key in the file.
+    /// Makes this key the only usable one in the file.
     fn publish(&self, file: &NamedTempFile) {
         let (x, y) = self.1.public_key().as_ref()[1..].split_at(32);
         let x = BASE64.encode(x);

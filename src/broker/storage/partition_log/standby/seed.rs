@@ -76,7 +76,7 @@ impl SeedJob {
             }
         }
         let seed = built.unwrap_or_else(|error| {
-            if self.check_wanted().is_ok() {
+            if self.check_not_cancelled().is_ok() {
                 tracing::warn!(
                     log = %self.live.id(), %error,
                     "the failback cannot reuse this log's records, and copies all of them again"
@@ -87,7 +87,7 @@ impl SeedJob {
         SeedOutcome { job: self, seed }
     }
 
-    fn check_wanted(&self) -> Result<(), Error> {
+    fn check_not_cancelled(&self) -> Result<(), Error> {
         if self.request.strong_count() == 0 || self.is_stopping.load(Ordering::Acquire) {
             return Err(Error::DirectoryClosed { path: self.dir.to_path_buf() });
         }
@@ -95,7 +95,7 @@ impl SeedJob {
     }
 
     fn build(&self, files: &Files) -> Result<Option<PartitionLog>, Error> {
-        self.check_wanted()?;
+        self.check_not_cancelled()?;
         let Some(live) = self.live_state(files)? else { return Ok(None) };
         self.write_files(files, &live)?;
         let end = live.end.log_end;
@@ -120,7 +120,8 @@ impl SeedJob {
         if let Some(loss) = seed.view.loss() {
             return Err(Error::invalid(loss.reason));
         }
-        // Compaction has relied on how such a transaction ended, and it may now end differently.
+        // A transaction that is open in the seed may now end differently, but compaction has
+        // already relied on its old outcome.
         let open = seed.view.open_transactions();
         if open.iter().any(|open| seed.view.has_compacted_transaction(open.first_offset)) {
             return Ok(None);
@@ -134,7 +135,7 @@ impl SeedJob {
     fn live_state(&self, files: &Files) -> Result<Option<LiveState>, Error> {
         let _sealed = self.live_sealed.lock();
         let truncations = self.live.truncations();
-        // In this order: the log may grow.
+        // Read the high watermark first, so that the segments contain everything below it.
         let committed = self.divergence.min(self.live.high_watermark());
         let segments = self.live.segments();
         let Some(end) = seed_end(&self.live, &segments, committed)? else { return Ok(None) };
@@ -170,7 +171,7 @@ impl SeedJob {
 
     /// Adds a whole segment, which ends at `end`.
     fn add_sealed(&self, files: &Files, segment: &Segment, end: Offset) -> Result<(), Error> {
-        self.check_wanted()?;
+        self.check_not_cancelled()?;
         let link = SegmentFile::Log.path(&self.dir, segment.base);
         // Only one of the two logs might learn that the sync of a shared file has failed. And not
         // every file system has hard links.
@@ -180,13 +181,13 @@ impl SeedJob {
         for file in SegmentFile::ALL.into_iter().filter(|file| *file != SegmentFile::Log) {
             self.copy_file(files, file, segment.base)?;
         }
-        // Otherwise the names may have been those of another segment's files.
+        // If compaction has replaced the segment, the copied files may belong to its replacement.
         segment.check_not_replaced()
     }
 
     fn copy_batches(&self, files: &Files, segment: &Segment, bytes: u64) -> Result<(), Error> {
         let to = SegmentFile::Log.path(&self.dir, segment.base);
-        let check = || self.check_wanted();
+        let check = || self.check_not_cancelled();
         hard_links::copy(files, segment, bytes, &to, WritePriority::Staging, &check)
     }
 
