@@ -92,9 +92,7 @@ pub enum Error {
     },
     /// The listener uses SASL, and the client has not logged in.
     #[error("no login within {for_ms} ms")]
-    NoLogin {
-        for_ms: u128,
-    },
+    NoLogin { for_ms: u128 },
     /// The broker is still starting, and the client has waited for `request.timeout.ms`.
     #[error("this broker has not been unfenced yet")]
     Starting,

@@ -425,7 +425,9 @@ impl ReplicasState {
         let me = self.host.node_id();
         let wanted = image.topics.partition(id).and_then(|partition| {
             let leader = partition.leader.filter(|leader| *leader != me)?;
-            self.partitions.get(&id).filter(|handle| handle.shared().is_current(image))?;
+            if !self.partitions.get(&id)?.shared().is_current(image) {
+                return None;
+            }
             let number = FetcherNumber::of_partition(id, self.fetcher_count);
             let key = FetcherKey { leader, number };
             partition.is_replica(me).then_some((key, partition.leader_epoch))

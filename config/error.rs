@@ -58,17 +58,13 @@ pub enum ConfigFault {
     #[error(
         "'{name}' cannot be changed while the broker runs: set it in its settings and restart it."
     )]
-    ReadOnly {
-        name: String,
-    },
+    ReadOnly { name: String },
     /// A cluster-wide setting, changed for one broker.
     #[error(
         "'{name}' can only be changed for all brokers together (kafka-configs \
          --entity-type brokers --entity-default), or for a topic."
     )]
-    ClusterDefaultOnly {
-        name: String,
-    },
+    ClusterDefaultOnly { name: String },
     /// A line of a properties text that does not parse as `key=value`.
     #[error("Line {line}: {reason}.")]
     Syntax {

@@ -23,7 +23,7 @@ use crate::controller::requests::ForController;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 use crate::request::context::RequestContext;
 
 /// How long a response waits for this broker's image to show the change.
@@ -53,7 +53,7 @@ where
 {
     let forwarding = context.forwarding();
     let outcome = controller_client::forward(&context.broker.host, forwarding, &request).await;
-    outcome.and_then(typed).unwrap_or_else(|error| refuse(context, &request, &error))
+    outcome.and_then(typed_response).unwrap_or_else(|error| refuse(context, &request, &error))
 }
 
 /// The response to a request that failed as a whole.

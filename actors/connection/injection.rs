@@ -202,8 +202,15 @@ impl Faults {
     ) -> Faults {
         let rest = Some(api::spelled_out(&context, whole.clone()));
         let split = Split { refused: Vec::new(), rest };
-        let (executed, for_response, released) = Default::default();
-        Faults { context, whole, split, executed, for_response, released, observation }
+        Faults {
+            context,
+            whole,
+            split,
+            executed: Vec::new(),
+            for_response: None,
+            released: Vec::new(),
+            observation,
+        }
     }
 
     /// Selects from the remaining items by a rule's filters.

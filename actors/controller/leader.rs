@@ -509,7 +509,7 @@ impl ControllerLeaderState {
             self.propose(expired, None)?;
         }
         self.elect_survivors()?;
-        self.balance()
+        self.run_periodic_elections()
     }
 
     fn elect_survivors(&mut self) -> ActorResult {
@@ -528,7 +528,7 @@ impl ControllerLeaderState {
 
     /// Periodically moves leadership back to preferred replicas, as Kafka does. Also runs unclean
     /// elections that did not fit into the log entry that allowed them.
-    fn balance(&mut self) -> ActorResult {
+    fn run_periodic_elections(&mut self) -> ActorResult {
         let image = self.working.image();
         let mut records =
             self.unclean_elections.due(|limit| image.decide_leaderless_partitions(limit).records);

@@ -222,7 +222,7 @@ impl Membership {
                 Ok(false)
             }
             Response::JoinQuorum(refusal) => Err(refusal.error_message.unwrap_or_default()),
-            other => Err(crate::host::peers::unexpected(&other).to_string()),
+            other => Err(crate::host::peers::unexpected_response(&other).to_string()),
         }
     }
 }

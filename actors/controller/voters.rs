@@ -18,7 +18,7 @@ use raft::consensus::RaftId;
 
 use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
-use crate::host::peers::{Plane, unexpected};
+use crate::host::peers::{Plane, unexpected_response};
 
 /// Timeout for a controller's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -286,7 +286,7 @@ pub async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, 
 fn parse_hello(response: Result<Response, LinkError>) -> Result<QuorumHelloResponse, String> {
     match response {
         Ok(Response::QuorumHello(state)) => Ok(state),
-        Ok(other) => Err(unexpected(&other).to_string()),
+        Ok(other) => Err(unexpected_response(&other).to_string()),
         Err(LinkError::Unsupported { .. }) => {
             Err("that is not a controller listener of Heliograph".to_owned())
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
-use crate::host::peers::{Plane, typed};
+use crate::host::peers::{Plane, typed_response};
 
 /// The first pause between retries, and the longest.
 const RETRY_MIN: Duration = Duration::from_millis(2);
@@ -123,7 +123,7 @@ pub async fn forward(
         request_id: host.entropy.next_uuid(),
     };
     let timeout = host.config.network.request_timeout;
-    let response: ForwardResponse = typed(call(host, forward.into(), timeout).await?)?;
+    let response: ForwardResponse = typed_response(call(host, forward.into(), timeout).await?)?;
     let code = ErrorCode::from_code(response.error_code);
     if code != ErrorCode::None {
         return Err(Error::from_code(code));

@@ -114,7 +114,7 @@ impl fmt::Debug for Neighbours {
 
 impl Neighbours {
     /// Declares that a node belongs to this process. Must precede the first link to it.
-    pub(crate) fn host(&self, node: NodeId) {
+    pub(crate) fn mark_hosted(&self, node: NodeId) {
         self.hosted.lock().insert(node);
     }
 
@@ -130,7 +130,7 @@ impl Neighbours {
 
     /// Makes a node reachable; it stays so until it is dropped or leaves.
     pub fn join(&self, node: NodeId, service: Weak<dyn PeerService>) {
-        self.host(node);
+        self.mark_hosted(node);
         self.nodes.lock().insert(node, service);
     }
 
@@ -438,7 +438,7 @@ impl PeerLink for LocalLink {
 }
 
 /// A peer's response as the type that its request calls for.
-pub(crate) fn typed<T: TryFrom<Response, Error = protocol::Error>>(
+pub(crate) fn typed_response<T: TryFrom<Response, Error = protocol::Error>>(
     response: Response,
 ) -> Result<T, Error> {
     T::try_from(response)
@@ -446,7 +446,7 @@ pub(crate) fn typed<T: TryFrom<Response, Error = protocol::Error>>(
 }
 
 /// The error for a peer that sent the wrong kind of response.
-pub(crate) fn unexpected(response: &Response) -> Error {
+pub(crate) fn unexpected_response(response: &Response) -> Error {
     let message = format!("another node sent a response to {:?}", response.api_key());
     Error::with_message(ErrorCode::UnknownServerError, message)
 }

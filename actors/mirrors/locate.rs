@@ -60,8 +60,8 @@ pub(super) async fn copied_topics(context: &MirrorContext) -> CopiedTopics {
         .active_topics(context.mirror())
         .map(|topic| (topic.id, partition_ids(topic)))
         .collect();
-    let wanted = topics.values().flatten().map(|id| (*id, Vec::new())).collect();
-    let copies = locate_offsets(context, wanted).await.copies;
+    let offsets_by_partition = topics.values().flatten().map(|id| (*id, Vec::new())).collect();
+    let copies = locate_offsets(context, offsets_by_partition).await.copies;
     let mut copied = CopiedTopics { all: BTreeSet::new(), mirroring: BTreeSet::new() };
     for (topic_id, ids) in topics {
         if ids.iter().all(|id| copies.contains_key(id)) {
@@ -81,10 +81,10 @@ fn partition_ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
 /// Queries the partitions' leaders for where these offsets are in their logs.
 pub(super) async fn locate_offsets(
     context: &MirrorContext,
-    wanted: BTreeMap<TopicIdPartition, Vec<i64>>,
+    offsets_by_partition: BTreeMap<TopicIdPartition, Vec<i64>>,
 ) -> Located {
     let mut requested = Vec::new();
-    for (id, mut offsets) in wanted {
+    for (id, mut offsets) in offsets_by_partition {
         offsets.sort_unstable();
         offsets.dedup();
         let partition =

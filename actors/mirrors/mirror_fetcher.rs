@@ -523,7 +523,8 @@ impl MirrorFetcherState {
     /// Reports once that the broker did not respond to a request sent at `since`.
     fn report_link_failed(&mut self, why: &str, since: TimestampMs) {
         tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, why, "no response");
-        if !std::mem::replace(&mut self.link.failing, true) {
+        if !self.link.failing {
+            self.link.failing = true;
             self.report(FetcherReport::LinkFailed(self.id, since));
         }
     }

@@ -340,7 +340,7 @@ fn partition_codes(response: Response) -> Result<Vec<i16>, Error> {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             Ok(partitions.map(|partition| partition.error_code).collect())
         }
-        other => Err(crate::host::peers::unexpected(&other)),
+        other => Err(crate::host::peers::unexpected_response(&other)),
     }
 }
 

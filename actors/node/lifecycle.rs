@@ -23,7 +23,7 @@ use crate::controller::voters;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
-use crate::host::peers::{Plane, typed};
+use crate::host::peers::{Plane, typed_response};
 use crate::host::reachability::warn_while_unreachable;
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::node::edge::sockets::{SocketSlot, Sockets};
@@ -298,7 +298,7 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
     };
     drop(log_dir);
     let response = controller_client::call(host, request.into(), REGISTRATION_TIMEOUT).await?;
-    let response: BrokerRegistrationResponse = typed(response)?;
+    let response: BrokerRegistrationResponse = typed_response(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(BrokerEpoch(response.broker_epoch)),
         code @ (ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion) => {
@@ -323,8 +323,11 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
 fn complete_replicas(log_dir: &LogDir) -> Vec<CompleteTopic> {
     let was_clean =
         log_dir.previous_broker_epoch().is_some_and(|epoch| epoch != BrokerEpoch::NONE);
+    if !was_clean && !log_dir.was_killed() {
+        return Vec::new();
+    }
     let mut topics: BTreeMap<(Uuid, i64), Vec<i32>> = BTreeMap::new();
-    for log in log_dir.found_whole().filter(|_| was_clean || log_dir.was_killed()) {
+    for log in log_dir.found_whole() {
         let incarnation = log.incarnation.map_or(-1, |known| known.0);
         topics.entry((log.topic_id.0, incarnation)).or_default().push(log.partition.0);
     }
@@ -394,7 +397,7 @@ async fn heartbeat(
     } else {
         LEADER_REPORT_TIMEOUT
     };
-    typed(controller_client::call(host, request.into(), timeout).await?)
+    typed_response(controller_client::call(host, request.into(), timeout).await?)
 }
 
 /// Has the controller move this broker's leaderships away, and waits until it may shut down.

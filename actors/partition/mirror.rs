@@ -106,7 +106,7 @@ pub enum LeadershipOutcome {
     /// The log refused the source's log start.
     LogStartRefused {
         /// The source's log start.
-        wanted: Offset,
+        target: Offset,
         /// The high watermark, which was below it.
         high_watermark: Offset,
     },
@@ -422,8 +422,8 @@ impl MirrorRunner {
                     self.feed(partition, MirrorEvent::TimerFired);
                 }
             }
-            LeadershipOutcome::LogStartRefused { wanted, high_watermark } => {
-                self.on_log_start_refused(wanted, high_watermark);
+            LeadershipOutcome::LogStartRefused { target, high_watermark } => {
+                self.on_log_start_refused(target, high_watermark);
             }
             LeadershipOutcome::DeletionTimeout => self.on_deletion_timeout(),
         }

@@ -84,7 +84,7 @@ pub async fn compare(
             let ours = view.read_batch(offset, mode)?;
             let Some(Ok(ours)) = batch::split(ours.bytes).next() else { continue };
             let found = overlap::compare(&theirs, &ours, offsets.end);
-            match found.map_err(storage::Error::invalid)? {
+            match found.map_err(storage::Error::corrupt_batch)? {
                 Overlap::Nothing => {}
                 decided @ (Overlap::Same | Overlap::Different) => return Ok(decided),
             }

@@ -68,7 +68,8 @@ impl MovedPartitions {
 
 impl Waiter {
     fn report_move(&mut self) {
-        if !std::mem::replace(&mut self.is_reported, true) {
+        if !self.is_reported {
+            self.is_reported = true;
             self.target.moved.numbers.lock().push(self.target.number);
         }
     }

@@ -250,7 +250,7 @@ impl ClusterHandle {
     fn describe_node(&self, args: NodeArgs) {
         let id = NodeId(args.config.node_id);
         let config = Arc::clone(&args.config);
-        self.neighbours.host(id);
+        self.neighbours.mark_hosted(id);
         if config.chaos.enable {
             self.neighbours.keep_journal();
         }

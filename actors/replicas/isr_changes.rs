@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 
 use crate::host::Host;
 use crate::host::controller_client;
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 use crate::partition::RunningPartitions;
 use crate::partition::isr_change::{IsrChange, IsrUnchanged};
 use crate::runtime::runtimes::AbortOnDrop;
@@ -81,8 +81,9 @@ type Results = Result<BTreeMap<TopicIdPartition, ErrorCode>, IsrUnchanged>;
 async fn send(host: &Arc<Host>, changes: &[(u64, IsrChange)]) -> Results {
     let request = Request::from(request_for(host, changes));
     let response = controller_client::call(host, request, TIMEOUT).await;
-    let response: AlterPartitionResponse =
-        response.and_then(typed).map_err(|error| IsrUnchanged::Lost(error.to_string()))?;
+    let response: AlterPartitionResponse = response
+        .and_then(typed_response)
+        .map_err(|error| IsrUnchanged::Lost(error.to_string()))?;
     let code = ErrorCode::from_code(response.error_code);
     if code != ErrorCode::None {
         return Err(IsrUnchanged::Outdated(code.message()));

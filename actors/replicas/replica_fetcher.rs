@@ -428,9 +428,9 @@ impl ReplicaFetcherState {
                     follower_throttle::count(&host, &response);
                     apply(&host, leader, &partitions, &followers, response).await
                 }
-                Ok(other) => {
-                    RoundOutcome::LinkFailed(crate::host::peers::unexpected(&other).to_string())
-                }
+                Ok(other) => RoundOutcome::LinkFailed(
+                    crate::host::peers::unexpected_response(&other).to_string(),
+                ),
                 Err(error) => RoundOutcome::LinkFailed(error.to_string()),
             }
         }

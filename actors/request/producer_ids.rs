@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 
 /// Fetch the next block when fewer ids than this are left.
 const PREFETCH_BELOW: i64 = 100;
@@ -122,7 +122,7 @@ async fn allocate(host: &Arc<Host>) -> Result<Range<i64>, Error> {
         broker_epoch: host.broker_epoch().0,
     };
     let response = controller_client::call(host, request.into(), ALLOCATION_TIMEOUT).await?;
-    let response: AllocateProducerIdsResponse = typed(response)?;
+    let response: AllocateProducerIdsResponse = typed_response(response)?;
     let start = response.producer_id_start;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(start..start + i64::from(response.producer_id_len)),

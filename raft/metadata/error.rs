@@ -253,9 +253,7 @@ impl Error {
 pub enum ReplayError {
     /// The broker is not registered.
     #[error("the log changes broker {broker}, which is not registered")]
-    UnknownBroker {
-        broker: NodeId,
-    },
+    UnknownBroker { broker: NodeId },
     /// The record refers to another registration.
     #[error("the log changes broker {broker} at epoch {record}, but it is registered at {image}")]
     BrokerEpoch {
@@ -267,18 +265,11 @@ pub enum ReplayError {
     },
     /// The topic does not exist.
     #[error("the log changes topic {topic_id}, which does not exist")]
-    UnknownTopic {
-        topic_id: TopicId,
-    },
+    UnknownTopic { topic_id: TopicId },
     /// The topic exists already.
     #[error("the log creates topic {topic_id}, which exists")]
-    TopicExists {
-        topic_id: TopicId,
-    },
+    TopicExists { topic_id: TopicId },
     /// The partition does not exist.
     #[error("the log changes partition {partition} of topic {topic_id}, which does not exist")]
-    UnknownPartition {
-        topic_id: TopicId,
-        partition: PartitionIndex,
-    },
+    UnknownPartition { topic_id: TopicId, partition: PartitionIndex },
 }

@@ -71,6 +71,9 @@ fn variables(code: &str) -> BTreeSet<&str> {
 /// Whether the code after `let (` binds a tuple whose values could each have their own `let`.
 fn is_needless_tuple(code: &str) -> Option<bool> {
     let (patterns, rest) = split_tuple(code)?;
+    if rest.starts_with(" = Default::default();") {
+        return Some(true);
+    }
     let assignment = regex(r"^(:[^=;]*)?\s*=\s*\(").find(rest)?;
     let (values, rest) = split_tuple(&rest[assignment.end()..])?;
     let is_used_later = |(index, pattern): (usize, &&str)| {
@@ -115,6 +118,7 @@ fn parameter_called_it_is_found_only_in_code() {
 fn tuple_is_allowed_only_if_its_values_belong_together() {
     for code in [
         "let (a, b) = (1, 2);",
+        "let (a, b) = Default::default();",
         "let (mut a, b): (u8, _) =\n    (f(x, y), \")\");",
         "let (a, b) = (a.clone(), row.a);",
     ] {

@@ -19,7 +19,7 @@ use raft::{MetadataImage, MirrorName, TopicImage};
 use super::{forward, refuse};
 use crate::api::mirrors::admin_listener;
 use crate::host::controller_client::{self, ForwardingInfo};
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 use crate::mirrors::standby::forwarding::source_admin::{QUERY_WAIT, SourceAdmin, until_failover};
 use crate::request::context::RequestContext;
 
@@ -150,7 +150,7 @@ async fn delete_copies(
     let forwarding = ForwardingInfo { for_mirror: true, ..context.forwarding() };
     let outcome = controller_client::forward(&context.broker.host, forwarding, &request).await;
     let repeated: DeleteTopicsResponse =
-        outcome.and_then(typed).unwrap_or_else(|error| refuse(context, &request, &error));
+        outcome.and_then(typed_response).unwrap_or_else(|error| refuse(context, &request, &error));
     response.throttle_time_ms = response.throttle_time_ms.max(repeated.throttle_time_ms);
     let by_id: BTreeMap<_, _> = copies.iter().map(|copy| (copy.id.0, copy)).collect();
     for mut result in repeated.responses {

@@ -100,10 +100,12 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             })
             .collect(),
     };
-    for topic in topics.iter_mut().filter(|_| request.include_topic_authorized_operations) {
-        if let Some(name) = &topic.name {
-            topic.topic_authorized_operations =
-                access.authorized_operations(ResourceType::Topic, name);
+    if request.include_topic_authorized_operations {
+        for topic in &mut topics {
+            if let Some(name) = &topic.name {
+                topic.topic_authorized_operations =
+                    access.authorized_operations(ResourceType::Topic, name);
+            }
         }
     }
     topics.extend(denied.into_iter().map(|topic| MetadataResponseTopic {

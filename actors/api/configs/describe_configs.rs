@@ -27,8 +27,9 @@ pub fn describe_configs(
     let image = context.broker.host.image();
     let resources = merging::resources(std::mem::take(&mut request.resources));
     let mut bytes = 0;
-    let results = resources.map(|resource| {
-        let result = DescribeConfigsResult {
+    let mut results = Vec::new();
+    for resource in resources {
+        let mut result = DescribeConfigsResult {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
             ..DescribeConfigsResult::default()
@@ -41,29 +42,35 @@ pub fn describe_configs(
         };
         match described {
             Ok(described) => {
-                let keys = resource
-                    .configuration_keys
-                    .as_ref()
-                    .map(|keys| keys.iter().map(String::as_str).collect::<BTreeSet<&str>>());
-                let configs: Vec<DescribeConfigsResourceResult> = described
-                    .into_iter()
-                    .filter(|setting| match &keys {
-                        Some(keys) => keys.contains(&*setting.name),
-                        None => is_listed(resource.resource_type, setting),
-                    })
-                    .map(|setting| config_result(setting, &request))
-                    .collect();
-                bytes += configs.iter().map(size_of_setting).sum::<usize>();
-                DescribeConfigsResult { configs, ..result }
+                result.configs = selected_configs(described, &resource, &request);
+                bytes += result.configs.iter().map(size_of_setting).sum::<usize>();
             }
-            Err(error) => DescribeConfigsResult {
-                error_code: error.code().code(),
-                error_message: Some(error.to_string()),
-                ..result
-            },
+            Err(error) => {
+                result.error_code = error.code().code();
+                result.error_message = Some(error.to_string());
+            }
         }
-    });
-    DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+        results.push(result);
+    }
+    DescribeConfigsResponse { results, ..DescribeConfigsResponse::default() }
+}
+
+/// The settings that the client has named, or else those that are listed by default.
+fn selected_configs(
+    described: Vec<SettingDescription>,
+    resource: &DescribeConfigsResource,
+    request: &DescribeConfigsRequest,
+) -> Vec<DescribeConfigsResourceResult> {
+    let keys: Option<BTreeSet<&str>> =
+        resource.configuration_keys.as_ref().map(|keys| keys.iter().map(String::as_str).collect());
+    described
+        .into_iter()
+        .filter(|setting| match &keys {
+            Some(keys) => keys.contains(&*setting.name),
+            None => is_listed(resource.resource_type, setting),
+        })
+        .map(|setting| config_result(setting, request))
+        .collect()
 }
 
 /// Whether a setting is shown to a client that has not requested it by name.

@@ -189,8 +189,10 @@ async fn fetch_group(
     let image = context.broker.host.image();
     let by_id = context.version >= TOPIC_IDS_VERSION;
     let mut failed = Vec::new();
-    for topic in group.topics.iter_mut().flatten().filter(|_| !by_id) {
-        topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
+    if !by_id {
+        for topic in group.topics.iter_mut().flatten() {
+            topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
+        }
     }
     if by_id && let Some(topics) = &mut group.topics {
         topics.retain_mut(|topic| match image.topics.visible_name_of(TopicId(topic.topic_id)) {

@@ -34,7 +34,7 @@ use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
 use crate::host::controller_client::{self, ForwardingInfo};
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::source::loops;
 use crate::mirrors::source::scan::TopicListing;
@@ -245,12 +245,12 @@ async fn forward(
     let response = controller_client::forward(&context.broker.host, forwarding, &request).await?;
     match purpose {
         Purpose::Start => {
-            let response: StartMirroringResponse = typed(response)?;
+            let response: StartMirroringResponse = typed_response(response)?;
             StartError::check(response.error_code, response.error_message)?;
             Ok(response.topics)
         }
         Purpose::Preview => {
-            let response: PreviewMirrorStartResponse = typed(response)?;
+            let response: PreviewMirrorStartResponse = typed_response(response)?;
             StartError::check(response.error_code, response.error_message)?;
             Ok(response.topics.into_iter().map(Into::into).collect())
         }

@@ -43,10 +43,9 @@ pub async fn add(
         }
         let view = image.topics.id_of(topic).and_then(|topic_id| {
             let id = TopicIdPartition { topic_id, partition: *partition };
-            image
-                .topics
-                .partition(id)
-                .filter(|partition| partition.leader == Some(broker.host.node_id()))?;
+            if image.topics.partition(id)?.leader != Some(broker.host.node_id()) {
+                return None;
+            }
             broker.partitions.get(&id)?.shared().view()
         });
         let Some(view) = view else { continue };

@@ -171,7 +171,8 @@ pub(crate) async fn fetch_except(
         if !may_wait || reads.are_enough(&context, min_bytes) || Instant::now() >= deadline {
             break;
         }
-        if !std::mem::replace(&mut subscribes, true) {
+        if !subscribes {
+            subscribes = true;
             due = session.lock().due();
             continue;
         }

@@ -134,9 +134,14 @@ impl Output {
 
 impl LeaderStream {
     fn new(context: RequestContext, hello: Hello) -> LeaderStream {
-        let (moved, last_message, open) = Default::default();
         LeaderStream {
-            follower: StreamContext { context, hello, moved, last_message, open },
+            follower: StreamContext {
+                context,
+                hello,
+                moved: Arc::default(),
+                last_message: SharedMoment::default(),
+                open: Arc::default(),
+            },
             partitions: BTreeMap::new(),
             ids: BTreeSet::new(),
             ready: VecDeque::new(),

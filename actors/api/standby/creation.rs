@@ -265,11 +265,13 @@ impl<'a> Creation<'a> {
                 Request::CreatePartitions(_) => ErrorCode::InvalidPartitions,
                 _ => ErrorCode::TopicAlreadyExists,
             };
-            for row in rows.iter().filter(|_| !self.validate_only) {
-                if [ErrorCode::None, exists].contains(&row.code())
-                    && let Some(count) = counts.get(row.name)
-                {
-                    progress.awaited.insert(row.name.to_owned(), *count);
+            if !self.validate_only {
+                for row in &rows {
+                    if [ErrorCode::None, exists].contains(&row.code())
+                        && let Some(count) = counts.get(row.name)
+                    {
+                        progress.awaited.insert(row.name.to_owned(), *count);
+                    }
                 }
             }
             progress.response = Some(response);

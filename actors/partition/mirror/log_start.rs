@@ -22,7 +22,7 @@ pub(super) struct SourceStart {
     /// Changes of the source's log start that the deletion delay holds back.
     delayed: DelayedStarts,
     /// Still to be applied: the high watermark has to reach it first.
-    wanted: Option<Offset>,
+    target: Option<Offset>,
     /// The last log start that was logged as waiting.
     logged: Option<Offset>,
     /// Whether the source has reported it since copying last resumed.
@@ -39,14 +39,14 @@ impl MirrorRunner {
         if start < Offset::ZERO || !self.is_copying() || self.source.staging_id.is_some() {
             return;
         }
-        let is_waiting = self.source_start.wanted.is_some()
+        let is_waiting = self.source_start.target.is_some()
             || self.shared.delays_deletion.load(Ordering::Relaxed);
         if start > log_start || is_waiting {
             let now = self.host.clock.now();
             let delay_ms = self.deletion_delay_ms();
             let source = &mut self.source_start;
-            source.wanted = source.wanted.map(|wanted| wanted.min(start));
-            let applied = source.wanted.unwrap_or(log_start).max(log_start);
+            source.target = source.target.map(|target| target.min(start));
+            let applied = source.target.unwrap_or(log_start).max(log_start);
             source.delayed.observe(start, applied, now, delay_ms);
             source.is_confirmed = true;
             self.apply_delay();
@@ -61,7 +61,7 @@ impl MirrorRunner {
         }
         let source = &mut self.source_start;
         // The next fetch reports it again.
-        source.wanted = None;
+        source.target = None;
         source.is_confirmed = false;
         // A stopped topic keeps what it has, and after a truncation the same offsets hold other
         // records.
@@ -128,10 +128,11 @@ impl MirrorRunner {
         let now = self.host.clock.now();
         let delay_ms = self.deletion_delay_ms();
         let source = &mut self.source_start;
-        source.wanted = source.delayed.take_due(now, delay_ms).or(source.wanted);
+        source.target = source.delayed.take_due(now, delay_ms).or(source.target);
         let is_waiting = source.delayed.newest().is_some();
         self.shared.delays_deletion.store(is_waiting, Ordering::Relaxed);
-        if is_waiting && !std::mem::replace(&mut source.has_timer, true) {
+        if is_waiting && !source.has_timer {
+            source.has_timer = true;
             self.send_after_ms(self.next_check().0 - now.0, LeadershipOutcome::DeletionTimeout);
         }
     }
@@ -139,16 +140,16 @@ impl MirrorRunner {
     /// Raises the log start to the source's once that is not above the high watermark. With full
     /// disks the high watermark cannot rise, so the records below it are deleted first.
     pub(super) fn follow_source_start(&mut self) {
-        let Some(wanted) = self.source_start.wanted.filter(|_| self.is_copying()) else {
+        let Some(target) = self.source_start.target.filter(|_| self.is_copying()) else {
             return;
         };
         let high_watermark = self.lease.view.high_watermark();
-        if wanted <= high_watermark {
-            self.source_start.wanted = None;
+        if target <= high_watermark {
+            self.source_start.target = None;
         } else if !self.host.image().lacks_space(self.shared.id()) {
-            return self.wait_for(wanted, high_watermark);
+            return self.wait_for(target, high_watermark);
         }
-        let start = wanted.min(high_watermark);
+        let start = target.min(high_watermark);
         if start <= self.lease.view.log_start() {
             return;
         }
@@ -162,11 +163,11 @@ impl MirrorRunner {
             Ok(start) => tracing::debug!(partition = %id, %topic, %start, "the log start rose"),
             // The log was truncated meanwhile.
             Err(storage::Error::OffsetOutOfRange { end, .. }) => {
-                send(LeadershipOutcome::LogStartRefused { wanted, high_watermark: end });
+                send(LeadershipOutcome::LogStartRefused { target, high_watermark: end });
             }
             Err(error) => {
                 tracing::warn!(
-                    partition = %id, %topic, source_log_start = %wanted, %error,
+                    partition = %id, %topic, source_log_start = %target, %error,
                     "the log start was not raised to the source's"
                 );
             }
@@ -175,20 +176,20 @@ impl MirrorRunner {
     }
 
     /// The log refused the source's log start: try again when the high watermark moves.
-    pub(super) fn on_log_start_refused(&mut self, wanted: Offset, high_watermark: Offset) {
+    pub(super) fn on_log_start_refused(&mut self, target: Offset, high_watermark: Offset) {
         if !self.is_copying() {
             return;
         }
         // The source may have reported another one meanwhile.
-        self.source_start.wanted.get_or_insert(wanted);
-        self.wait_for(wanted, high_watermark);
+        self.source_start.target.get_or_insert(target);
+        self.wait_for(target, high_watermark);
     }
 
-    fn wait_for(&mut self, wanted: Offset, high_watermark: Offset) {
-        if self.source_start.logged.replace(wanted) != Some(wanted) {
+    fn wait_for(&mut self, target: Offset, high_watermark: Offset) {
+        if self.source_start.logged.replace(target) != Some(target) {
             tracing::info!(
                 partition = %self.shared.id(), topic = %self.shared.topic,
-                source_log_start = %wanted, %high_watermark,
+                source_log_start = %target, %high_watermark,
                 "the source's log start is above the high watermark: waiting for that to rise"
             );
         }

@@ -106,7 +106,9 @@ pub(crate) async fn available_bytes(host: &Host) -> Result<u64, Error> {
     let (disk, path) = host.log_dir().map(|logs| (logs.disk().clone(), logs.path().to_owned()))?;
     let measure = move || {
         let free = disk.free_bytes(&path);
-        free.map_err(|error| storage::Error::io("free space check", &path, &error))
+        free.map_err(|error| {
+            storage::Error::io(storage::FileOperation::CheckFreeSpace, &path, &error)
+        })
     };
     let free = run_blocking(measure).await.map_err(|_| NO_LOG)??;
     Ok(free.saturating_sub(WritePriority::Staging.refused_below()))
@@ -123,5 +125,5 @@ fn last_batch_below(
     }
     let Some(first) = view.last_records(&offsets, mode)? else { return Ok(None) };
     let read = view.read_batch(first, mode)?;
-    batch::split(read.bytes).next().transpose().map_err(storage::Error::invalid)
+    batch::split(read.bytes).next().transpose().map_err(storage::Error::corrupt_batch)
 }

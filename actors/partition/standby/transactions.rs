@@ -70,7 +70,8 @@ impl WrittenPart<'_> {
             if found.is_none() {
                 match self.state(first).await {
                     Some(PartState::Open) if action == ResolveAction::Commit => {
-                        if !std::mem::replace(&mut is_marker_requested, true) {
+                        if !is_marker_requested {
+                            is_marker_requested = true;
                             self.handle
                                 .standby(PartitionStandbyMsg::CommitForwarded(self.producer));
                         }

@@ -35,7 +35,7 @@ use super::test_client::{Deadline, TestClient, not_yet};
 use super::{Chaos, resolve};
 use crate::api::admin::wait_until_seen;
 use crate::host::controller_client::{self, ForwardingInfo};
-use crate::host::peers::typed;
+use crate::host::peers::typed_response;
 use crate::process::cluster::ClusterHandle;
 use crate::process::dev::spec::DevSpec;
 use crate::process::internal_client::best_broker;
@@ -217,7 +217,7 @@ impl Controls {
     {
         let request = request.into();
         let forward = |node: Arc<Broker>| async move {
-            typed(controller_client::forward(&node.host, sender, &request).await?)
+            typed_response(controller_client::forward(&node.host, sender, &request).await?)
         };
         self.on_any_node(forward).await
     }

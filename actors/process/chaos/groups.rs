@@ -134,7 +134,7 @@ impl<'a> TestedGroup<'a> {
         let Some([first, .., last]) = periods.rfind(|period| period.len() > 1) else {
             return Ok(Vec::new());
         };
-        let api = Some("OffsetFetch".to_owned());
+        let api = Some(ApiKey::OffsetFetch.name().to_owned());
         let mut lookups =
             journal.requests(&RequestFilter { api, group, ..Default::default() }).entries;
         lookups.retain(|lookup| (first.time_ms..=last.time_ms).contains(&lookup.time_ms));
@@ -153,7 +153,7 @@ impl<'a> TestedGroup<'a> {
         group: &GroupDescription,
         known: &BTreeSet<String>,
     ) -> BTreeSet<String> {
-        let api = Some("Metadata".to_owned());
+        let api = Some(ApiKey::Metadata.name().to_owned());
         let filter = RequestFilter { api, errors: true, ..RequestFilter::default() };
         let journal = self.client.cluster.neighbours().journal();
         let mut requests: Vec<_> =
@@ -194,7 +194,7 @@ impl<'a> TestedGroup<'a> {
         let commits = self.commits(group).await?;
         let mut unknown = assigned(group);
         unknown.retain(|partition| !commits.contains_key(partition));
-        let api = Some("ListOffsets,Fetch".to_owned());
+        let api = Some([ApiKey::ListOffsets, ApiKey::Fetch].map(ApiKey::name).join(","));
         for request in journal.requests(&RequestFilter { api, ..Default::default() }).entries {
             if request.time_ms >= since && is_from_member(&request, group) {
                 for entry in request.partitions.iter().filter(|entry| entry.error.is_none()) {
@@ -421,7 +421,7 @@ impl<'a> TestedGroup<'a> {
             "has lower offsets now, but its members have not rejoined: are they polling?";
         let group = self.running(None).await.map_err(|_| self.lacks(not_back))?;
         let (awaited, position) = &mut *awaited.lock();
-        let api = Some("Fetch".to_owned());
+        let api = Some(ApiKey::Fetch.name().to_owned());
         let after = Some(*position);
         let page = journal.requests(&RequestFilter { api, after, ..RequestFilter::default() });
         *position = page.next;

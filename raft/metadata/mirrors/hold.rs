@@ -39,7 +39,9 @@ impl MetadataImage {
 
     /// The record that removes a mirror's hold, if it has one.
     pub(super) fn release_hold(&self, mirror: &MirrorName) -> Option<MetadataRecord> {
-        self.mirrors.get(mirror).filter(|image| image.has_hold)?;
+        if !self.mirrors.get(mirror)?.has_hold {
+            return None;
+        }
         Some(MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: false }))
     }
 }

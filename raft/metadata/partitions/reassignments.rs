@@ -131,24 +131,22 @@ impl MetadataImage {
         let mut seen = BTreeSet::new();
         let mut responses = Vec::new();
         for topic in &request.topics {
-            let partitions = topic.partitions.iter().map(|requested| {
+            let mut partitions = Vec::new();
+            for requested in &topic.partitions {
                 let change =
                     self.alter_reassignment(&topic.name, requested, may_resize, &mut seen);
                 let error = change.as_ref().err();
-                let result = ReassignablePartitionResponse {
+                partitions.push(ReassignablePartitionResponse {
                     partition_index: requested.partition_index,
                     error_code: error.map_or(0, Error::code),
                     error_message: error.map(ToString::to_string),
-                };
-                if let Ok(change) = &change {
-                    records.extend(standby::replicas::follow_reassignment(self, change));
+                });
+                if let Ok(change) = change {
+                    records.extend(standby::replicas::follow_reassignment(self, &change));
+                    records.extend(self.settle(change, None).map(MetadataRecord::PartitionChange));
                 }
-                let change = change.ok().and_then(|wanted| self.settle(wanted, None));
-                records.extend(change.map(MetadataRecord::PartitionChange));
-                result
-            });
+            }
             let name = topic.name.clone();
-            let partitions = partitions.collect();
             responses.push(ReassignableTopicResponse { name, partitions });
         }
         let response = AlterPartitionReassignmentsResponse {

@@ -30,8 +30,8 @@ pub(super) fn run(script: &mut Script, command: &str, args: &Arguments<'_>) -> V
         "staging" => act(script, args),
         "swap" => swap(script, args),
         "bind" => bind(script, args),
-        "freeze" => freeze(script, args, false),
-        "unfreeze" => freeze(script, args, true),
+        "freeze" => freeze(script, args, FreezeAction::Freeze),
+        "unfreeze" => freeze(script, args, FreezeAction::Unfreeze),
         other => panic!("no command '{other}'"),
     }
 }
@@ -113,14 +113,20 @@ fn bind(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= ok".to_owned()])
 }
 
+#[derive(PartialEq)]
+enum FreezeAction {
+    Freeze,
+    Unfreeze,
+}
+
 /// `freeze MIRROR TOPIC…` and `unfreeze MIRROR TOPIC…`.
-fn freeze(script: &mut Script, args: &Arguments<'_>, unfreeze: bool) -> Vec<String> {
+fn freeze(script: &mut Script, args: &Arguments<'_>, action: FreezeAction) -> Vec<String> {
     let topics =
         args.words[1..].iter().map(|name| TopicToFreeze { topic_name: (*name).to_owned() });
     let request = FreezeMirrorTopicsRequest {
         mirror_name: args.word(0).to_owned(),
         topics: topics.collect(),
-        unfreeze,
+        unfreeze: action == FreezeAction::Unfreeze,
     };
     let decision = script.image.decide_freeze_mirror_topics(&request);
     finish(script, decision, |_| vec!["= ok".to_owned()])

@@ -70,8 +70,14 @@ impl Dependency {
             tokio::spawn(accept(listener, Arc::clone(&gate), planned.kind.clone()));
         }
         let notices = RefCell::new(notices);
-        let (mending, down_since_ms) = Default::default();
-        Ok(Dependency { planned, address, gate, notices, mending, down_since_ms })
+        Ok(Dependency {
+            planned,
+            address,
+            gate,
+            notices,
+            mending: RefCell::default(),
+            down_since_ms: Cell::default(),
+        })
     }
 
     /// Fails unless the real service accepts connections.

@@ -16,6 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use chaos_api::{PartitionEntry, RequestEntry};
 use client::admin::offsets::OffsetMap;
+use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 
 use crate::ids::{Ids, Number};
@@ -551,12 +552,13 @@ impl History {
         self.requests_since(input.offered_ms).filter(|request| input.is_in(request))
     }
 
-    /// When the transaction of a request has ended, and whether it was committed.
-    pub fn outcome_of(&self, request: &RequestEntry) -> Option<(f64, bool)> {
+    /// When and how the transaction of a request has ended.
+    pub fn outcome_of(&self, request: &RequestEntry) -> Option<(f64, TransactionEnd)> {
         let own = request.transactional_id.as_ref()?;
         self.entries_since(request.time_ms).iter().find_map(|entry| {
             let Event::TransactionEnded { id, is_committed } = &entry.event else { return None };
-            (id == own).then_some((entry.time_ms, *is_committed))
+            let end = if *is_committed { TransactionEnd::Commit } else { TransactionEnd::Abort };
+            (id == own).then_some((entry.time_ms, end))
         })
     }
 
@@ -567,7 +569,9 @@ impl History {
             is_commit(request)
                 && entries.any(|entry| entry.stored && entry.offset > input.offset)
                 && (request.transactional_id.is_none()
-                    || self.outcome_of(request).is_some_and(|(_, is_committed)| is_committed))
+                    || self
+                        .outcome_of(request)
+                        .is_some_and(|(_, end)| end == TransactionEnd::Commit))
         })
     }
 
@@ -590,8 +594,16 @@ impl History {
 
 impl Input {
     fn new(kind: InputKind, topic_partition: TopicPartition, offered_ms: f64) -> Input {
-        let (key, offset, is_excused, parts, request) = Default::default();
-        Input { kind, topic_partition, key, offered_ms, offset, is_excused, parts, request }
+        Input {
+            kind,
+            topic_partition,
+            key: String::new(),
+            offered_ms,
+            offset: None,
+            is_excused: false,
+            parts: Vec::new(),
+            request: None,
+        }
     }
 
     /// Another record with the same id.

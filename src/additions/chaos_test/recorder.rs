@@ -24,8 +24,12 @@ pub struct Recorder {
 
 impl Recorder {
     pub fn new(listener: Listener) -> Recorder {
-        let (judge, file, secrets) = Default::default();
-        Recorder { judge, file, listener, secrets }
+        Recorder {
+            judge: RefCell::default(),
+            file: RefCell::default(),
+            listener,
+            secrets: RefCell::default(),
+        }
     }
 
     /// Also writes all further events to a file.

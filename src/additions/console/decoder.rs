@@ -50,8 +50,13 @@ pub struct DecodedPayload {
 impl PayloadDecoder {
     pub fn new(console: &Console) -> PayloadDecoder {
         let registry = console.registry().cloned();
-        let (schemas, ids, payload_schemas, outage) = Default::default();
-        PayloadDecoder { registry, schemas, ids, payload_schemas, outage }
+        PayloadDecoder {
+            registry,
+            schemas: Mutex::default(),
+            ids: Mutex::default(),
+            payload_schemas: Mutex::default(),
+            outage: OnceLock::new(),
+        }
     }
 
     /// Why the registry could not be used, if it was needed.

@@ -181,9 +181,9 @@ fn list(groups: &[GroupListing], arguments: &Arguments) -> Result<String> {
         rows.filter(|(_, kind, state)| admits(&types, kind) && admits(&states, state)).collect();
     let width = rows.iter().map(|(id, _, _)| id.chars().count()).fold(15, usize::max) + 10;
     let table = Table::new(&rows)
-        .column("GROUP", width, |row| row.0)
-        .column_if(types.is_some(), "TYPE", 20, |row| row.1)
-        .column_if(states.is_some(), "STATE", 20, |row| row.2);
+        .column("GROUP", width, |&(id, _, _)| id)
+        .column_if(types.is_some(), "TYPE", 20, |&(_, kind, _)| kind)
+        .column_if(states.is_some(), "STATE", 20, |&(_, _, state)| state);
     Ok(table.render())
 }
 

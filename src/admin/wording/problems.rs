@@ -300,8 +300,8 @@ mod tests {
                  (retried automatically)",
             ]
         );
-        let for_good = PartitionRow { retries: Retries::Never, ..failed("a", 0) };
-        assert!(lines(&[for_good], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
+        let permanent = PartitionRow { retries: Retries::Never, ..failed("a", 0) };
+        assert!(lines(&[permanent], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
     }
 
     #[test]

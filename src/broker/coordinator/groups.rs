@@ -115,27 +115,15 @@ impl Default for GroupLimits {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupTimer {
     /// A member did not heartbeat.
-    Member {
-        group_id: String,
-        member_id: String,
-    },
+    Member { group_id: String, member_id: String },
     /// Members did not rejoin in time, or the first rebalance has waited long enough.
-    Join {
-        group_id: String,
-    },
+    Join { group_id: String },
     /// Members did not sync in time.
-    Sync {
-        group_id: String,
-    },
+    Sync { group_id: String },
     /// A member of a modern group did not revoke its partitions, rejoin or sync in time.
-    Rebalance {
-        group_id: String,
-        member_id: String,
-    },
+    Rebalance { group_id: String, member_id: String },
     /// Time to repeat a modern group's failed append.
-    Retry {
-        group_id: String,
-    },
+    Retry { group_id: String },
     /// The timer of a group whose offsets the source of a standby owns.
     Standby(standby::RepairTimer),
     /// Time to check for expired offsets.

@@ -65,10 +65,7 @@ pub enum CoordinatorEffect<Response, Timer> {
         token: EffectToken,
     },
     /// Respond to a request.
-    Reply {
-        to: RequestId,
-        response: Response,
-    },
+    Reply { to: RequestId, response: Response },
     /// Set a timer, replacing one with the same name.
     SetTimer {
         timer: Timer,
@@ -76,9 +73,7 @@ pub enum CoordinatorEffect<Response, Timer> {
         after_ms: i32,
     },
     /// Cancel a timer.
-    CancelTimer {
-        timer: Timer,
-    },
+    CancelTimer { timer: Timer },
     /// Have the leaders of other partitions write markers, however long that takes, and report
     /// under this token when none is missing.
     WriteMarkers {

@@ -48,9 +48,7 @@ pub enum Error {
         "Address {address} is in use: stop the process that listens on it, or choose another port \
          (port 0 takes a free one)."
     )]
-    PortInUse {
-        address: String,
-    },
+    PortInUse { address: String },
     /// The address cannot be bound for another reason.
     #[error("Address {address} cannot be bound: {source}.")]
     Bind {

@@ -30,24 +30,16 @@ pub trait PeerLink: Send + Sync {
 pub enum LinkError {
     /// The peer cannot be reached; the request did not take effect.
     #[error("The peer cannot be reached: {reason}.")]
-    Unreachable {
-        reason: String,
-    },
+    Unreachable { reason: String },
     /// No response in time; the request may have taken effect.
     #[error("The peer did not answer within {}.", rounded(.after))]
-    TimedOut {
-        after: Duration,
-    },
+    TimedOut { after: Duration },
     /// The link was lost before the response arrived; the request may have taken effect.
     #[error("The link to the peer was lost: {reason}.")]
-    Lost {
-        reason: String,
-    },
+    Lost { reason: String },
     /// The peer does not support this request.
     #[error("The peer does not support {key:?}.")]
-    Unsupported {
-        key: ApiKey,
-    },
+    Unsupported { key: ApiKey },
     /// The request or the response is not a valid message.
     #[error("A message is not valid: {reason}.")]
     Invalid {

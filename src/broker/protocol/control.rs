@@ -61,9 +61,7 @@ pub enum ControlRecord {
         from: Offset,
     },
     /// A type that partition logs ignore.
-    Other {
-        kind: i16,
-    },
+    Other { kind: i16 },
 }
 
 /// Why a control record could not be read.

@@ -9,7 +9,7 @@ use protocol::ids::{Offset, TimestampMs};
 
 use crate::config::LogConfig;
 use crate::disk::DiskFile;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_sync::sync_if_there;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
@@ -205,7 +205,7 @@ impl ActiveSegment {
         if !self.staged.is_empty() {
             self.unshare(files, position)?;
         }
-        let failed = |error| Error::io("write", self.segment.path(), &error);
+        let failed = |error| Error::io(FileOperation::Write, self.segment.path(), &error);
         if let Some(pending) = self.pending.take() {
             pending.complete().map_err(failed)?;
         }
@@ -264,7 +264,8 @@ impl ActiveSegment {
     /// Makes the batches durable.
     pub(crate) fn sync(&self, files: &Files) -> Result<(), Error> {
         let file = self.segment.file(files)?;
-        file.sync_records().map_err(|error| Error::io("sync", self.segment.path(), &error))
+        file.sync_records()
+            .map_err(|error| Error::io(FileOperation::Sync, self.segment.path(), &error))
     }
 
     /// Makes the record of the gaps durable. Without it, the recovery after a power cut would take
@@ -365,7 +366,7 @@ impl ActiveSegment {
         ] {
             let path = file.path(dir, self.segment.base);
             let written = files.disk.write_atomically(&path, &entries);
-            written.map_err(|error| Error::io("write", &path, &error))?;
+            written.map_err(|error| Error::io(FileOperation::Write, &path, &error))?;
         }
         self.segment.set_summary(Some(summary));
         self.persisted = now;
@@ -506,18 +507,21 @@ impl ActiveSegment {
 
 /// Writes `bytes` at `at`, where the file then ends.
 fn extend(files: &Files, path: &Path, position: usize, bytes: &[u8]) -> Result<(), Error> {
-    let file = files.disk.create(path).map_err(|error| Error::io("open", path, &error))?;
+    let file =
+        files.disk.create(path).map_err(|error| Error::io(FileOperation::Open, path, &error))?;
     let position = u64::try_from(position).expect("a length fits");
-    file.write_at(position, bytes).map_err(|error| Error::io("write", path, &error))?;
+    file.write_at(position, bytes)
+        .map_err(|error| Error::io(FileOperation::Write, path, &error))?;
     set_len(&file, position + u64::try_from(bytes.len()).expect("a length fits"), path)
 }
 
 fn shorten(files: &Files, path: &Path, bytes: usize) -> Result<(), Error> {
-    let file = files.disk.create(path).map_err(|error| Error::io("open", path, &error))?;
+    let file =
+        files.disk.create(path).map_err(|error| Error::io(FileOperation::Open, path, &error))?;
     set_len(&file, u64::try_from(bytes).expect("a length fits"), path)
 }
 
 /// Truncates or extends a file.
 pub(crate) fn set_len(file: &DiskFile, bytes: u64, path: &Path) -> Result<(), Error> {
-    file.set_len(bytes).map_err(|error| Error::io("set the length", path, &error))
+    file.set_len(bytes).map_err(|error| Error::io(FileOperation::SetLength, path, &error))
 }

@@ -30,7 +30,7 @@ use protocol::ids::{
 };
 
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 
 /// Where recovery of each log begins: everything below is synced.
 pub const RECOVERY_POINT_FILE: &str = "recovery-point-offset-checkpoint";
@@ -151,8 +151,8 @@ pub fn take_clean_shutdown(disk: &Disk, dir: &Path) -> Result<Option<CleanShutdo
     let Some(text) = read_text(disk, &path)? else {
         return Ok(None);
     };
-    disk.remove(&path).map_err(|error| Error::io("remove", &path, &error))?;
-    disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
+    disk.remove(&path).map_err(|error| Error::io(FileOperation::Remove, &path, &error))?;
+    disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))?;
     let has_same_log_starts =
         json_number(&text, "logStarts") == Some(log_starts_checksum(disk, dir)?.into());
     let broker_epoch = json_number(&text, "brokerEpoch").map(BrokerEpoch);
@@ -277,12 +277,13 @@ fn read_text(disk: &Disk, path: &Path) -> Result<Option<String>, Error> {
             .map(Some)
             .map_err(|_| corrupt(path, "it is not UTF-8 text".to_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::io("read", path, &error)),
+        Err(error) => Err(Error::io(FileOperation::Read, path, &error)),
     }
 }
 
 fn write(disk: &Disk, path: &Path, text: &str) -> Result<(), Error> {
-    disk.write_atomically(path, text.as_bytes()).map_err(|error| Error::io("write", path, &error))
+    disk.write_atomically(path, text.as_bytes())
+        .map_err(|error| Error::io(FileOperation::Write, path, &error))
 }
 
 fn corrupt(path: &Path, reason: String) -> Error {

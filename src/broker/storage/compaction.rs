@@ -16,7 +16,7 @@ use protocol::ids::{Offset, TimestampMs};
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
 use crate::disk_space::WritePriority;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_sync::sync_checkpoint;
 use crate::offset_index::relative_offset;
 use crate::open_files::Files;
@@ -245,8 +245,8 @@ impl CompactionJob {
                 continue;
             }
             let batch = scan.checked(&found)?;
-            for record in batch.records().map_err(Error::corrupt)? {
-                let record = record.map_err(Error::invalid)?;
+            for record in batch.records().map_err(Error::from_batch_error)? {
+                let record = record.map_err(Error::corrupt_batch)?;
                 if let Some(key) = record.key.filter(|_| record.offset >= self.from)
                     && let Err(Full) = latest.put(&key, record.offset)
                 {
@@ -378,7 +378,7 @@ fn check_space(files: &Files, dir: &Path, free_min: u64) -> Result<(), Error> {
     }
     let reason = format!("{free} bytes are free, and compaction leaves {free_min}");
     let full = std::io::Error::new(std::io::ErrorKind::StorageFull, reason);
-    Err(Error::io("write", dir, &full))
+    Err(Error::io(FileOperation::Write, dir, &full))
 }
 
 /// How many of the segments fit into one. `end` is where the last one ends.

@@ -13,7 +13,7 @@ use protocol::ids::{LeaderEpoch, Offset};
 
 use crate::disk::{Disk, DiskFile, ReadMode};
 use crate::epochs::Epochs;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::scan::size_of_batch;
 
 const HEADER_BYTES: u64 = batch::HEADER_BYTES as u64;
@@ -41,13 +41,15 @@ pub(crate) struct DamagedFile {
 impl DamagedFile {
     /// Opens the first `size` bytes of a file.
     pub(crate) fn open(disk: &Disk, path: &Path, size: u64) -> Result<Self, Error> {
-        let file = disk.open(path).map_err(|error| Error::io("open", path, &error))?;
+        let file =
+            disk.open(path).map_err(|error| Error::io(FileOperation::Open, path, &error))?;
         Ok(Self { file, path: path.to_owned(), size, window: Bytes::new(), window_at: 0 })
     }
 
     /// Opens all of a file.
     pub(crate) fn open_whole(disk: &Disk, path: &Path) -> Result<Self, Error> {
-        let size = disk.size(path).map_err(|error| Error::io("stat", path, &error))?;
+        let size =
+            disk.size(path).map_err(|error| Error::io(FileOperation::Stat, path, &error))?;
         Self::open(disk, path, size)
     }
 
@@ -74,7 +76,7 @@ impl DamagedFile {
             match self.file.read_at(from, &mut buffer[filled..], ReadMode::MayBlock) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
-                Err(error) => return Err(Error::io("read", &self.path, &error)),
+                Err(error) => return Err(Error::io(FileOperation::Read, &self.path, &error)),
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Log errors, and the only mapping from them to Kafka error codes. Never retries and never logs.
 
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,8 +17,7 @@ pub enum Error {
     /// A file operation failed. If it was a write or sync, the log closes itself.
     #[error("{operation} of {path} failed: {reason}")]
     Io {
-        /// The operation that failed.
-        operation: &'static str,
+        operation: FileOperation,
         /// The file or directory.
         path: PathBuf,
         /// The system's error kind.
@@ -51,17 +51,13 @@ pub enum Error {
     },
     /// The directory was closed or crashed.
     #[error("log directory {path} is closed")]
-    DirectoryClosed {
-        path: PathBuf,
-    },
+    DirectoryClosed { path: PathBuf },
     /// The directory is already in use.
     #[error(
         "log directory {path} is locked by another process: stop that one or use another \
          directory"
     )]
-    Locked {
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// The files belong to another topic of the same name, or to another incarnation of this one.
     #[error(
         "log {log} belongs to topic id {}, incarnation {}, not to {}, incarnation {}",
@@ -189,10 +185,50 @@ pub enum Error {
     },
 }
 
+/// The operation that has failed in an [`Error::Io`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileOperation {
+    Open,
+    Create,
+    Read,
+    Write,
+    Sync,
+    Copy,
+    Rename,
+    Remove,
+    List,
+    Stat,
+    Lock,
+    SetLength,
+    CheckFreeSpace,
+    StartWriter,
+}
+
+impl fmt::Display for FileOperation {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Open => "open",
+            Self::Create => "create",
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Sync => "sync",
+            Self::Copy => "copy",
+            Self::Rename => "rename",
+            Self::Remove => "remove",
+            Self::List => "list",
+            Self::Stat => "stat",
+            Self::Lock => "lock",
+            Self::SetLength => "set the length",
+            Self::CheckFreeSpace => "free space check",
+            Self::StartWriter => "starting a writer",
+        })
+    }
+}
+
 impl Error {
     /// An [`Error::Io`] of one operation on one path.
     #[must_use]
-    pub fn io(operation: &'static str, path: &Path, source: &io::Error) -> Self {
+    pub fn io(operation: FileOperation, path: &Path, source: &io::Error) -> Self {
         Self::Io {
             operation,
             path: path.to_owned(),
@@ -204,12 +240,12 @@ impl Error {
 
     /// Whether a sync failed. What it should have written may be lost, although it can be read.
     pub(crate) fn is_failed_sync(&self) -> bool {
-        matches!(self, Self::Io { operation: "sync", .. })
+        matches!(self, Self::Io { operation: FileOperation::Sync, .. })
     }
 
     /// An [`Error::CorruptBatch`] that the disk is not to blame for.
     #[must_use]
-    pub fn invalid(reason: impl ToString) -> Self {
+    pub fn corrupt_batch(reason: impl ToString) -> Self {
         Self::CorruptBatch { reason: reason.to_string(), segment: None }
     }
 
@@ -220,7 +256,7 @@ impl Error {
     }
 
     /// Converts a batch error to a log error.
-    pub(crate) fn corrupt(source: batch::Error) -> Self {
+    pub(crate) fn from_batch_error(source: batch::Error) -> Self {
         match source {
             batch::Error::OldMagic { base_offset, magic } => {
                 Self::UnsupportedMagic { magic, base_offset }
@@ -232,7 +268,7 @@ impl Error {
             | batch::Error::WrongOffsets { .. }
             | batch::Error::UnknownCompression { .. }
             | batch::Error::Compression { .. }
-            | batch::Error::Record { .. } => Self::invalid(source),
+            | batch::Error::Record { .. } => Self::corrupt_batch(source),
         }
     }
 

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::disk::{Disk, DiskLock};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 
 /// The file that is locked while the directory is in use.
 const LOCK_FILE: &str = ".lock";
@@ -42,14 +42,16 @@ pub(crate) enum Registration {
 /// [`Error::Locked`] if it is in use.
 pub(crate) fn take_lock(disk: &Disk, dir: &Path) -> Result<DiskLock, Error> {
     let file = dir.join(LOCK_FILE);
-    let lock = disk.try_lock(&file).map_err(|error| Error::io("lock", &file, &error))?;
+    let lock =
+        disk.try_lock(&file).map_err(|error| Error::io(FileOperation::Lock, &file, &error))?;
     lock.ok_or_else(|| Error::Locked { path: dir.to_owned() })
 }
 
 /// Reads when the directory was last used, and whether a sync has failed since.
 pub(crate) fn read(disk: &Disk, dir: &Path) -> Result<(LastUse, bool), Error> {
     let path = dir.join(LOCK_FILE);
-    let recorded = disk.read(&path).map_err(|error| Error::io("read", &path, &error))?;
+    let recorded =
+        disk.read(&path).map_err(|error| Error::io(FileOperation::Read, &path, &error))?;
     let before_failure = recorded.strip_suffix(SYNC_FAILED);
     let rest = disk.boot_id().and_then(|boot| {
         before_failure.unwrap_or(&recorded).strip_prefix(boot.as_slice()).map(<[u8]>::to_vec)
@@ -81,7 +83,7 @@ pub(crate) fn record(
         file.set_len(0)?;
         file.write_at(0, &text)
     });
-    written.map_err(|error| Error::io("write", &path, &error))
+    written.map_err(|error| Error::io(FileOperation::Write, &path, &error))
 }
 
 /// Records that a sync has failed. A start in the same boot still reads what is lost on the disk.

@@ -54,7 +54,7 @@ pub use compaction::reach::CompactionReach;
 pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
 pub use disk_space::WritePriority;
-pub use error::Error;
+pub use error::{Error, FileOperation};
 pub use lease::{Appended, DeferredReset, Follows, Lease, LogAppend, LogReply, Truncated};
 pub use log_dir::{CloseMode, Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use protocol::ids::Offset;
 
 use crate::epochs::LEADER_EPOCH_FILE;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::segment::{Segment, SegmentFile};
 
@@ -20,15 +20,16 @@ pub(crate) fn checkpoint_path(dir: &Path) -> PathBuf {
 pub(crate) fn sync_checkpoint(files: &Files, dir: &Path) -> Result<(), Error> {
     let path = checkpoint_path(dir);
     let synced = files.disk.open(&path).and_then(|file| file.sync_data());
-    synced.map_err(|error| Error::io("sync", &path, &error))?;
-    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    synced.map_err(|error| Error::io(FileOperation::Sync, &path, &error))?;
+    files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }
 
 /// Makes a segment's batches, its indexes and the producers at its start durable.
 pub(crate) fn sync_segment(files: &Files, segment: &Segment) -> Result<(), Error> {
     match segment.file(files) {
         Ok(file) => {
-            file.sync_data().map_err(|error| Error::io("sync", segment.path(), &error))?;
+            file.sync_data()
+                .map_err(|error| Error::io(FileOperation::Sync, segment.path(), &error))?;
             sync_indexes(files, segment)?;
             sync_if_there(files, &segment.path().with_extension("snapshot"))?;
             segment.sync_aborted(files)
@@ -57,7 +58,7 @@ pub(crate) fn sync_names(files: &Files, dir: &Path, base: Offset) -> Result<(), 
     sync_if_there(files, &checkpoint_path(dir))?;
     sync_if_there(files, &SegmentFile::ProducerSnapshot.path(dir, base))?;
     for dir in [Some(dir), dir.parent()].into_iter().flatten() {
-        files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
+        files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))?;
     }
     Ok(())
 }
@@ -69,7 +70,7 @@ pub(crate) fn sync_epochs(files: &Files, dir: &Path) -> Result<(), Error> {
 pub(crate) fn sync_if_there(files: &Files, path: &Path) -> Result<(), Error> {
     match files.disk.open(path).and_then(|file| file.sync_data()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(Error::io("sync", path, &error))
+            Err(Error::io(FileOperation::Sync, path, &error))
         }
         Ok(()) | Err(_) => Ok(()),
     }

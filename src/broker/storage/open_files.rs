@@ -17,7 +17,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::disk::{Disk, DiskFile};
 use crate::disk_space::DiskSpace;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::set_aside::registry::SetAsideFiles;
 
 /// Upper limit for open files, whatever the system allows.
@@ -179,7 +179,11 @@ impl FileSlot {
     /// Fails as if the file did not exist once another one may have its name.
     pub(crate) fn check_not_replaced(&self) -> Result<(), Error> {
         if self.replaced.load(Ordering::SeqCst) {
-            return Err(Error::io("open", &self.path, &io::ErrorKind::NotFound.into()));
+            return Err(Error::io(
+                FileOperation::Open,
+                &self.path,
+                &io::ErrorKind::NotFound.into(),
+            ));
         }
         Ok(())
     }
@@ -232,7 +236,8 @@ impl FileSlot {
             return Ok(file);
         }
         let generation = self.generation.load(Ordering::SeqCst);
-        let opened = open(&files.disk).map_err(|error| Error::io("open", &self.path, &error))?;
+        let opened = open(&files.disk)
+            .map_err(|error| Error::io(FileOperation::Open, &self.path, &error))?;
         self.check_not_replaced()?;
         let opened = Arc::new(opened);
         let mut file = self.file.lock();

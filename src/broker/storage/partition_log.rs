@@ -39,7 +39,7 @@ use crate::aborted::AbortedTransaction;
 use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE, SECTOR_BYTES};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::last_use;
 use crate::lease::Appended;
 use crate::log_id::LogId;
@@ -208,7 +208,8 @@ impl PartitionLog {
     fn close_because(&mut self, error: &Error) -> Error {
         // A late write must not reach the file during or after its recovery.
         self.active.cancel_write();
-        if error.is_failed_sync() && !std::mem::replace(&mut self.sync_failed, true) {
+        if error.is_failed_sync() && !self.sync_failed {
+            self.sync_failed = true;
             record_failed_sync(&self.files, &self.dir);
         }
         if self.closed.is_none() {
@@ -522,7 +523,9 @@ fn overwrite_sector(files: &Files, path: &Path, bytes: &[u8]) -> Result<(), Erro
         && let Ok(file) = files.disk.open(path)
         && file.size().is_ok_and(|size| usize::try_from(size) == Ok(SECTOR_BYTES))
     {
-        return file.write_at(0, bytes).map_err(|error| Error::io("write", path, &error));
+        return file
+            .write_at(0, bytes)
+            .map_err(|error| Error::io(FileOperation::Write, path, &error));
     }
     replace_file(files, path, bytes)
 }
@@ -537,5 +540,5 @@ fn replace_file(files: &Files, path: &Path, bytes: &[u8]) -> Result<(), Error> {
         file.write_at(0, bytes)?;
         files.disk.rename(temporary, path)
     });
-    written.map_err(|error| Error::io("write", path, &error))
+    written.map_err(|error| Error::io(FileOperation::Write, path, &error))
 }

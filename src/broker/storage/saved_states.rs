@@ -27,7 +27,7 @@ use protocol::ids::TopicId;
 
 use crate::checkpoint::PartitionMetadata;
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_id::LogId;
 use crate::summary::{BatchExtent, Summary};
 
@@ -96,7 +96,7 @@ impl SavedStates {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => disk.sync_dir(dir),
         };
-        removed.map_err(|error| Error::io("remove", &path, &error))
+        removed.map_err(|error| Error::io(FileOperation::Remove, &path, &error))
     }
 
     fn parse(file: &Bytes) -> Option<Self> {

@@ -17,7 +17,7 @@ use protocol::ids::{Offset, TimestampMs};
 
 use crate::aborted::AbortedTransactions;
 use crate::disk::{DiskFile, ReadMode};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::offset_index::{self, OffsetIndex};
 use crate::old_bytes::OldBytes;
 use crate::open_files::{FileSlot, Files};
@@ -338,7 +338,7 @@ impl Segment {
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
                     return if filled > 0 { Ok(filled) } else { Err(Error::WouldBlock) };
                 }
-                Err(error) => return Err(Error::io("read", self.path(), &error)),
+                Err(error) => return Err(Error::io(FileOperation::Read, self.path(), &error)),
             }
         }
         Ok(filled)
@@ -415,7 +415,7 @@ impl Segment {
         let synced = files.disk.open(&path).and_then(|file| file.sync_data());
         match synced.and_then(|()| files.disk.sync_dir(&self.dir)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Error::io("sync", &path, &error))
+                Err(Error::io(FileOperation::Sync, &path, &error))
             }
             Ok(()) | Err(_) => Ok(()),
         }
@@ -442,7 +442,11 @@ pub(crate) fn create_empty_transaction_index(
     base: Offset,
 ) -> Result<(), Error> {
     let path = SegmentFile::TransactionIndex.path(dir, base);
-    files.disk.create(&path).map(drop).map_err(|error| Error::io("create", &path, &error))
+    files
+        .disk
+        .create(&path)
+        .map(drop)
+        .map_err(|error| Error::io(FileOperation::Create, &path, &error))
 }
 
 /// The bytes of a small file; `None` if there is no such file.
@@ -450,7 +454,7 @@ pub(crate) fn read_file(files: &Files, path: &Path) -> Result<Option<Vec<u8>>, E
     match files.disk.read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::io("read", path, &error)),
+        Err(error) => Err(Error::io(FileOperation::Read, path, &error)),
     }
 }
 
@@ -460,14 +464,14 @@ fn last_entries(files: &Files, path: &Path, entry_bytes: usize) -> Result<Option
     let file = match files.disk.open(path) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Error::io("open", path, &error)),
+        Err(error) => return Err(Error::io(FileOperation::Open, path, &error)),
     };
-    let size = file.size().map_err(|error| Error::io("stat", path, &error))?;
+    let size = file.size().map_err(|error| Error::io(FileOperation::Stat, path, &error))?;
     let mut last = vec![0; 2 * entry_bytes];
     let from = size.saturating_sub(last.len() as u64);
     let read = file
         .read_at(from, &mut last, ReadMode::MayBlock)
-        .map_err(|error| Error::io("read", path, &error))?;
+        .map_err(|error| Error::io(FileOperation::Read, path, &error))?;
     last.truncate(read);
     Ok(size.is_multiple_of(entry_bytes as u64).then_some(last))
 }

@@ -30,7 +30,7 @@ use protocol::ids::Offset;
 
 use self::registry::{DAMAGED, REPLACED, TORN};
 use crate::disk::{Disk, ReadMode};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::segment::{Segment, SegmentFile};
 
@@ -66,7 +66,8 @@ fn keep_once(
     }
     create(&name)?;
     let Some(shorter) = shorter.filter(|_| is_synced(&name)) else { return Ok(name) };
-    disk.rename(&name, &shorter).map_err(|error| Error::io("rename", &name, &error))?;
+    disk.rename(&name, &shorter)
+        .map_err(|error| Error::io(FileOperation::Rename, &name, &error))?;
     Ok(shorter)
 }
 
@@ -101,10 +102,10 @@ fn move_aside(disk: &Disk, path: &Path, (stem, suffix): (&Path, &str)) -> Result
     let mut is_renamed = false;
     let kept = keep_once(disk, (path, 0), (stem, suffix), |to| {
         is_renamed = true;
-        disk.rename(path, to).map_err(|error| Error::io("rename", path, &error))
+        disk.rename(path, to).map_err(|error| Error::io(FileOperation::Rename, path, &error))
     })?;
     if !is_renamed {
-        disk.remove(path).map_err(|error| Error::io("remove", path, &error))?;
+        disk.remove(path).map_err(|error| Error::io(FileOperation::Remove, path, &error))?;
     }
     Ok(kept)
 }
@@ -137,7 +138,7 @@ pub(crate) fn copy_torn(
     let create = |to: &Path| write_copy(files, segment, position, to);
     let kept = keep_once(&files.disk, (segment.path(), position), (&stem, TORN), create)?;
     files.set_aside.watch(&kept);
-    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }
 
 /// Gives whole segments of a damaged log a second name, durably, before they are removed or
@@ -158,7 +159,7 @@ pub(crate) fn keep_segments(
             Err(error) => return Err(error),
         }
     }
-    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }
 
 /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
@@ -168,7 +169,7 @@ pub(crate) fn copy_damaged(files: &Files, segment: &Segment) -> Result<(), Error
     let kept =
         keep_once(&files.disk, (path, 0), (path, DAMAGED), |to| copy(files, segment, 0, to))?;
     files.set_aside.add(&kept);
-    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }
 
 /// Copies the end of a segment before it is truncated at `position`, where `first` begins.
@@ -203,12 +204,14 @@ fn directory_of(segment: &Segment) -> &Path {
 fn copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<(), Error> {
     let disk = &files.disk;
     let dir = directory_of(segment);
-    let free = disk.free_bytes(dir).map_err(|error| Error::io("free space check", dir, &error))?;
+    let free = disk
+        .free_bytes(dir)
+        .map_err(|error| Error::io(FileOperation::CheckFreeSpace, dir, &error))?;
     let needed = segment.bytes().saturating_sub(position) + SPARE_BYTES;
     if free < needed {
         let reason = format!("{needed} bytes are needed, {free} are free");
         let full = io::Error::new(io::ErrorKind::StorageFull, reason);
-        return Err(Error::io("copy", segment.path(), &full));
+        return Err(Error::io(FileOperation::Copy, segment.path(), &full));
     }
     write_copy(files, segment, position, to)
 }
@@ -223,15 +226,17 @@ fn write_copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Res
 }
 
 fn try_write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<(), Error> {
-    let copy = files.disk.create(to).map_err(|error| Error::io("create", to, &error))?;
+    let copy =
+        files.disk.create(to).map_err(|error| Error::io(FileOperation::Create, to, &error))?;
     let mut buffer = vec![0; COPY_BYTES];
     let mut copied = 0;
     loop {
         let read = segment.read_at(files, from + copied, &mut buffer, ReadMode::MayBlock)?;
         if read == 0 {
-            return copy.sync_data().map_err(|error| Error::io("sync", to, &error));
+            return copy.sync_data().map_err(|error| Error::io(FileOperation::Sync, to, &error));
         }
-        copy.write_at(copied, &buffer[..read]).map_err(|error| Error::io("write", to, &error))?;
+        copy.write_at(copied, &buffer[..read])
+            .map_err(|error| Error::io(FileOperation::Write, to, &error))?;
         copied += u64::try_from(read).expect("a length fits");
     }
 }
@@ -245,7 +250,7 @@ pub(crate) struct PendingFile {
 
 /// The `.damaged`, `.torn` and `.replaced` files in a log's directory.
 pub(crate) fn pending_files(disk: &Disk, dir: &Path) -> Result<Vec<PendingFile>, Error> {
-    let entries = disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let entries = disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))?;
     let mut pending = Vec::new();
     for name in entries.into_iter().map(|entry| entry.name) {
         let is_pending = [DAMAGED, TORN, REPLACED].iter().any(|suffix| name.ends_with(suffix));

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use protocol::ids::TimestampMs;
 
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_id::LogId;
 
 /// How often old strays are removed.
@@ -30,8 +30,8 @@ pub(crate) fn set_aside(
     // Logs may get the same name: a long one is shortened, and a file system may ignore case.
     let is_free = |time: &i64| !disk.exists(&name(*time)).unwrap_or(false);
     let to = name((now.0..i64::MAX).find(is_free).unwrap_or(now.0));
-    disk.rename(from, &to).map_err(|error| Error::io("rename", from, &error))?;
-    disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
+    disk.rename(from, &to).map_err(|error| Error::io(FileOperation::Rename, from, &error))?;
+    disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))?;
     tracing::warn!(
         %log, directory = %to.display(),
         "{why}: the directory is renamed, and removed after 30 days"
@@ -41,7 +41,7 @@ pub(crate) fn set_aside(
 
 /// Finds strays that are old enough to be removed.
 pub(crate) fn find_old(disk: &Disk, dir: &Path, now: TimestampMs) -> Result<Vec<PathBuf>, Error> {
-    let entries = disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let entries = disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))?;
     let is_old =
         |name: &str| set_aside_at(name).is_some_and(|time| now.0.saturating_sub(time) > KEPT_MS);
     let old = entries.iter().filter(|entry| entry.is_dir && is_old(&entry.name));

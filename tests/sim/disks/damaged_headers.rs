@@ -120,8 +120,15 @@ impl Story {
             site.create_mirror(source).await;
             site.start(Start::Keep).await;
         }
-        let (transactions, next_value, acknowledged, links) = Default::default();
-        Story { site, source, kind, transactions, next_value, acknowledged, links }
+        Story {
+            site,
+            source,
+            kind,
+            transactions: None,
+            next_value: 0,
+            acknowledged: Records::default(),
+            links: Vec::new(),
+        }
     }
 
     fn pick<T: Clone>(&self, choices: &[T]) -> T {

@@ -116,11 +116,15 @@ impl Story {
         sites[0].create_mirror(&sites[1]).await;
         sites[1].create_mirror(&sites[0]).await;
         // A failback can leave a compacted copy outdated, which no dry run foresees.
-        for site in sites.iter().filter(|_| is_compacted) {
-            site.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+        if is_compacted {
+            for site in &sites {
+                site.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+            }
         }
-        for site in sites.iter().filter(|_| [0, 5].contains(&(seed % 7))) {
-            site.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
+        if [0, 5].contains(&(seed % 7)) {
+            for site in &sites {
+                site.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
+            }
         }
         sites[1].start(Start::Keep).await;
         let trace = trace.clone();

@@ -380,7 +380,9 @@ fn job_warning(name: &str, plan: &Plan) -> String {
 
 /// Some images of Kafka create the topics that a variable lists.
 fn topics_warning(name: &str, broker: &Value) -> Option<String> {
-    broker["environment"]["KAFKA_CREATE_TOPICS"].as_str().filter(|topics| !topics.is_empty())?;
+    if broker["environment"]["KAFKA_CREATE_TOPICS"].as_str()?.is_empty() {
+        return None;
+    }
     Some(format!(
         "KAFKA_CREATE_TOPICS of {name} was not used. Declare those topics in kafka.yaml."
     ))

@@ -114,7 +114,8 @@ mod tests {
     const TEXT: &[u8] = b"an order, an order, an order, an order";
 
     fn read(encoding: &str, body: &[u8]) -> Result<Vec<u8>, UnreadableBody> {
-        let headers = HeaderMap::from_iter([(CONTENT_ENCODING, encoding.parse().unwrap())]);
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_ENCODING, encoding.parse().unwrap());
         plain(&headers, body).map(Cow::into_owned)
     }
 

@@ -19,15 +19,19 @@ const NOT_RUNNABLE: [i32; 2] = [126, 127];
 /// earlier failure or lost input has already broken the invariant.
 pub async fn run(stage: &Stage<'_>) -> Result<()> {
     let TestSubject { samples, ids, directory, .. } = stage.subject;
-    let is_void = stage.history(|history| history.is_invariant_void);
-    let Some(command) = stage.plan.verify.as_ref().filter(|_| !is_void) else { return Ok(()) };
+    let Some(command) = &stage.plan.verify else { return Ok(()) };
+    if stage.history(|history| history.is_invariant_void) {
+        return Ok(());
+    }
     let values = stage.history(|history| {
         history
             .inputs
             .iter()
             .enumerate()
             .filter_map(|(number, input)| {
-                input.offset.or(history.is_begun(number).then_some(0))?;
+                if input.offset.is_none() && !history.is_begun(number) {
+                    return None;
+                }
                 Some(samples[input.kind.sample()?].value(&ids.of(number)) + "\n")
             })
             .collect::<Vec<_>>()

@@ -43,8 +43,10 @@ pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
     let before = stage.history(sum_of_commits);
     let holds = hit_commit(stage, api, Effect::Hold).await?;
     // In a chain of services, nothing shows which group is that of the target.
-    for hold in holds.chunks(1).filter(|_| holds.len() > 1) {
-        stage.await_hit(hold, commit_timeout(stage)).await;
+    if holds.len() > 1 {
+        for hold in holds.chunks(1) {
+            stage.await_hit(hold, commit_timeout(stage)).await;
+        }
     }
     stage.application(Application::kill)?;
     stage.note_fault(

@@ -130,7 +130,8 @@ async fn poll(
         was_running |= is_running;
         let mut found = drain.update(&status, &rows, sent, Instant::now());
         let forwards = rows.iter().any(|row| row.forwarding.is_some());
-        if forwards && !std::mem::replace(&mut forwards_reported, true) {
+        if forwards && !forwards_reported {
+            forwards_reported = true;
             on_progress(DrainProgress::Forwards);
         }
         if found.is_empty() && copy_offsets && forwards {

@@ -48,8 +48,11 @@ impl QuietPeriods {
 
     /// Updates the gaps from a new sample of the partitions that are to be stopped.
     pub fn update<'a>(&mut self, rows: impl Iterator<Item = &'a PartitionRow>) {
+        if self.chosen.is_some() {
+            return;
+        }
         let mut earlier = std::mem::take(&mut self.partitions);
-        for row in rows.filter(|_| self.chosen.is_none()) {
+        for row in rows {
             let key = (row.topic.clone(), row.partition);
             let end = row.destination.high_watermark;
             let mut gap = earlier.remove(&key).unwrap_or_default();

@@ -70,16 +70,16 @@ pub async fn offsets(
             rows.push((partition, check("Error", result.error_code, None).err()));
         }
     }
-    rows.sort_by(|a, b| a.0.cmp(&b.0));
+    rows.sort_by(|(left, _), (right, _)| left.cmp(right));
     let refused = rows.iter().filter(|(_, error)| error.is_some()).count();
     if refused == 0 {
         say(&format!("Request succeeded for deleting offsets from group {}.\n", printable(id)));
     }
     let table = Table::new(&rows)
-        .column("TOPIC", 15, |row| &row.0.topic)
-        .column("PARTITION", 10, |row| row.0.partition)
-        .column("STATUS", 0, |row| {
-            row.1.as_ref().map_or("Successful".into(), ToString::to_string)
+        .column("TOPIC", 15, |(partition, _)| &partition.topic)
+        .column("PARTITION", 10, |(partition, _)| partition.partition)
+        .column("STATUS", 0, |(_, error)| {
+            error.as_ref().map_or("Successful".into(), ToString::to_string)
         });
     say(&format!("\n{}", table.render()));
     let failure = (refused > 0).then(|| anyhow!("{refused} of the offsets were not deleted."));

@@ -64,35 +64,43 @@ async fn table(admin: &Admin, id: &str, view: GroupView, verbose: bool) -> Resul
     })
 }
 
+struct OffsetRow<'a> {
+    partition: &'a TopicPartition,
+    offsets: &'a PartitionLag,
+    owner: Option<&'a MemberDescription>,
+}
+
 fn offsets(
     id: &str,
     group: &GroupDescription,
     lags: &BTreeMap<TopicPartition, PartitionLag>,
     verbose: bool,
 ) -> String {
-    let owner = |lag: &PartitionLag| lag.member.map(|index| &group.members[index]);
-    let mut rows: Vec<_> =
-        lags.iter().map(|(partition, lag)| (partition, lag, owner(lag))).collect();
+    let mut rows = Vec::new();
+    for (partition, offsets) in lags {
+        let owner = offsets.member.map(|index| &group.members[index]);
+        rows.push(OffsetRow { partition, offsets, owner });
+    }
     // The members with the most partitions come first, and partitions without one last.
-    rows.sort_by_key(|&(_, _, owner)| {
-        Reverse(owner.map(|member| (member.assignment.len(), Reverse(&member.id))))
+    rows.sort_by_key(|row| {
+        Reverse(row.owner.map(|member| (member.assignment.len(), Reverse(&member.id))))
     });
     Table::new(&rows)
         .column("GROUP", 15, |_| id)
-        .column("TOPIC", 15, |row| &row.0.topic)
-        .column("PARTITION", 10, |row| row.0.partition)
+        .column("TOPIC", 15, |row| &row.partition.topic)
+        .column("PARTITION", 10, |row| row.partition.partition)
         .column_if(verbose, "LEADER-EPOCH", 15, |row| {
-            let epoch = row.1.committed.map(|commit| commit.leader_epoch);
+            let epoch = row.offsets.committed.map(|commit| commit.leader_epoch);
             or_missing(epoch.filter(|epoch| *epoch >= 0))
         })
         .column("CURRENT-OFFSET", 15, |row| {
-            or_missing(row.1.committed.map(|commit| commit.offset))
+            or_missing(row.offsets.committed.map(|commit| commit.offset))
         })
-        .column("LOG-END-OFFSET", 15, |row| or_missing(row.1.end))
-        .column("LAG", 15, |row| or_missing(row.1.lag()))
-        .column("CONSUMER-ID", 15, |row| or_missing(row.2.map(|member| &member.id)))
-        .column("HOST", 15, |row| or_missing(row.2.map(|member| &member.host)))
-        .column("CLIENT-ID", 0, |row| or_missing(row.2.map(|member| &member.client_id)))
+        .column("LOG-END-OFFSET", 15, |row| or_missing(row.offsets.end))
+        .column("LAG", 15, |row| or_missing(row.offsets.lag()))
+        .column("CONSUMER-ID", 15, |row| or_missing(row.owner.map(|member| &member.id)))
+        .column("HOST", 15, |row| or_missing(row.owner.map(|member| &member.host)))
+        .column("CLIENT-ID", 0, |row| or_missing(row.owner.map(|member| &member.client_id)))
         .render()
 }
 
@@ -111,14 +119,16 @@ fn members(id: &str, group: &GroupDescription, verbose: bool) -> String {
         .column("CLIENT-ID", 15, |member| &member.client_id)
         .column("#PARTITIONS", 15, |member| member.assignment.len())
         .column_if(verbose, "CURRENT-EPOCH", 15, |member| {
-            or_missing(member.progress.as_ref().map(|progress| progress.0))
+            or_missing(member.progress.as_ref().map(|progress| progress.member_epoch))
         })
         .column_if(verbose, "CURRENT-ASSIGNMENT", 20, |member| assignment(&member.assignment))
         .column_if(verbose, "TARGET-EPOCH", 15, |_| {
-            or_missing(group.epochs.map(|epochs| epochs.1))
+            or_missing(group.epochs.map(|epochs| epochs.target_assignment))
         })
         .column_if(verbose, "TARGET-ASSIGNMENT", 20, |member: &MemberDescription| {
-            or_missing(member.progress.as_ref().map(|progress| assignment(&progress.1)))
+            or_missing(
+                member.progress.as_ref().map(|progress| assignment(&progress.target_assignment)),
+            )
         })
         .column_if(verbose && has_upgraded && has_classic, "UPGRADED", 0, |member| {
             or_missing(member.is_upgraded)
@@ -144,10 +154,10 @@ fn state(id: &str, group: &GroupDescription, address: &str, verbose: bool) -> St
         })
         .column("STATE", 20, |group| &group.state)
         .column_if(verbose, "GROUP-EPOCH", 15, |group| {
-            or_missing(group.epochs.map(|epochs| epochs.0))
+            or_missing(group.epochs.map(|epochs| epochs.group))
         })
         .column_if(verbose, "TARGET-ASSIGNMENT-EPOCH", 25, |group| {
-            or_missing(group.epochs.map(|epochs| epochs.1))
+            or_missing(group.epochs.map(|epochs| epochs.target_assignment))
         })
         .column("#MEMBERS", 0, |group| group.members.len())
         .render()

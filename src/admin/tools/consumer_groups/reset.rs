@@ -139,10 +139,10 @@ impl Reset<'_> {
             }
         } else if !rows.is_empty() || failures.is_empty() {
             let table = Table::new(&rows)
-                .column("GROUP", 15, |row| row.0)
-                .column("TOPIC", 15, |row| &row.1.topic)
-                .column("PARTITION", 10, |row| row.1.partition)
-                .column("NEW-OFFSET", 0, |row| row.2);
+                .column("GROUP", 15, |&(id, _, _)| id)
+                .column("TOPIC", 15, |(_, partition, _)| &partition.topic)
+                .column("PARTITION", 10, |(_, partition, _)| partition.partition)
+                .column("NEW-OFFSET", 0, |&(_, _, offset)| offset);
             say(&format!("\n{}", table.render()));
         }
         failures

@@ -410,10 +410,12 @@ mod tests {
                 let used: BTreeSet<_> = replicas.iter().map(|id| &layout.racks[id]).collect();
                 assert_eq!(used.len(), factor.min(rack_count), "seed {seed}");
             }
-            for topic in ["", "t0"].into_iter().filter(|_| ["-----", "abcd"].contains(&racks)) {
-                let counts = per_broker(&layout, topic, 3);
-                let spread = counts.iter().max().unwrap() - counts.iter().min().unwrap();
-                assert!(spread <= 1, "seed {seed}: {counts:?}");
+            if ["-----", "abcd"].contains(&racks) {
+                for topic in ["", "t0"] {
+                    let counts = per_broker(&layout, topic, 3);
+                    let spread = counts.iter().max().unwrap() - counts.iter().min().unwrap();
+                    assert!(spread <= 1, "seed {seed}: {counts:?}");
+                }
             }
         }
     }

@@ -64,9 +64,7 @@ pub enum GroupCommand {
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// ConsumerGroupDescribe: one group.
-    DescribeConsumerGroup {
-        group_id: String,
-    },
+    DescribeConsumerGroup { group_id: String },
     /// A request for the share group with this id.
     Share(String, ShareCommand),
     /// StreamsGroupHeartbeat.
@@ -110,9 +108,7 @@ pub enum GroupCommand {
         api_version: i16,
     },
     /// DeleteGroups: one group.
-    DeleteGroup {
-        group_id: String,
-    },
+    DeleteGroup { group_id: String },
     /// OffsetDelete.
     DeleteOffsets(OffsetDeleteRequest),
     /// Expires offsets as if their retention time had passed.

@@ -42,7 +42,8 @@ impl Context<'_> {
     /// Reports why a group rebalances. Only the first cause counts for each request or timer, so
     /// general code can give a cause in case its caller has not given a more exact one.
     pub(super) fn report_cause(&mut self, group_id: &str, cause: impl FnOnce() -> String) {
-        if !std::mem::replace(&mut self.has_reported_cause, true) {
+        if !self.has_reported_cause {
+            self.has_reported_cause = true;
             self.observers.events.add(|| CoordinatorEvent::RebalanceCause {
                 group_id: group_id.to_owned(),
                 cause: cause(),

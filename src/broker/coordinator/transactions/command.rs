@@ -41,10 +41,7 @@ impl TransactionProtocol {
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionCommand {
     /// A producer's request that may change the state of its id.
-    Change {
-        transactional_id: String,
-        request: ProducerRequest,
-    },
+    Change { transactional_id: String, request: ProducerRequest },
     /// AddPartitionsToTxn with `VerifyOnly`.
     Verify {
         transactional_id: String,
@@ -54,9 +51,7 @@ pub enum TransactionCommand {
         partitions: BTreeSet<TopicPartition>,
     },
     /// One id of DescribeTransactions.
-    Describe {
-        transactional_id: String,
-    },
+    Describe { transactional_id: String },
     /// ListTransactions. The caller applies the pattern.
     List(Arc<TransactionFilter>),
     /// Abort the open transactions that include a partition which a mirror has taken over, and
@@ -65,9 +60,7 @@ pub enum TransactionCommand {
     /// A request that only a standby gets.
     Standby(TransactionStandbyCommand),
     /// Abort an open transaction as if it had timed out.
-    Expire {
-        transactional_id: String,
-    },
+    Expire { transactional_id: String },
 }
 
 /// A producer's request. `fresh_id` is an unused producer id; the caller supplies one only after

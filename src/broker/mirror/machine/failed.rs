@@ -35,7 +35,7 @@ pub enum PartitionFailure {
         probes: u32,
     },
     /// Not retried automatically; a start by the operator tries once more.
-    ForGood,
+    Permanent,
 }
 
 impl PartitionFailure {
@@ -44,7 +44,7 @@ impl PartitionFailure {
     pub(super) fn of_row(row: &StoredState) -> PartitionFailure {
         match row.attempt {
             0 => PartitionFailure::Unreachable { probes: 0 },
-            NOT_RETRIED => PartitionFailure::ForGood,
+            NOT_RETRIED => PartitionFailure::Permanent,
             TOPIC_MISSING => PartitionFailure::TopicMissing { probes: 0 },
             _ => PartitionFailure::Retrying,
         }
@@ -80,7 +80,7 @@ pub(super) fn on_source_error(
         }
         SourceError::ClusterChanged { .. }
         | SourceError::OldFormat
-        | SourceError::SettingsNotDescribed => (PartitionFailure::ForGood, NOT_RETRIED),
+        | SourceError::SettingsNotDescribed => (PartitionFailure::Permanent, NOT_RETRIED),
         SourceError::Other { .. } => return on_error(context, attempt, error.problem()),
     };
     let row = failed_row(&context, stored_attempt, error.problem());
@@ -129,14 +129,14 @@ pub(super) fn on_error(context: Box<Context>, attempt: i16, reason: Problem) -> 
 /// Fails without retries.
 pub(super) fn permanently(context: Box<Context>, reason: Problem) -> TransitionOutcome {
     let row = failed_row(&context, NOT_RETRIED, reason);
-    begin(context, row, PartitionFailure::ForGood)
+    begin(context, row, PartitionFailure::Permanent)
 }
 
 /// Fails because the copy is outdated, until an operator allows the log to be emptied.
 pub(super) fn as_outdated(context: Box<Context>) -> TransitionOutcome {
     let reason = Problem::CopyOutdated;
     let row = StoredState { has_diverged: true, ..failed_row(&context, NOT_RETRIED, reason) };
-    begin(context, row, PartitionFailure::ForGood)
+    begin(context, row, PartitionFailure::Permanent)
 }
 
 /// Enters FAILED once its row is stored, or stays there after a probe, and sets the timer for the
@@ -158,7 +158,7 @@ pub(super) fn enter(
             let attempt = u32::try_from(context.row.attempt).unwrap_or(1);
             Some(context.lead.retries.backoff.delay_ms(attempt, seed))
         }
-        PartitionFailure::ForGood => None,
+        PartitionFailure::Permanent => None,
     };
     let effects = delay
         .map(|delay| MirrorEffect::SetTimer { at: TimestampMs(now.0 + delay) })
@@ -185,7 +185,7 @@ pub(super) fn on_timer_fired(
             probe(MirrorEffect::ProbeSource, context, failure, now)
         }
         PartitionFailure::NotAuthorized | PartitionFailure::Retrying => retry(context),
-        PartitionFailure::ForGood => keep(PartitionMirror::Failed { context, failure }),
+        PartitionFailure::Permanent => keep(PartitionMirror::Failed { context, failure }),
     }
 }
 
@@ -245,7 +245,7 @@ pub(super) fn on_source(
             | PartitionFailure::NotAuthenticated
             | PartitionFailure::Retrying
             | PartitionFailure::TopicMissing { .. }
-            | PartitionFailure::ForGood,
+            | PartitionFailure::Permanent,
             SourceEvent::Facts(_)
             | SourceEvent::Compared(_)
             | SourceEvent::Failed(_)
@@ -259,7 +259,7 @@ pub(super) fn on_source(
 pub(super) fn retry(context: Box<Context>) -> TransitionOutcome {
     let is_outdated = context.row.is_outdated();
     if is_outdated && !context.may_discard {
-        return keep(PartitionMirror::Failed { context, failure: PartitionFailure::ForGood });
+        return keep(PartitionMirror::Failed { context, failure: PartitionFailure::Permanent });
     }
     let (state, then) = match context.row.previous {
         MirroringState::EpochFencing => (

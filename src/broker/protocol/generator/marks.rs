@@ -172,10 +172,16 @@ fn check_results(
 ) -> Result<(), String> {
     let Api { request, response, .. } = api;
     let is_divisible = request.divisible == Some(true);
-    for list in request.item_lists(fields).into_iter().filter(|_| is_divisible) {
-        let mut lists = results.iter().filter(|result| result.per.contains(&list.name));
-        if !lists.any(|list| has_code(response, response.fields_of(list), list.versions.last)) {
-            return Err(format!("the response needs a list `per {}` with an `error`", list.name));
+    if is_divisible {
+        for list in request.item_lists(fields) {
+            let mut lists = results.iter().filter(|result| result.per.contains(&list.name));
+            if !lists.any(|list| has_code(response, response.fields_of(list), list.versions.last))
+            {
+                return Err(format!(
+                    "the response needs a list `per {}` with an `error`",
+                    list.name
+                ));
+            }
         }
     }
     for result in results {

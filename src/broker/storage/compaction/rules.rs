@@ -118,7 +118,7 @@ impl<'a> CompactionRules<'a> {
             self.latest.get(key).is_none_or(|newest| newest <= record.offset)
                 && (record.value.is_some() || keeps_tombstones)
         });
-        let kept = kept.map_err(Error::corrupt)?;
+        let kept = kept.map_err(Error::from_batch_error)?;
         if kept.is_empty() {
             let may_come_again =
                 self.remembered.contains(&(header.producer_id, header.last_offset()));
@@ -126,12 +126,12 @@ impl<'a> CompactionRules<'a> {
         }
         let horizon = (expires && header.delete_horizon().is_none() && kept.has_tombstone())
             .then(|| self.delete_horizon());
-        kept.build(horizon).map(Some).map_err(Error::corrupt)
+        kept.build(horizon).map(Some).map_err(Error::from_batch_error)
     }
 
     fn apply_to_control(&mut self, batch: &RecordBatch) -> Result<Option<RecordBatch>, Error> {
         let header = &batch.header;
-        let record = ControlRecord::of_batch(batch).map_err(Error::invalid)?;
+        let record = ControlRecord::of_batch(batch).map_err(Error::corrupt_batch)?;
         match record {
             None => return Ok(None),
             Some(
@@ -150,8 +150,11 @@ impl<'a> CompactionRules<'a> {
         match header.delete_horizon() {
             Some(horizon) => Ok((horizon > self.now).then(|| batch.clone())),
             None => {
-                let marker = batch.filtered(|_| true).map_err(Error::corrupt)?;
-                marker.build(Some(self.delete_horizon())).map(Some).map_err(Error::corrupt)
+                let marker = batch.filtered(|_| true).map_err(Error::from_batch_error)?;
+                marker
+                    .build(Some(self.delete_horizon()))
+                    .map(Some)
+                    .map_err(Error::from_batch_error)
             }
         }
     }

@@ -21,7 +21,7 @@ use protocol::ids::Offset;
 use super::Interruption;
 use crate::active_segment::ActiveSegment;
 use crate::disk::DirectoryEntry;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::read_view::ReadView;
 use crate::scan::Scan;
@@ -59,7 +59,7 @@ impl<'a> Swap<'a> {
     pub(super) fn create(&self, files: &Files) -> Result<Arc<Segment>, Error> {
         let new = self.new_path();
         let created = files.disk.create(&new).and_then(|file| file.set_len(0));
-        created.map_err(|error| Error::io("create", &new, &error))?;
+        created.map_err(|error| Error::io(FileOperation::Create, &new, &error))?;
         Ok(Segment::replacement(self.dir, self.base, 0, vec![new, self.swap_path()]))
     }
 
@@ -106,7 +106,10 @@ impl<'a> Swap<'a> {
     /// Checks the new segment before the old ones are given up.
     fn check(&self, files: &Files) -> Result<(), Error> {
         let path = self.swap_path();
-        let bytes = files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))?;
+        let bytes = files
+            .disk
+            .size(&path)
+            .map_err(|error| Error::io(FileOperation::Stat, &path, &error))?;
         let segment = Segment::replacement(self.dir, self.base, bytes, vec![path.clone()]);
         let mut order = BatchOrder::new(&segment, self.end);
         let mut scan = Scan::whole(&segment, files, 0, bytes);
@@ -165,7 +168,10 @@ pub(crate) fn end_all(
         let swap = Swap::new(dir, base, end);
         if parts.contains(&(base, SegmentFile::Log)) {
             let path = swap.swap_path();
-            files.disk.remove(&path).map_err(|error| Error::io("remove", &path, &error))?;
+            files
+                .disk
+                .remove(&path)
+                .map_err(|error| Error::io(FileOperation::Remove, &path, &error))?;
             tracing::info!(dir = %dir.display(), %base, %end, "undid an interrupted compaction");
             continue;
         }
@@ -204,16 +210,16 @@ pub(crate) fn mark_deleted(
         match files.disk.rename(&path, &deleted) {
             Ok(()) => renamed.push(deleted),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            Err(error) => return Err(Error::io("rename", &path, &error)),
+            Err(error) => return Err(Error::io(FileOperation::Rename, &path, &error)),
         }
     }
     Ok(renamed)
 }
 
 fn rename(files: &Files, from: &Path, to: &Path) -> Result<(), Error> {
-    files.disk.rename(from, to).map_err(|error| Error::io("rename", from, &error))
+    files.disk.rename(from, to).map_err(|error| Error::io(FileOperation::Rename, from, &error))
 }
 
 fn sync_dir(files: &Files, dir: &Path) -> Result<(), Error> {
-    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }

@@ -19,7 +19,7 @@ use crate::checkpoint::{
 use crate::checkpoints::Checkpoints;
 use crate::command::CommandQueue;
 use crate::disk::{DirectoryEntry, Disk};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::last_use::{self, LastUse, Registration};
 use crate::log_id::LogId;
 use crate::log_names;
@@ -133,7 +133,7 @@ fn find_incomplete(path: &Path, logs: &[PartitionLog], mark: Option<CleanShutdow
 }
 
 fn subdirectories(disk: &Disk, path: &Path) -> Result<Vec<DirectoryEntry>, Error> {
-    let entries = disk.list(path).map_err(|error| Error::io("list", path, &error))?;
+    let entries = disk.list(path).map_err(|error| Error::io(FileOperation::List, path, &error))?;
     Ok(entries.into_iter().filter(|entry| entry.is_dir).collect())
 }
 
@@ -141,14 +141,14 @@ fn subdirectories(disk: &Disk, path: &Path) -> Result<Vec<DirectoryEntry>, Error
 fn make_directory(disk: &Disk, path: &Path) -> Result<(), Error> {
     let mut parents = Vec::new();
     for dir in path.ancestors() {
-        if disk.exists(dir).map_err(|error| Error::io("stat", dir, &error))? {
+        if disk.exists(dir).map_err(|error| Error::io(FileOperation::Stat, dir, &error))? {
             break;
         }
         parents.extend(dir.parent().filter(|parent| !parent.as_os_str().is_empty()));
     }
-    disk.create_dir(path).map_err(|error| Error::io("create", path, &error))?;
+    disk.create_dir(path).map_err(|error| Error::io(FileOperation::Create, path, &error))?;
     for dir in parents.iter().rev() {
-        disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
+        disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::{Driver, LogDirOptions, OnFailed};
 use crate::command::{CommandGroup, CommandQueue};
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::writer::lifecycle::stop_cleanly;
 use crate::writer::{CloseRequest, LogWriter};
 
@@ -63,7 +63,7 @@ impl Writers {
                 }
                 Err(error) => {
                     started.crash(disk);
-                    return Err(Error::io("starting a writer", path, &error));
+                    return Err(Error::io(FileOperation::StartWriter, path, &error));
                 }
             }
         }

@@ -15,7 +15,7 @@ use super::listing::SegmentListing;
 use super::open::remove;
 use crate::aborted::{AbortedTransactions, ENTRY_BYTES};
 use crate::active_segment::set_len;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::segment::{SegmentFile, read_file};
 
@@ -29,8 +29,11 @@ impl PartitionLog {
         self.aborts_durable = false;
         let segment = &self.active.segment;
         let path = SegmentFile::TransactionIndex.path(&self.dir, segment.base);
-        let file =
-            self.files.disk.create(&path).map_err(|error| Error::io("open", &path, &error))?;
+        let file = self
+            .files
+            .disk
+            .create(&path)
+            .map_err(|error| Error::io(FileOperation::Open, &path, &error))?;
         let (position, bytes) = segment.change_aborted(|aborted| {
             let position = aborted.entries().len() * ENTRY_BYTES;
             let bytes: Vec<u8> =
@@ -38,7 +41,8 @@ impl PartitionLog {
             (position, bytes)
         });
         let position = u64::try_from(position).expect("a length fits");
-        file.write_at(position, &bytes).map_err(|error| Error::io("write", &path, &error))
+        file.write_at(position, &bytes)
+            .map_err(|error| Error::io(FileOperation::Write, &path, &error))
     }
 
     /// Removes transactions whose marker was truncated.
@@ -56,8 +60,11 @@ impl PartitionLog {
             self.names_durable = false;
             return remove(&self.files, &path);
         }
-        let file =
-            self.files.disk.create(&path).map_err(|error| Error::io("open", &path, &error))?;
+        let file = self
+            .files
+            .disk
+            .create(&path)
+            .map_err(|error| Error::io(FileOperation::Open, &path, &error))?;
         set_len(&file, u64::try_from(kept).expect("a length fits"), &path)
     }
 }
@@ -101,5 +108,5 @@ pub(super) fn replace_aborted(
         return remove(files, &path);
     }
     let written = files.disk.write_atomically(&path, &aborted.to_bytes());
-    written.map_err(|error| Error::io("write", &path, &error))
+    written.map_err(|error| Error::io(FileOperation::Write, &path, &error))
 }

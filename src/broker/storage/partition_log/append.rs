@@ -104,7 +104,7 @@ impl PartitionLog {
         });
         let Some(reset) = due else { return Ok(None) };
         let bytes = mirror_pid_reset(&reset.source_cluster_id, append.now);
-        let batch = RecordBatch::parse(bytes).map_err(Error::corrupt)?;
+        let batch = RecordBatch::parse(bytes).map_err(Error::from_batch_error)?;
         let base_offset = self.next_offset;
         let leader_epoch = append.leader_epoch;
         let header = BatchHeader { base_offset, leader_epoch, ..batch.header };
@@ -177,7 +177,7 @@ impl PartitionLog {
             }
             placed.header.base_offset = next;
             placed.header.leader_epoch = append.leader_epoch;
-            placed.header.check_offsets().map_err(Error::corrupt)?;
+            placed.header.check_offsets().map_err(Error::from_batch_error)?;
             next = placed.header.next_offset();
         }
         Ok(())
@@ -217,7 +217,7 @@ impl PartitionLog {
         let mut latest = self.view.with_epochs(|epochs| epochs.last_written(next));
         for (at, placed) in batches.iter().enumerate() {
             let BatchHeader { base_offset, leader_epoch: epoch, .. } = placed.header;
-            placed.header.check_offsets().map_err(Error::corrupt)?;
+            placed.header.check_offsets().map_err(Error::from_batch_error)?;
             if base_offset < next && (at > 0 || !self.may_begin_below(&placed.header)) {
                 return Err(Error::NotContiguous { base_offset, log_end: next });
             }
@@ -392,13 +392,13 @@ fn split_batches(append: &LogAppend) -> Result<Batches, Error> {
         match batch {
             Ok(batch) => {
                 if !append.crc_verified {
-                    batch.verify_crc().map_err(Error::corrupt)?;
+                    batch.verify_crc().map_err(Error::from_batch_error)?;
                 }
                 batches.push(PlacedBatch { header: batch.header, batch });
             }
             // A fetch response is truncated at its size limit, not at a batch.
             Err(batch::Error::Torn { .. }) if !append.origin.assigns_offsets() => break,
-            Err(error) => return Err(Error::corrupt(error)),
+            Err(error) => return Err(Error::from_batch_error(error)),
         }
     }
     if batches.is_empty() {

@@ -10,7 +10,7 @@ use protocol::ids::{Offset, TimestampMs};
 use super::open::remove;
 use crate::compaction::swap::SWAP;
 use crate::disk::ReadMode;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::offset_index;
 use crate::open_files::Files;
 use crate::scan::Scan;
@@ -52,7 +52,8 @@ pub(super) fn end_at_first(
 /// Ends the log before the segment at `damaged`, which recovery cannot get past. That one and the
 /// later ones are kept under other names. Returns whether there was any.
 pub(super) fn end_before(files: &Files, dir: &Path, damaged: Offset) -> Result<bool, Error> {
-    let entries = files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let entries =
+        files.disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))?;
     let parts = entries.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
     let later = parts.filter(|(base, file)| *file == SegmentFile::Log && *base >= damaged);
     let mut bases: Vec<Offset> = later.map(|(base, _)| base).collect();
@@ -80,7 +81,8 @@ fn set_segment_aside(files: &Files, dir: &Path, base: Offset) -> Result<(), Erro
 /// Whether a sealed segment lost records at its end, below `next`, where the next one begins.
 fn is_short(files: &Files, dir: &Arc<Path>, base: Offset, next: Offset) -> Result<bool, Error> {
     let path = SegmentFile::Log.path(dir, base);
-    let bytes = files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))?;
+    let bytes =
+        files.disk.size(&path).map_err(|error| Error::io(FileOperation::Stat, &path, &error))?;
     if indexed_position(files, dir, base)?.is_none_or(|position| position < bytes) {
         return Ok(false);
     }
@@ -117,7 +119,7 @@ fn indexed_position(files: &Files, dir: &Path, base: Offset) -> Result<Option<u6
         .disk
         .open(&path)
         .and_then(|file| file.read_at(position, &mut last, ReadMode::MayBlock));
-    read.map_err(|error| Error::io("read", &path, &error))?;
+    read.map_err(|error| Error::io(FileOperation::Read, &path, &error))?;
     let position = last.last_chunk::<4>().copied().unwrap_or_default();
     Ok(Some(u64::from(u32::from_be_bytes(position))))
 }

@@ -19,7 +19,7 @@ use crate::compaction::swap;
 use crate::config::LogConfig;
 use crate::disk::DirectoryEntry;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_id::LogId;
 use crate::log_names;
 use crate::log_sync::COMPACTION_FILE;
@@ -196,9 +196,12 @@ impl PartitionLog {
         log_end_min: Option<Offset>,
     ) -> Result<Self, Error> {
         let name = log_names::for_new_log(&files.disk, parent, &id);
-        let name = name.map_err(|error| Error::io("list", parent, &error))?;
+        let name = name.map_err(|error| Error::io(FileOperation::List, parent, &error))?;
         let dir: Arc<Path> = Arc::from(parent.join(name));
-        files.disk.create_dir(&dir).map_err(|error| Error::io("create", &dir, &error))?;
+        files
+            .disk
+            .create_dir(&dir)
+            .map_err(|error| Error::io(FileOperation::Create, &dir, &error))?;
         write_metadata(files, &dir, &id)?;
         let checkpoint = LogCheckpoint {
             recovery_point: None,
@@ -455,7 +458,7 @@ fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
     files.space.measure();
     let written = files.disk.create(&path).and_then(|file| file.write_at(0, &needed));
     remove(files, &path)?;
-    written.map_err(|error| Error::io("write", &path, &error))
+    written.map_err(|error| Error::io(FileOperation::Write, &path, &error))
 }
 
 /// Removes files left over by a crash. Returns the segments' files, and the first base that has
@@ -505,7 +508,7 @@ pub(super) fn remove_all_segments(files: &Files, dir: &Path) -> Result<(), Error
 }
 
 fn list(files: &Files, dir: &Path) -> Result<Vec<DirectoryEntry>, Error> {
-    files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))
+    files.disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))
 }
 
 fn is_leftover(name: &str) -> bool {
@@ -531,6 +534,6 @@ pub(super) fn remove(files: &Files, path: &Path) -> Result<(), Error> {
     match files.disk.remove(path) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(Error::io("remove", path, &error)),
+        Err(error) => Err(Error::io(FileOperation::Remove, path, &error)),
     }
 }

@@ -16,7 +16,7 @@ use super::listing::SegmentListing;
 use crate::aborted::AbortedTransaction;
 use crate::active_segment::ActiveSegment;
 use crate::disk::ReadMode;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::lease::LogAppend;
 use crate::open_files::Files;
 use crate::origin::Origin;
@@ -163,7 +163,7 @@ pub(super) fn load_saved(
 ) -> Result<ProducerStates, Error> {
     if !saved.extent.agrees_with(&active.extent()) {
         let path = active.segment.path().display();
-        return Err(Error::invalid(format!("{path} had other batches at the clean stop")));
+        return Err(Error::corrupt_batch(format!("{path} had other batches at the clean stop")));
     }
     let end = saved.extent.next_offset;
     let first = listing.bases.first().copied().unwrap_or(end);
@@ -171,7 +171,7 @@ pub(super) fn load_saved(
     let offsets = listing.snapshots().map_or_else(|| snapshots.offsets(), Ok)?;
     snapshots.remove_outside(offsets, first, end)?;
     ProducerStates::from_snapshot(&saved.producers, end)
-        .map_err(|error| Error::invalid(error.to_string()))
+        .map_err(|error| Error::corrupt_batch(error.to_string()))
 }
 
 /// Finds the transactions whose marker is not committed yet. A snapshot above the high watermark
@@ -214,7 +214,7 @@ fn write_snapshot_bytes(
         file.set_len(0)?;
         file.write_at(0, bytes)
     });
-    written.map_err(|error| Error::io("write", &path, &error))
+    written.map_err(|error| Error::io(FileOperation::Write, &path, &error))
 }
 
 /// Applies the batches from the states' end up to `to`.

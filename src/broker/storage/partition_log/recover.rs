@@ -19,7 +19,7 @@ use crate::active_segment::{ActiveSegment, UNINDEXED_BYTES_MAX};
 use crate::config::LogConfig;
 use crate::disk::ReadMode;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::producers::ProducerStates;
 use crate::scan::{FoundBatch, Scan};
@@ -111,7 +111,7 @@ impl RecoveredLog {
             match walk.trust(bases, aborted.clone()) {
                 Ok(_) if walk.lacks_last_epoch() => {
                     let reason = format!("{LEADER_EPOCH_FILE} lacks epoch {}", walk.last_epoch);
-                    walk.start_over(first, &Error::invalid(reason));
+                    walk.start_over(first, &Error::corrupt_batch(reason));
                     suspect = Some(first);
                 }
                 // An old copy of the checkpoint, from an earlier topic of this name.
@@ -223,7 +223,7 @@ impl Walk<'_> {
             let path = active.segment.path().display();
             let found = self.next_offset;
             let reason = format!("{path} ends at offset {found}, but ended at {end} earlier");
-            return Err(Error::invalid(reason));
+            return Err(Error::corrupt_batch(reason));
         }
         active.segment.set_unchecked();
         self.producers = match &self.listing.saved {
@@ -416,7 +416,7 @@ impl Walk<'_> {
         let header = &found.header;
         if self.rewrite_from.is_some_and(|from| header.next_offset() > from) {
             let written = segment.file(self.files)?.write_at(found.position, bytes);
-            written.map_err(|error| Error::io("write", segment.path(), &error))?;
+            written.map_err(|error| Error::io(FileOperation::Write, segment.path(), &error))?;
         }
         let epoch = header.leader_epoch;
         // After a truncation, a lower epoch may follow a deleted batch.
@@ -576,7 +576,7 @@ impl Walk<'_> {
 
     fn size_of(&self, base: Offset) -> Result<u64, Error> {
         let path = SegmentFile::Log.path(self.dir, base);
-        self.files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))
+        self.files.disk.size(&path).map_err(|error| Error::io(FileOperation::Stat, &path, &error))
     }
 
     /// Removes the segments after a truncation, the last one first, so a crash leaves no gap.

@@ -11,7 +11,7 @@ use crate::active_segment::ActiveSegment;
 use crate::compaction::swap::mark_deleted;
 use crate::disk::ReadMode;
 use crate::epochs::Epochs;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::lease::{Follows, Truncated};
 use crate::read_view::{Loss, ReadView};
 use crate::scan::Scan;
@@ -107,7 +107,7 @@ impl PartitionLog {
             set_aside::keep_truncated(&self.files, segment)?;
         }
         let synced = self.files.disk.sync_dir(&self.dir);
-        synced.map_err(|error| Error::io("sync", &self.dir, &error))?;
+        synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))?;
         if follows == Follows::IncompleteLeader && point.removed_from < self.view.high_watermark()
         {
             self.note_lost(self.next_offset, point.log_end, follows);
@@ -432,7 +432,7 @@ impl PartitionLog {
         }
         if removed.iter().any(|segment| segment.bytes() > 0) {
             let synced = self.files.disk.sync_dir(&self.dir);
-            synced.map_err(|error| Error::io("sync", &self.dir, &error))?;
+            synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))?;
         }
         Ok(())
     }

@@ -44,7 +44,7 @@ use super::{
     OpenTransaction, ProducerEntry, ProducerStates, REMEMBERED_BATCHES, SequencedBatch, is_expired,
 };
 use crate::disk::Disk;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 
 const VERSION: i16 = 1;
 const CRC_AT: usize = size_of::<i16>();
@@ -65,9 +65,7 @@ pub enum SnapshotError {
     },
     /// Its version is not supported.
     #[error("the snapshot has version {version}, not {VERSION}")]
-    Version {
-        version: i16,
-    },
+    Version { version: i16 },
     /// Its checksum does not match.
     #[error("the snapshot's checksum is {stored:08x}, but its bytes have {computed:08x}")]
     Checksum {
@@ -261,8 +259,10 @@ impl ProducerSnapshots {
     /// # Errors
     /// [`Error::Io`] if the disk fails.
     pub fn offsets(&self) -> Result<Vec<Offset>, Error> {
-        let names =
-            self.disk.list(&self.dir).map_err(|error| Error::io("list", &self.dir, &error))?;
+        let names = self
+            .disk
+            .list(&self.dir)
+            .map_err(|error| Error::io(FileOperation::List, &self.dir, &error))?;
         let offsets = names.iter().filter_map(|entry| {
             let digits = entry.name.strip_suffix(SUFFIX)?;
             let all_digits =
@@ -287,7 +287,7 @@ impl ProducerSnapshots {
             file.write_at(0, &bytes)?;
             if sync { file.sync_data() } else { Ok(()) }
         });
-        written.map_err(|error| Error::io("write", &path, &error))
+        written.map_err(|error| Error::io(FileOperation::Write, &path, &error))
     }
 
     /// Loads the newest snapshot between `first` and `end`, without expired producers. Removes
@@ -349,7 +349,10 @@ impl ProducerSnapshots {
     ) -> Result<ProducerStates, Error> {
         for &offset in usable.iter().rev() {
             let path = self.path(offset);
-            let bytes = self.disk.read(&path).map_err(|error| Error::io("read", &path, &error))?;
+            let bytes = self
+                .disk
+                .read(&path)
+                .map_err(|error| Error::io(FileOperation::Read, &path, &error))?;
             match ProducerStates::from_snapshot(&bytes, offset) {
                 Ok(mut states) => {
                     states.entries.retain(|_, entry| !is_expired(entry, now, expiration_ms));
@@ -393,6 +396,6 @@ impl ProducerSnapshots {
 
     fn remove(&self, offset: Offset) -> Result<(), Error> {
         let path = self.path(offset);
-        self.disk.remove(&path).map_err(|error| Error::io("remove", &path, &error))
+        self.disk.remove(&path).map_err(|error| Error::io(FileOperation::Remove, &path, &error))
     }
 }

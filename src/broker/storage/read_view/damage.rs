@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use protocol::ids::Offset;
 
 use super::ReadView;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::segment::SegmentFile;
 
 impl ReadView {
@@ -20,7 +20,7 @@ impl ReadView {
         if let Error::CorruptBatch { segment: Some(base), .. } = error {
             self.mark_damaged(*base, error);
         } else if let Error::Io { operation, path, kind, os_code, .. } = error
-            && is_file_to_blame(operation, *kind, *os_code)
+            && is_file_to_blame(*operation, *kind, *os_code)
             && path.extension().is_some_and(|extension| extension == "log")
         {
             self.mark_file(path, error);
@@ -97,12 +97,11 @@ impl ReadView {
 }
 
 /// Whether a failure lies with the file, and not with a process that lacks descriptors or memory.
-fn is_file_to_blame(operation: &str, kind: ErrorKind, os_code: Option<i32>) -> bool {
+fn is_file_to_blame(operation: FileOperation, kind: ErrorKind, os_code: Option<i32>) -> bool {
     // The standard library has no kind that distinguishes EIO from EMFILE.
     let is_eio = os_code == Some(rustix::io::Errno::IO.raw_os_error());
-    match operation {
-        "read" => kind != ErrorKind::OutOfMemory,
-        "open" => kind == ErrorKind::IsADirectory || is_eio,
-        _ => false,
+    if operation == FileOperation::Read {
+        return kind != ErrorKind::OutOfMemory;
     }
+    operation == FileOperation::Open && (kind == ErrorKind::IsADirectory || is_eio)
 }

@@ -277,8 +277,8 @@ fn first_record_at(
     timestamp: TimestampMs,
     from: Offset,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
-    for record in batch.records().map_err(Error::corrupt)? {
-        let record = record.map_err(Error::invalid)?;
+    for record in batch.records().map_err(Error::from_batch_error)? {
+        let record = record.map_err(Error::corrupt_batch)?;
         if record.timestamp >= timestamp && record.offset >= from {
             return Ok(Some((record.timestamp, record.offset)));
         }

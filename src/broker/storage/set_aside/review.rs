@@ -17,7 +17,7 @@ use super::registry::{DAMAGED, REPLACED, TORN};
 use super::{PendingFile, TRUNCATED, extended, move_aside, pending_files};
 use crate::damage_scan::{DamageScan, DamagedFile, Expectation, FilePart};
 use crate::disk::{Disk, ReadMode};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
 use crate::read_view::ReadView;
@@ -83,10 +83,10 @@ impl Review {
             } else if has_come_back {
                 let dated = extended(&file.path, &format!(".{}", self.now.0));
                 let renamed = disk.rename(&file.path, &dated);
-                renamed.map_err(|error| Error::io("rename", &file.path, &error))?;
+                renamed.map_err(|error| Error::io(FileOperation::Rename, &file.path, &error))?;
                 has_dated = true;
             } else if is_whole {
-                self.keep_for_good(disk, &file)?;
+                self.keep_permanently(disk, &file)?;
             }
         }
         for (path, since) in dated_earlier {
@@ -131,7 +131,7 @@ impl Review {
             .is_ok_and(|found| found.base_offset == header.base_offset && found.crc == header.crc))
     }
 
-    fn keep_for_good(&self, disk: &Disk, file: &PendingFile) -> Result<(), Error> {
+    fn keep_permanently(&self, disk: &Disk, file: &PendingFile) -> Result<(), Error> {
         let stem = SegmentFile::Log.path(&self.dir, file.base).with_extension("");
         let kept = move_aside(disk, &file.path, (&stem, TRUNCATED))?;
         tracing::warn!(
@@ -145,7 +145,7 @@ impl Review {
 
 /// The files whose records have come back, each with the time at which a review found that.
 fn dated_files(disk: &Disk, dir: &Path) -> Result<Vec<(PathBuf, TimestampMs)>, Error> {
-    let entries = disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let entries = disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))?;
     let dated = entries.iter().filter_map(|entry| {
         let (front, time) = entry.name.rsplit_once('.')?;
         let time = time.parse().ok().filter(|_| front.ends_with(DAMAGED) || front.ends_with(TORN));
@@ -155,5 +155,5 @@ fn dated_files(disk: &Disk, dir: &Path) -> Result<Vec<(PathBuf, TimestampMs)>, E
 }
 
 fn remove(disk: &Disk, path: &Path) -> Result<(), Error> {
-    disk.remove(path).map_err(|error| Error::io("remove", path, &error))
+    disk.remove(path).map_err(|error| Error::io(FileOperation::Remove, path, &error))
 }

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::active_segment::set_len;
 use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
 use crate::segment::Segment;
 
@@ -22,7 +22,7 @@ pub(crate) const COPY_BYTES: usize = 1 << 20;
 /// Whether another log may have the segment's file too.
 pub(crate) fn is_shared(files: &Files, segment: &Segment) -> Result<bool, Error> {
     let links = segment.file(files)?.links();
-    Ok(links.map_err(|error| Error::io("stat", segment.path(), &error))? > 1)
+    Ok(links.map_err(|error| Error::io(FileOperation::Stat, segment.path(), &error))? > 1)
 }
 
 /// If the segment's file is shared, replaces it with a copy of its first `bytes`.
@@ -51,7 +51,8 @@ pub(crate) fn replace_with_copy(
         copy(files, segment, bytes, &temporary, WritePriority::ReplicatedRecords, &check)?;
         let _sealed = sealed.map(Mutex::lock);
         check()?;
-        disk.rename(&temporary, path).map_err(|error| Error::io("rename", path, &error))
+        disk.rename(&temporary, path)
+            .map_err(|error| Error::io(FileOperation::Rename, path, &error))
     };
     if let Err(error) = replace() {
         if let Err(error) = disk.remove(&temporary) {
@@ -60,7 +61,7 @@ pub(crate) fn replace_with_copy(
         return Err(error);
     }
     segment.reopen_file();
-    disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }
 
 /// Copies the first `bytes` of a segment to the file `to`, and syncs that. Ends as soon as `check`
@@ -73,7 +74,8 @@ pub(crate) fn copy(
     priority: WritePriority,
     check: &dyn Fn() -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let file = files.disk.create(to).map_err(|error| Error::io("create", to, &error))?;
+    let file =
+        files.disk.create(to).map_err(|error| Error::io(FileOperation::Create, to, &error))?;
     set_len(&file, 0, to)?;
     let mut buffer = Vec::new();
     for position in (0..bytes).step_by(COPY_BYTES) {
@@ -83,7 +85,8 @@ pub(crate) fn copy(
             return Err(segment.damaged(format!("the file has fewer than {bytes} bytes")));
         }
         let _space = files.space.claim(priority, buffer.len() as u64)?;
-        file.write_at(position, &buffer).map_err(|error| Error::io("write", to, &error))?;
+        file.write_at(position, &buffer)
+            .map_err(|error| Error::io(FileOperation::Write, to, &error))?;
     }
-    file.sync_data().map_err(|error| Error::io("sync", to, &error))
+    file.sync_data().map_err(|error| Error::io(FileOperation::Sync, to, &error))
 }

@@ -9,7 +9,7 @@ use super::{DELETE_SUFFIX, LogWriter, standby};
 use crate::background::Job;
 use crate::command::{LeaseRequest, WriterCommand};
 use crate::config::LogConfig;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::lease::{Lease, is_damaged_id};
 use crate::log_id::LogId;
 use crate::partition_log::PartitionLog;
@@ -123,7 +123,8 @@ impl LogWriter {
         let to = self.deleted_directory(id);
         let disk = self.files.disk.clone();
         // Keep the slot until the rename succeeds, or a successor would find the old files.
-        disk.rename(&from, &to).map_err(|error| Error::io("rename", &from, &error))?;
+        disk.rename(&from, &to)
+            .map_err(|error| Error::io(FileOperation::Rename, &from, &error))?;
         self.free(id, slot);
         self.sync_directory()?;
         self.deleted.push((to, delay_ms));
@@ -184,6 +185,9 @@ impl LogWriter {
 
     /// Makes the names of the logs' directories durable.
     pub(super) fn sync_directory(&self) -> Result<(), Error> {
-        self.files.disk.sync_dir(&self.path).map_err(|error| Error::io("sync", &self.path, &error))
+        self.files
+            .disk
+            .sync_dir(&self.path)
+            .map_err(|error| Error::io(FileOperation::Sync, &self.path, &error))
     }
 }

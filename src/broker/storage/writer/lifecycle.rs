@@ -15,7 +15,7 @@ use crate::background::{Background, for_each_on_threads};
 use crate::checkpoint::mark_clean_shutdown;
 use crate::checkpoints::{Checkpoints, SharedCheckpoints};
 use crate::disk::DiskLock;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::last_use::{self, Registration};
 use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
@@ -188,7 +188,8 @@ fn stop_logs(writers: &mut [LogWriter]) -> Result<(), Error> {
     let stopped = for_each_log(&mut elsewhere, threads, PartitionLog::stop_cleanly);
     let completed = for_each_log(&mut logs, threads, PartitionLog::complete_files);
     // A failure names no file, so it counts for every log.
-    let synced = lock.sync_file_system().map_err(|error| Error::io("sync", &path, &error));
+    let synced =
+        lock.sync_file_system().map_err(|error| Error::io(FileOperation::Sync, &path, &error));
     let ended = logs.into_iter().map(|log| log.end_stop(synced.clone()));
     ended.fold(stopped.and(completed), Result::and)
 }

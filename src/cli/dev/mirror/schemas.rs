@@ -51,7 +51,8 @@ pub async fn copy(cluster: &Cluster, admin: &MirrorAdmin, source: &str) -> Resul
         if earlier.is_none() && row.as_ref().is_some_and(has_failed_permanently) {
             bail!("--mirror-from {source}: cannot copy {TOPIC}{reason}");
         }
-        if is_late && !std::mem::replace(&mut is_reported, true) {
+        if is_late && !is_reported {
+            is_reported = true;
             eprintln!("heliograph dev: --mirror-from {source}: still copying {TOPIC}{reason}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -61,8 +61,10 @@ impl ClusterFile {
                         "the brokers keep {name}={old}, because {new} could delete records: to \
                          apply it, start once with --override {name}={new}"
                     ));
-                    for declared in self.topics.iter_mut().filter(|_| SETTINGS.contains(&key)) {
-                        declared.topic.settings.entry(key.to_owned()).or_insert(new.clone());
+                    if SETTINGS.contains(&key) {
+                        for declared in &mut self.topics {
+                            declared.topic.settings.entry(key.to_owned()).or_insert(new.clone());
+                        }
                     }
                     old.clone_into(&mut new);
                     spec.node_overrides.entry(node).or_default().insert(name.into(), old.into());

@@ -64,8 +64,12 @@ impl BadLink {
     /// Takes the node's place for all calls, and for the streams that are opened from now on.
     pub fn before(leader: Arc<Broker>, random: Entropy) -> Arc<BadLink> {
         let host = Arc::clone(&leader.host);
-        let (blocked, flips) = Default::default();
-        let link = Arc::new(BadLink { leader, random, blocked, flips });
+        let link = Arc::new(BadLink {
+            leader,
+            random,
+            blocked: Mutex::default(),
+            flips: Mutex::default(),
+        });
         let service: Arc<dyn PeerService> = link.clone();
         host.peers.neighbours().join(host.node_id(), Arc::downgrade(&service));
         link

@@ -53,7 +53,7 @@ impl Model {
 
     /// All TCP ports that the file gives to the services with these names.
     pub(super) fn ports_of(&self, names: &[String]) -> BTreeSet<u16> {
-        let mut ports = BTreeSet::from_iter(self.ports_named(names));
+        let mut ports: BTreeSet<_> = self.ports_named(names).into_iter().collect();
         for service in self.services_named(names) {
             ports.extend(items(&service["expose"]).filter_map(number));
             ports.extend(items(&service["ports"]).filter_map(|port| number(&port["target"])));

@@ -90,8 +90,13 @@ pub fn choose(
     replaced: &BTreeSet<String>,
     plan: &Plan,
 ) -> Selection {
-    let (selection, unvisited) = Default::default();
-    let mut chooser = Chooser { services, replaced, plan, selection, unvisited };
+    let mut chooser = Chooser {
+        services,
+        replaced,
+        plan,
+        selection: Selection::default(),
+        unvisited: VecDeque::new(),
+    };
     chooser.add_from_options();
     let mut calls = Vec::new();
     while let Some(name) = chooser.unvisited.pop_front() {

@@ -2,6 +2,7 @@
 
 use chaos_api::RequestEntry;
 use protocol::api::ApiKey;
+use protocol::control::TransactionEnd;
 
 use super::{Advice, require};
 use crate::history::event::Event;
@@ -109,8 +110,8 @@ pub fn weak_acks(case: &Case<'_>) -> Option<Advice> {
 
 pub fn commit_despite_refused_write(case: &Case<'_>) -> Option<Advice> {
     let refusal = case.refusal_since(case.last_delivery_ms()?)?;
-    let (_, is_committed) = case.history.outcome_of(refusal)?;
-    require(is_committed)?;
+    let (_, end) = case.history.outcome_of(refusal)?;
+    require(end == TransactionEnd::Commit)?;
     let evidence = "Kafka refused a write, but the application committed that write's \
                     transaction.";
     let cure = "Wait for the outcome of each write before you commit. After a failure, exit.";
@@ -126,9 +127,9 @@ pub fn abort_without_rewind(case: &Case<'_>) -> Option<Advice> {
         delivered_ms,
         |event| matches!(event, Event::TransactionEnded { id, is_committed: false } if id == own),
     )?;
-    let has_lived =
+    let ran_until_commit =
         history.first_end_since(delivered_ms).is_none_or(|end_ms| end_ms > commit.time_ms);
-    require(aborted_ms < commit.time_ms && has_lived)?;
+    require(aborted_ms < commit.time_ms && ran_until_commit)?;
     let evidence = "A transaction was aborted. The application did not fetch the record again, \
                     and its next transaction committed past it.";
     let cure = "After an abort, seek back to the committed offsets, or exit.";

@@ -183,8 +183,11 @@ async fn count<const ON_STANDBY: bool>(
         let mut reader = log.reader(kept.clone(), Isolation::Committed);
         let mut records = 0;
         while let Some(batch) = reader.next().await? {
-            for record in batch.records()?.filter(|_| !batch.header.is_control()) {
-                records += u64::from(kept.contains(&record?.offset.into()));
+            let batch_records = batch.records()?;
+            if !batch.header.is_control() {
+                for record in batch_records {
+                    records += u64::from(kept.contains(&record?.offset.into()));
+                }
             }
         }
         Ok(records)

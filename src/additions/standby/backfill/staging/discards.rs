@@ -169,13 +169,16 @@ async fn deleted_end(
     let first_counted = checkpoint.equal_end.max(log_start);
     let mut reader = partition.standby.reader(first_counted..limit, Isolation::Committed);
     while let Some(batch) = reader.next().await? {
-        for record in batch.records()?.filter(|_| !batch.header.is_control()) {
-            let offset = StandbyOffset::from(record?.offset);
-            if offset >= first_counted && !retries::contains(checkpoint, offset) {
-                count -= 1;
-            }
-            if count == 0 {
-                return Ok(unshifted_end.max(limit.min(offset + 1)));
+        let batch_records = batch.records()?;
+        if !batch.header.is_control() {
+            for record in batch_records {
+                let offset = StandbyOffset::from(record?.offset);
+                if offset >= first_counted && !retries::contains(checkpoint, offset) {
+                    count -= 1;
+                }
+                if count == 0 {
+                    return Ok(unshifted_end.max(limit.min(offset + 1)));
+                }
             }
         }
     }

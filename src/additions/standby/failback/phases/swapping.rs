@@ -94,8 +94,13 @@ impl Swapping {
 
 impl PendingSwap {
     pub fn new(plan: Box<FailbackPlan>, staging_topics: StagingTopics) -> PendingSwap {
-        let (consents, obstacles) = Default::default();
-        PendingSwap { plan, staging_topics, consents, failed_attempts: 0, obstacles }
+        PendingSwap {
+            plan,
+            staging_topics,
+            consents: Consents::default(),
+            failed_attempts: 0,
+            obstacles: Vec::new(),
+        }
     }
 
     /// Repeats a check of the plan, because settings can change during a run.

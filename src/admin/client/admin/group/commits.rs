@@ -159,8 +159,11 @@ impl GroupClient {
         let mut fetched = BTreeMap::new();
         for topic in group.topics {
             let name = names.get(&TopicId(topic.topic_id)).unwrap_or(&topic.name);
-            for partition in topic.partitions.into_iter().filter(|_| !name.is_empty()) {
-                fetched.insert(TopicPartition::new(name, partition.partition_index), partition);
+            if !name.is_empty() {
+                for partition in topic.partitions {
+                    fetched
+                        .insert(TopicPartition::new(name, partition.partition_index), partition);
+                }
             }
         }
         Ok(fetched)

@@ -34,9 +34,16 @@ pub struct GroupDescription {
     pub state: String,
     /// `range`, `uniform` and so on; empty while a classic group has none.
     pub assignor: String,
-    /// The group epoch and that of the target assignment; `None` for a classic group.
-    pub epochs: Option<(i32, i32)>,
+    /// `None` for a classic group.
+    pub epochs: Option<GroupEpochs>,
     pub members: Vec<MemberDescription>,
+}
+
+/// The epochs of a group whose coordinator assigns the partitions (KIP-848).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupEpochs {
+    pub group: i32,
+    pub target_assignment: i32,
 }
 
 impl GroupDescription {
@@ -68,10 +75,17 @@ pub struct MemberDescription {
     pub topics: Vec<String>,
     /// Sorted.
     pub assignment: Vec<TopicPartition>,
-    /// The member epoch and the target assignment; `None` in a classic group.
-    pub progress: Option<(i32, Vec<TopicPartition>)>,
+    /// `None` in a classic group.
+    pub progress: Option<MemberProgress>,
     /// Whether it speaks the protocol of KIP-848; `None` if the coordinator does not say.
     pub is_upgraded: Option<bool>,
+}
+
+/// How far a member is on its way to its target assignment (KIP-848).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberProgress {
+    pub member_epoch: i32,
+    pub target_assignment: Vec<TopicPartition>,
 }
 
 /// How far a group is in a partition that it has committed or is assigned.
@@ -158,7 +172,10 @@ impl GroupClient {
             host: member.client_host,
             topics: Vec::new(),
             assignment: partitions(member.assignment),
-            progress: Some((member.member_epoch, partitions(member.target_assignment))),
+            progress: Some(MemberProgress {
+                member_epoch: member.member_epoch,
+                target_assignment: partitions(member.target_assignment),
+            }),
             is_upgraded: None,
         });
         Ok(GroupDescription {
@@ -166,7 +183,10 @@ impl GroupClient {
             state: group.group_state,
             group_type: "streams",
             assignor: group.assignor_name.unwrap_or_default(),
-            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            epochs: Some(GroupEpochs {
+                group: group.group_epoch,
+                target_assignment: group.assignment_epoch,
+            }),
             members: members.collect(),
         })
     }
@@ -187,7 +207,10 @@ impl GroupClient {
             host: member.client_host,
             topics: member.subscribed_topic_names,
             assignment: consumer_partitions(member.assignment),
-            progress: Some((member.member_epoch, consumer_partitions(member.target_assignment))),
+            progress: Some(MemberProgress {
+                member_epoch: member.member_epoch,
+                target_assignment: consumer_partitions(member.target_assignment),
+            }),
             is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
         });
         Ok(GroupDescription {
@@ -195,7 +218,10 @@ impl GroupClient {
             state: group.group_state,
             group_type: "consumer",
             assignor: group.assignor_name,
-            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            epochs: Some(GroupEpochs {
+                group: group.group_epoch,
+                target_assignment: group.assignment_epoch,
+            }),
             members: members.collect(),
         })
     }
@@ -223,7 +249,10 @@ impl GroupClient {
             coordinator,
             state: group.group_state,
             assignor: group.assignor_name,
-            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            epochs: Some(GroupEpochs {
+                group: group.group_epoch,
+                target_assignment: group.assignment_epoch,
+            }),
             members: members.collect(),
         })
     }

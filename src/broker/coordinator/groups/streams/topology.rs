@@ -433,8 +433,10 @@ mod tests {
     fn propagate_in_rounds(topology: &Topology, mut sizes: Sizes) -> Sizes {
         for writer in topology.subtopologies.iter().cycle().take(100) {
             let count = task_count(writer, &sizes);
-            for sink in writer.repartition_sink_topics.iter().filter(|_| count > 0) {
-                sizes.entry(sink.clone()).or_insert(count);
+            if count > 0 {
+                for sink in &writer.repartition_sink_topics {
+                    sizes.entry(sink.clone()).or_insert(count);
+                }
             }
         }
         sizes

@@ -10,6 +10,7 @@ use super::{Bench, DIR, batch_at, call, read, read_all, replica, small};
 use crate::checkpoint::{HIGH_WATERMARK_FILE, read_offsets};
 use crate::config::CompactionConfig;
 use crate::disk::ReadMode;
+use crate::error::FileOperation;
 use crate::log_dir::*;
 use crate::read_view::ReadUpTo;
 use crate::segment::SegmentFile;
@@ -298,9 +299,13 @@ fn flipped_bit_in_a_header_is_noticed_wherever_a_read_begins() {
 #[test]
 fn disk_error_is_damage_but_lack_of_descriptors_is_not() {
     let path = SegmentFile::Log.path(&directory(), Offset(12));
-    for operation in ["open", "read"] {
+    for operation in [FileOperation::Open, FileOperation::Read] {
         let (_bench, lease) = filled(small());
-        lease.view.note_damage(&Error::io("open", &path, &rustix::io::Errno::MFILE.into()));
+        lease.view.note_damage(&Error::io(
+            FileOperation::Open,
+            &path,
+            &rustix::io::Errno::MFILE.into(),
+        ));
         assert_eq!(lease.view.repair_start(), None);
         lease.view.note_damage(&Error::io(operation, &path, &rustix::io::Errno::IO.into()));
         assert_eq!(lease.view.repair_start(), Some(Offset(12)));

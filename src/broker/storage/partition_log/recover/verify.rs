@@ -216,7 +216,7 @@ impl Walk<'_> {
         if found.header.next_offset() > end || self.is_misplaced(scan, &found, end, gaps)? {
             let base_offset = found.header.base_offset;
             let expected = self.next_offset;
-            return Err(Error::invalid(format!(
+            return Err(Error::corrupt_batch(format!(
                 "offset {base_offset} is damaged: expected {expected}"
             )));
         }
@@ -224,11 +224,13 @@ impl Walk<'_> {
         let latest = self.last_epoch;
         if epoch != LeaderEpoch::NONE && epoch < latest {
             // A truncation removed this segment, but a power cut brought it back.
-            return Err(Error::invalid(format!("leader epoch {epoch} follows epoch {latest}")));
+            return Err(Error::corrupt_batch(format!(
+                "leader epoch {epoch} follows epoch {latest}"
+            )));
         }
         let bytes = scan.bytes_of(&found)?;
         let batch = RecordBatch { header: found.header, bytes: bytes.clone() };
-        batch.verify_crc().map_err(Error::corrupt)?;
+        batch.verify_crc().map_err(Error::from_batch_error)?;
         if let Err(error) = self.check_epoch(&found.header) {
             if !self.is_newer_than_epochs(scan, &found, end, gaps)? {
                 return Err(error);
@@ -240,11 +242,11 @@ impl Walk<'_> {
 
     /// Checks that a batch begins at or above the end of the one before it.
     pub(super) fn check_follows(&self, header: &BatchHeader) -> Result<(), Error> {
-        header.check_offsets().map_err(Error::corrupt)?;
+        header.check_offsets().map_err(Error::from_batch_error)?;
         let base_offset = header.base_offset;
         let log_end = self.next_offset;
         if base_offset < log_end {
-            return Err(Error::invalid(format!(
+            return Err(Error::corrupt_batch(format!(
                 "offset {base_offset} is below the expected offset {log_end}"
             )));
         }
@@ -260,7 +262,7 @@ impl Walk<'_> {
         {
             let offset = header.base_offset;
             let epoch = header.leader_epoch;
-            return Err(Error::invalid(format!(
+            return Err(Error::corrupt_batch(format!(
                 "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
             )));
         }

@@ -21,7 +21,7 @@ use crate::config::LogConfig;
 use crate::damage_scan::DamagedFile;
 use crate::disk::ReadMode;
 use crate::disk_space::WritePriority;
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::lease::{Lease, LogAppend, LogReply};
 use crate::open_files::Files;
 use crate::origin::Origin;
@@ -87,7 +87,9 @@ impl RepairJob {
                     let mut file = DamagedFile::open(&files.disk, &path, positions.end)?;
                     let batches = file.read(positions)?;
                     for batch in batch::split(batches.clone()) {
-                        batch.and_then(|batch| batch.verify_crc()).map_err(Error::corrupt)?;
+                        batch
+                            .and_then(|batch| batch.verify_crc())
+                            .map_err(Error::from_batch_error)?;
                     }
                     Ok(RepairStep::Append(batches))
                 }
@@ -100,7 +102,10 @@ impl RepairJob {
         let old = Arc::clone(&rewrite.segment);
         // The next start removes a file with this suffix.
         let temporary = old.path().with_extension(format!("{}.tmp", Segment::next_serial()));
-        files.disk.create(&temporary).map_err(|error| Error::io("create", &temporary, &error))?;
+        files
+            .disk
+            .create(&temporary)
+            .map_err(|error| Error::io(FileOperation::Create, &temporary, &error))?;
         let segment = Segment::replacement(&self.dir, old.base, 0, vec![temporary.clone()]);
         let mut new = ActiveSegment::over(segment);
         if let Err(error) = self.copy_batches(files, rewrite, &mut new) {
@@ -307,9 +312,9 @@ fn swap(log: &mut PartitionLog, rewritten: RewrittenSegment) -> Result<(), Error
     old.set_replaced();
     let disk = &log.files.disk;
     disk.rename(&temporary, old.path())
-        .map_err(|error| Error::io("rename", &temporary, &error))?;
+        .map_err(|error| Error::io(FileOperation::Rename, &temporary, &error))?;
     new.segment.set_in_place();
-    disk.sync_dir(&log.dir).map_err(|error| Error::io("sync", &log.dir, &error))?;
+    disk.sync_dir(&log.dir).map_err(|error| Error::io(FileOperation::Sync, &log.dir, &error))?;
     new.create_indexes(&log.files, &log.dir)?;
     new.segment.seal();
     Ok(())

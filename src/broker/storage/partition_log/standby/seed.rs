@@ -16,7 +16,7 @@ use protocol::ids::Offset;
 use crate::config::LogConfig;
 use crate::disk_space::WritePriority;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_id::LogId;
 use crate::log_sync::checkpoint_path;
 use crate::open_files::Files;
@@ -118,7 +118,7 @@ impl SeedJob {
         };
         let mut seed = PartitionLog::open(self.id.clone(), opening)?;
         if let Some(loss) = seed.view.loss() {
-            return Err(Error::invalid(loss.reason));
+            return Err(Error::corrupt_batch(loss.reason));
         }
         // A transaction that is open in the seed may now end differently, but compaction has
         // already relied on its old outcome.
@@ -150,7 +150,10 @@ impl SeedJob {
 
     fn write_files(&self, files: &Files, live: &LiveState) -> Result<(), Error> {
         let dir = &*self.dir;
-        files.disk.create_dir(dir).map_err(|error| Error::io("create", dir, &error))?;
+        files
+            .disk
+            .create_dir(dir)
+            .map_err(|error| Error::io(FileOperation::Create, dir, &error))?;
         replace_file(files, &dir.join(LEADER_EPOCH_FILE), live.epochs.to_text().as_bytes())?;
         if let Some(checkpoint) = &live.compaction_checkpoint {
             replace_file(files, &checkpoint_path(dir), checkpoint)?;

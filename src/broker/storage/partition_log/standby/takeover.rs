@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use protocol::ids::{MirrorIncarnation, Offset};
 
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::log_id::LogId;
 use crate::log_names;
 use crate::partition_log::open::write_metadata;
@@ -21,7 +21,11 @@ impl PartitionLog {
     pub(crate) fn record_incarnation(&mut self) -> Result<(), Error> {
         let path = self.numbered_path("incarnation", &self.id);
         self.names_durable = false;
-        self.files.disk.create(&path).map(drop).map_err(|error| Error::io("create", &path, &error))
+        self.files
+            .disk
+            .create(&path)
+            .map(drop)
+            .map_err(|error| Error::io(FileOperation::Create, &path, &error))
     }
 
     /// Whether the log is known to have the incarnation of `id`.
@@ -30,7 +34,10 @@ impl PartitionLog {
             return Ok(self.id.incarnation == id.incarnation);
         }
         let path = self.numbered_path("incarnation", id);
-        self.files.disk.exists(&path).map_err(|error| Error::io("stat", &path, &error))
+        self.files
+            .disk
+            .exists(&path)
+            .map_err(|error| Error::io(FileOperation::Stat, &path, &error))
     }
 
     /// The subdirectory for the log that this one replaces.
@@ -65,7 +72,7 @@ impl PartitionLog {
         // Not while a compaction renames files there.
         let _sealed = self.sealed.lock();
         let renamed = self.files.disk.rename(&self.dir, to);
-        renamed.map_err(|error| Error::io("rename", &self.dir, &error))?;
+        renamed.map_err(|error| Error::io(FileOperation::Rename, &self.dir, &error))?;
         self.view.set_deleted();
         Ok(())
     }
@@ -78,7 +85,7 @@ impl PartitionLog {
     /// The directory was not renamed, and the log keeps its identity.
     pub(crate) fn rename(&mut self, parent: &Path, id: &LogId) -> Result<(), Error> {
         let name = log_names::for_new_log(&self.files.disk, parent, id);
-        let name = name.map_err(|error| Error::io("list", parent, &error))?;
+        let name = name.map_err(|error| Error::io(FileOperation::List, parent, &error))?;
         let dir: Arc<Path> = Arc::from(parent.join(name));
         let completed = self.complete_files();
         self.move_directory(&dir)?;

@@ -14,7 +14,7 @@ use protocol::ids::{Offset, TopicId};
 
 use crate::background::Job;
 use crate::command::{LeaseRequest, WriterCommand};
-use crate::error::Error;
+use crate::error::{Error, FileOperation};
 use crate::lease::is_damaged_id;
 use crate::log_id::LogId;
 use crate::standby::{Lineage, OldLogFate};
@@ -93,8 +93,9 @@ impl LogWriter {
         let disk = self.files.disk.clone();
         if let Some(&old) = self.slots.get(&lease.id.key()) {
             // A power cut may leave both names of a directory that has moved to another parent.
-            if disk.exists(&to).map_err(|error| Error::io("stat", &to, &error))? {
-                disk.remove_dir(&to).map_err(|error| Error::io("remove", &to, &error))?;
+            if disk.exists(&to).map_err(|error| Error::io(FileOperation::Stat, &to, &error))? {
+                disk.remove_dir(&to)
+                    .map_err(|error| Error::io(FileOperation::Remove, &to, &error))?;
             }
             self.logs[old].as_ref().expect("a named slot holds a log").move_directory(&to)?;
             self.free(&lease.id, old);
@@ -102,7 +103,7 @@ impl LogWriter {
         self.missing.remove(&lease.id.key());
         self.removed.insert(lease.id.key());
         if needs_old {
-            disk.sync_dir(&dir).map_err(|error| Error::io("sync", &dir, &error))?;
+            disk.sync_dir(&dir).map_err(|error| Error::io(FileOperation::Sync, &dir, &error))?;
         }
         Ok(slot)
     }

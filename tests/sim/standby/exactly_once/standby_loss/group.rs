@@ -100,8 +100,13 @@ pub struct Group {
 impl Group {
     pub fn new(is_transactional: bool, has_members: bool) -> Group {
         let name = if is_transactional { "exact" } else { "plain" };
-        let (ledger, running) = Default::default();
-        Group { name, is_transactional, has_members, ledger, running }
+        Group {
+            name,
+            is_transactional,
+            has_members,
+            ledger: Arc::default(),
+            running: BTreeMap::new(),
+        }
     }
 
     pub fn ledger(&self) -> MutexGuard<'_, Ledger> {
