@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::standby::Call;
+use coordinator::standby::StandbyCall;
 use coordinator::{CoordinatorEffect, EffectToken, Machine, Markers, RequestId};
 use net::Grant;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
@@ -535,7 +535,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
 
-    fn start_standby_call(&mut self, call: Call, token: EffectToken) {
+    fn start_standby_call(&mut self, call: StandbyCall, token: EffectToken) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };

@@ -8,7 +8,7 @@ pub(crate) mod unfinished;
 use std::sync::Arc;
 
 use coordinator::EffectToken;
-use coordinator::standby::{Call, CallResult};
+use coordinator::standby::{CallResult, StandbyCall};
 use futures_util::future::BoxFuture;
 
 use super::ShardKind;
@@ -60,7 +60,7 @@ impl ShardStandby {
     }
 
     /// The future that carries out a call of the shard's machine.
-    pub(super) fn run(&self, call: Call) -> BoxFuture<'static, CallResult> {
+    pub(super) fn run(&self, call: StandbyCall) -> BoxFuture<'static, CallResult> {
         self.forwarder.start(call)
     }
 }

@@ -28,7 +28,7 @@ use super::divergence::Accepted;
 use super::error::Error;
 use super::frozen::{Freeze, Frozen};
 use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX};
-use super::progress::Progress;
+use super::progress::StoreProgress;
 use super::raft_id::RaftId;
 use super::store::handle::StoreHandle;
 use super::store::{MetadataStore, StoreKey, StoreWrite};
@@ -85,7 +85,7 @@ impl LogStorage {
         store: StoreHandle,
         raft_id: RaftId,
         dir: std::path::PathBuf,
-        last_progress: Progress,
+        last_progress: StoreProgress,
     ) -> Result<LogStorage, Error> {
         let corrupt = |reason: String| Error::Corrupt { dir: dir.clone(), reason };
         let (identity, state) = store
@@ -159,12 +159,12 @@ impl LogStorage {
 
     /// The store's progress with every write up to now. Ends the outdated state once the log has
     /// caught up.
-    fn progress(&self, state: &mut State) -> Progress {
+    fn progress(&self, state: &mut State) -> StoreProgress {
         if state.lost.is_some() && state.lost <= state.last {
             state.lost = None;
             self.lost.send_replace(None);
         }
-        Progress { last: state.last.max(state.lost), vote: state.vote }
+        StoreProgress { last: state.last.max(state.lost), vote: state.vote }
     }
 
     /// The entries in `from..to` that exist, as many as fit `bytes_max`, but at least one.

@@ -19,7 +19,7 @@ use super::frozen::Frozen;
 use super::member::QuorumMember;
 use super::options::SNAPSHOT_CHUNK_BYTES;
 use super::raft_id::RaftId;
-use super::rpc::{Call, Request, Response, SnapshotChunk};
+use super::rpc::{RaftCall, Request, Response, SnapshotChunk};
 use super::transport::Transport;
 use super::type_config::{Snapshot, TypeConfig, Vote};
 
@@ -56,7 +56,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    async fn call(&self, call: Call, timeout: Duration) -> Result<Response, RpcError> {
+    async fn call(&self, call: RaftCall, timeout: Duration) -> Result<Response, RpcError> {
         let request = Request { from: self.own, to: self.target, call };
         let bytes = request.encode().map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let sent = self.transport.call(self.node, Bytes::from(bytes));
@@ -88,8 +88,9 @@ impl Peer {
             let chunk = SnapshotChunk { vote, meta, offset, total, data: piece.to_vec() };
             // The last chunk installs the snapshot, which takes longer for a large image.
             let factor = if end == total { 30 } else { 1 };
-            let reply =
-                self.call(Call::Snapshot(chunk), self.call_timeout.saturating_mul(factor)).await;
+            let reply = self
+                .call(RaftCall::Snapshot(chunk), self.call_timeout.saturating_mul(factor))
+                .await;
             let reply = reply?;
             if let Response::SnapshotInstalled(Frozen(vote)) = reply {
                 return Ok(SnapshotResponse::new(vote));
@@ -118,7 +119,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // openraft suggests one heartbeat interval, too short for entries while a disk stalls. A
         // late response to a heartbeat still counts, so heartbeats get the same timeout.
         let timeout = option.soft_ttl().max(self.call_timeout);
-        let reply = self.call(Call::Append(Frozen(rpc)), timeout).await?;
+        let reply = self.call(RaftCall::Append(Frozen(rpc)), timeout).await?;
         let Response::Append(Frozen(response)) = reply else {
             return Err(unexpected("Append", &reply));
         };
@@ -130,7 +131,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let reply = self.call(Call::Vote(Frozen(rpc)), option.soft_ttl()).await?;
+        let reply = self.call(RaftCall::Vote(Frozen(rpc)), option.soft_ttl()).await?;
         let Response::Vote(Frozen(response)) = reply else {
             return Err(unexpected("Vote", &reply));
         };
@@ -142,7 +143,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let reply = self.call(Call::PreVote(Frozen(rpc)), option.soft_ttl()).await?;
+        let reply = self.call(RaftCall::PreVote(Frozen(rpc)), option.soft_ttl()).await?;
         let Response::Vote(Frozen(response)) = reply else {
             return Err(unexpected("PreVote", &reply));
         };
@@ -169,7 +170,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let reply = self.call(Call::TransferLeader(Frozen(rpc)), option.soft_ttl()).await?;
+        let reply = self.call(RaftCall::TransferLeader(Frozen(rpc)), option.soft_ttl()).await?;
         let Response::TransferLeader(Frozen(response)) = reply else {
             return Err(unexpected("TransferLeader", &reply));
         };

@@ -12,7 +12,7 @@ use super::frozen::Freeze;
 use super::log_storage::{decode_entry, encode_value};
 use super::member::QuorumMember;
 use super::options::StoreLocation;
-use super::progress::{Progress, ProgressPath};
+use super::progress::{ProgressPath, StoreProgress};
 use super::raft_id::RaftId;
 use super::snapshot::{self, SnapshotBuilder};
 use super::store::handle::{StoreGuard, StoreHandle};
@@ -130,7 +130,9 @@ impl OfflineStore {
             StoreWrite::Put(StoreKey::Purged, encode_value(EnvelopeKind::LogId, &last.freeze())?),
             StoreWrite::RemoveEntries(0, last.index),
         ];
-        store.write_durably(writes, Some(Progress { last: Some(last), vote: Some(vote) })).await?;
+        store
+            .write_durably(writes, Some(StoreProgress { last: Some(last), vote: Some(vote) }))
+            .await?;
         drop(store);
         guard.closed().await;
         Ok(())

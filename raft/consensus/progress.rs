@@ -44,7 +44,7 @@ pub struct ProgressPath {
 
 /// How far a store has progressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Progress {
+pub(crate) struct StoreProgress {
     /// The last durable entry.
     #[serde(with = "frozen")]
     pub(crate) last: Option<LogId>,
@@ -57,7 +57,7 @@ pub(crate) struct Progress {
 struct Slot {
     /// Grows with every write.
     number: u64,
-    progress: Progress,
+    progress: StoreProgress,
 }
 
 /// The open file. Its methods block.
@@ -89,7 +89,7 @@ impl ProgressFile {
     }
 
     /// The progress recorded last.
-    pub(crate) fn latest(&self) -> Progress {
+    pub(crate) fn latest(&self) -> StoreProgress {
         self.newest.progress
     }
 
@@ -98,7 +98,7 @@ impl ProgressFile {
     ///
     /// # Errors
     /// [`Error::Io`].
-    pub(crate) fn write(&mut self, progress: Progress) -> Result<(), Error> {
+    pub(crate) fn write(&mut self, progress: StoreProgress) -> Result<(), Error> {
         if progress == self.newest.progress {
             return Ok(());
         }
@@ -122,7 +122,7 @@ impl ProgressFile {
         if self.latest().last <= last {
             return Ok(());
         }
-        self.write(Progress { last, ..self.latest() })
+        self.write(StoreProgress { last, ..self.latest() })
     }
 }
 

@@ -25,10 +25,10 @@ const CALL_BYTES_MAX: usize = ENTRY_BYTES_MAX + APPEND_BYTES_MAX + SNAPSHOT_CHUN
 pub(crate) struct Request {
     pub(crate) from: RaftId,
     pub(crate) to: RaftId,
-    pub(crate) call: Call,
+    pub(crate) call: RaftCall,
 }
 
-pub(crate) enum Call {
+pub(crate) enum RaftCall {
     Vote(Frozen<VoteRequest<TypeConfig>>),
     PreVote(Frozen<VoteRequest<TypeConfig>>),
     Append(Frozen<AppendEntriesRequest<TypeConfig>>),
@@ -36,7 +36,7 @@ pub(crate) enum Call {
     TransferLeader(Frozen<TransferLeaderRequest<TypeConfig>>),
 }
 
-numbered!(Call {
+numbered!(RaftCall {
     0 => Vote(request),
     1 => PreVote(request),
     2 => Append(request),

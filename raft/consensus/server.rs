@@ -11,7 +11,7 @@ use super::divergence::Accepted;
 use super::frozen::Frozen;
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::raft_id::RaftId;
-use super::rpc::{Call, Request, Response, SnapshotChunk};
+use super::rpc::{RaftCall, Request, Response, SnapshotChunk};
 use super::state_machine::Raft;
 use super::type_config::{LogId, Snapshot, SnapshotMeta};
 
@@ -61,16 +61,16 @@ impl Server {
     }
 
     /// Whether this call from a leader, or an earlier one, contradicts what this member accepted.
-    fn has_diverged(&self, call: &Call) -> bool {
+    fn has_diverged(&self, call: &RaftCall) -> bool {
         let contradicts = match call {
-            Call::Append(Frozen(call)) => {
+            RaftCall::Append(Frozen(call)) => {
                 let entries = call.entries.iter().map(|entry| entry.log_id);
                 (self.accepted)().contradicts(&call.vote, entries.chain(call.prev_log_id))
             }
-            Call::Snapshot(chunk) => {
+            RaftCall::Snapshot(chunk) => {
                 (self.accepted)().contradicts(&chunk.vote, chunk.meta.last_log_id.into_iter())
             }
-            Call::Vote(_) | Call::PreVote(_) | Call::TransferLeader(_) => false,
+            RaftCall::Vote(_) | RaftCall::PreVote(_) | RaftCall::TransferLeader(_) => false,
         };
         if contradicts {
             self.has_diverged.send_replace(true);
@@ -85,14 +85,14 @@ impl Server {
     /// Whether this member must refuse the call because of lost entries. It may vote only for a
     /// candidate that has everything it had acknowledged, but openraft only checks against what is
     /// left of the log.
-    fn forbids(&self, call: &Call) -> bool {
+    fn forbids(&self, call: &RaftCall) -> bool {
         let lost = *self.lost.borrow();
         match call {
-            Call::Vote(Frozen(request)) | Call::PreVote(Frozen(request)) => {
+            RaftCall::Vote(Frozen(request)) | RaftCall::PreVote(Frozen(request)) => {
                 request.last_log_id < lost
             }
-            Call::TransferLeader(_) => lost.is_some(),
-            Call::Append(_) | Call::Snapshot(_) => false,
+            RaftCall::TransferLeader(_) => lost.is_some(),
+            RaftCall::Append(_) | RaftCall::Snapshot(_) => false,
         }
     }
 
@@ -126,19 +126,19 @@ impl Server {
             return Response::Failed(format!("member {own} lost entries that you lack too"));
         }
         match request.call {
-            Call::Vote(Frozen(call)) => response(self.raft.vote(call).await, Response::Vote),
-            Call::PreVote(Frozen(call)) => {
+            RaftCall::Vote(Frozen(call)) => response(self.raft.vote(call).await, Response::Vote),
+            RaftCall::PreVote(Frozen(call)) => {
                 response(self.raft.pre_vote(call).await, Response::Vote)
             }
-            Call::Append(Frozen(call)) => {
+            RaftCall::Append(Frozen(call)) => {
                 *self.last_leader_call.lock() = Some(Instant::now());
                 response(self.raft.append_entries(call).await, Response::Append)
             }
-            Call::Snapshot(chunk) => {
+            RaftCall::Snapshot(chunk) => {
                 *self.last_leader_call.lock() = Some(Instant::now());
                 self.on_snapshot_chunk(request.from, chunk).await
             }
-            Call::TransferLeader(Frozen(call)) => {
+            RaftCall::TransferLeader(Frozen(call)) => {
                 let result = self.raft.handle_transfer_leader(call).await;
                 response(result, Response::TransferLeader)
             }

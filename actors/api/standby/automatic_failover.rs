@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mirror::standby::automatic_failover::{Evidence, Status};
+use mirror::standby::automatic_failover::{AutomaticFailoverStatus, Evidence};
 use mirror::standby::recovery_point::has_direct_writers;
 use protocol::api::Response;
 use protocol::error_code::ErrorCode;
@@ -22,7 +22,7 @@ use crate::request::context::RequestContext;
 const PRINCIPAL: &str = "System:automatic-failover";
 
 /// `None` if the mirror has no `mirror.failover.after.ms`.
-pub fn status(broker: &Broker, mirror: &str) -> Option<Status> {
+pub fn status(broker: &Broker, mirror: &str) -> Option<AutomaticFailoverStatus> {
     let image = broker.host.image();
     let after_ms = image.failover_after_ms(mirror)?;
     let now = broker.host.clock.now();
@@ -51,7 +51,8 @@ pub async fn poll(
         ..Default::default()
     };
     let is_due = response.silent_ms >= status.after_ms;
-    if let Some(status) = Status::from_wire(status).filter(|_| coordinator_id != host.node_id().0)
+    if let Some(status) =
+        AutomaticFailoverStatus::from_wire(status).filter(|_| coordinator_id != host.node_id().0)
     {
         let mut monitor = shared.standby.failover.lock();
         monitor.evidence = Evidence::from_wire(evidence);

@@ -10,7 +10,7 @@ use coordinator::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, PartState, SourceAnswer,
 };
 use coordinator::standby::offset_call::{OffsetCall, OffsetResult};
-use coordinator::standby::{Call, CallResult};
+use coordinator::standby::{CallResult, StandbyCall};
 use coordinator::transactions::Producer;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -56,12 +56,12 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
-    pub(super) fn start(&self, call: Call) -> BoxFuture<'static, CallResult> {
+    pub(super) fn start(&self, call: StandbyCall) -> BoxFuture<'static, CallResult> {
         match call {
-            Call::Transaction(call) => {
+            StandbyCall::Transaction(call) => {
                 Box::pin(self.clone().run(call).map(CallResult::Transaction))
             }
-            Call::Offsets(call) => {
+            StandbyCall::Offsets(call) => {
                 let sources = Arc::clone(&self.sources);
                 Box::pin(async move { CallResult::Offsets(sources.offsets(call).await) })
             }

@@ -14,7 +14,8 @@ use futures_util::future::{join, join_all};
 use mirror::problem::Problem;
 use mirror::standby::automatic_failover::observation::SourceObservation;
 use mirror::standby::automatic_failover::{
-    FailoverDecision, Monitor, PollReport, State, Status, Tick, Trigger,
+    AutomaticFailoverState, AutomaticFailoverStatus, FailoverDecision, Monitor, PollReport, Tick,
+    Trigger,
 };
 use net::Client;
 use protocol::ids::NodeId;
@@ -235,10 +236,10 @@ impl Runner {
         }
     }
 
-    fn log(&self, before: &Status, after: &Status) {
+    fn log(&self, before: &AutomaticFailoverStatus, after: &AutomaticFailoverStatus) {
         let mirror = &self.shared.name;
         let reason = after.reason.as_ref().map(ToString::to_string);
-        if after.state == State::Refused {
+        if after.state == AutomaticFailoverState::Refused {
             tracing::warn!(
                 %mirror, reason,
                 "the source has failed, but failing over is not known to be safe. If the source \

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use mirror::problem::Subject;
-use mirror::standby::protection::Cause;
+use mirror::standby::protection::UnprotectedCause;
 use mirror::standby::verdict::Readiness;
 use protocol::ids::PartitionIndex;
 use protocol::messages::DescribeMirrorDetailsRequest;
@@ -122,7 +122,7 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     }
     let lacks_controllers = readiness.lacks_source_controllers();
     families.add(&SOURCE_CONTROLLERS_DOWN, &[mirror], f64::from(lacks_controllers));
-    let is_in_use = protection.cause == Some(Cause::SourceInUse);
+    let is_in_use = protection.cause == Some(UnprotectedCause::SourceInUse);
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     if let Some(forwarding) = &protection.forwarding
         && !verdict.is_stopped()

@@ -14,16 +14,16 @@ fn disk() -> Disk {
     disk
 }
 
-fn progress(term: u64, index: u64) -> Progress {
+fn progress(term: u64, index: u64) -> StoreProgress {
     let last = LogId { leader_id: CommittedLeader::new(term), index };
-    Progress { last: Some(last), vote: Some(Vote::new(term, RaftId(3))) }
+    StoreProgress { last: Some(last), vote: Some(Vote::new(term, RaftId(3))) }
 }
 
 #[test]
 fn the_newest_note_is_read_back() {
     let disk = disk();
     let mut file = ProgressFile::open(&at(&disk)).unwrap();
-    assert_eq!(file.latest(), Progress::default());
+    assert_eq!(file.latest(), StoreProgress::default());
     for index in 0..5 {
         file.write(progress(1, index)).unwrap();
         assert_eq!(ProgressFile::open(&at(&disk)).unwrap().latest(), progress(1, index));
@@ -47,8 +47,8 @@ fn a_damaged_slot_leaves_the_note_before_it() {
     assert_eq!(after(&|bytes| bytes[20] ^= 1), progress(1, 7));
     assert_eq!(after(&|bytes| bytes[SLOT_BYTES + 20] ^= 1), progress(1, 8));
     assert_eq!(after(&|bytes| bytes.truncate(FILE_BYTES / 2)), progress(1, 8));
-    assert_eq!(after(&|bytes| bytes.truncate(10)), Progress::default());
-    assert_eq!(after(&|bytes| bytes.fill(0xff)), Progress::default());
+    assert_eq!(after(&|bytes| bytes.truncate(10)), StoreProgress::default());
+    assert_eq!(after(&|bytes| bytes.fill(0xff)), StoreProgress::default());
     // The file is usable again.
     let mut file = ProgressFile::open(&at(&disk)).unwrap();
     file.write(progress(2, 9)).unwrap();
@@ -63,5 +63,8 @@ fn only_a_truncation_lowers_the_note() {
     file.lower(progress(2, 9).last).unwrap();
     assert_eq!(file.latest(), progress(2, 8));
     file.lower(progress(1, 6).last).unwrap();
-    assert_eq!(file.latest(), Progress { last: progress(1, 6).last, vote: progress(2, 8).vote });
+    assert_eq!(
+        file.latest(),
+        StoreProgress { last: progress(1, 6).last, vote: progress(2, 8).vote }
+    );
 }

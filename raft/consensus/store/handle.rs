@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use super::super::options::{StoreLocation, Threading};
-use super::super::progress::{Progress, ProgressFile, ProgressPath};
+use super::super::progress::{ProgressFile, ProgressPath, StoreProgress};
 use super::sled::{Durability, SledStore};
 use super::{Error, MetadataStore, StoreWrite};
 
@@ -29,7 +29,7 @@ type Task = Box<dyn FnOnce(&mut dyn MetadataStore, &StoreFailure) + Send>;
 
 enum Command {
     /// Write, flush, record the progress, then call `done`.
-    Write { writes: Vec<StoreWrite>, progress: Option<Progress>, done: Done },
+    Write { writes: Vec<StoreWrite>, progress: Option<StoreProgress>, done: Done },
     /// Anything else.
     Run(Task),
 }
@@ -55,7 +55,7 @@ pub(crate) struct OpenStore {
     /// Closes the store as a crash would.
     pub(crate) abort: Abort,
     /// The progress recorded before it was opened.
-    pub(crate) last_progress: Progress,
+    pub(crate) last_progress: StoreProgress,
 }
 
 /// A store together with its recorded progress.
@@ -63,7 +63,7 @@ struct TrackedStore {
     store: Box<dyn MetadataStore>,
     progress: Option<ProgressFile>,
     /// To be recorded after the next flush.
-    pending_progress: Option<Progress>,
+    pending_progress: Option<StoreProgress>,
 }
 
 impl TrackedStore {
@@ -75,11 +75,15 @@ impl TrackedStore {
         Ok(TrackedStore { store, progress, pending_progress: None })
     }
 
-    fn last_progress(&self) -> Progress {
+    fn last_progress(&self) -> StoreProgress {
         self.progress.as_ref().map(ProgressFile::latest).unwrap_or_default()
     }
 
-    fn write(&mut self, writes: Vec<StoreWrite>, progress: Option<Progress>) -> Result<(), Error> {
+    fn write(
+        &mut self,
+        writes: Vec<StoreWrite>,
+        progress: Option<StoreProgress>,
+    ) -> Result<(), Error> {
         if let (Some(file), Some(progress)) = (&mut self.progress, progress) {
             // Only a truncation lowers it: entries about to be removed must not stay on record.
             file.lower(progress.last)?;
@@ -228,7 +232,12 @@ impl StoreHandle {
 
     /// Submits writes and calls `done` when they are durable. Does not wait for a store with its
     /// own thread. `progress` is how far the store has progressed with these writes.
-    pub(crate) fn write(&self, writes: Vec<StoreWrite>, progress: Option<Progress>, done: Done) {
+    pub(crate) fn write(
+        &self,
+        writes: Vec<StoreWrite>,
+        progress: Option<StoreProgress>,
+        done: Done,
+    ) {
         match &*self.access {
             Access::Thread(commands) => {
                 if let Err(mpsc::SendError(command)) =
@@ -255,7 +264,7 @@ impl StoreHandle {
     pub(crate) async fn write_durably(
         &self,
         writes: Vec<StoreWrite>,
-        progress: Option<Progress>,
+        progress: Option<StoreProgress>,
     ) -> Result<(), Error> {
         let (sender, receiver) = oneshot::channel();
         self.write(writes, progress, Box::new(|result| drop(sender.send(result))));

@@ -11,7 +11,7 @@ use openraft::{EntryPayload, Membership};
 
 use crate::consensus::frozen::{Freeze, Frozen};
 use crate::consensus::log_storage::encode_value;
-use crate::consensus::rpc::{Call, Request, Response, SnapshotChunk};
+use crate::consensus::rpc::{RaftCall, Request, Response, SnapshotChunk};
 use crate::consensus::test_cluster::member;
 use crate::consensus::type_config::{
     CommittedLeader, LogId, QuorumEntry, SnapshotMeta, StoredMembership, Vote,
@@ -106,11 +106,11 @@ fn calls_keep_their_bytes() {
     let transfer = TransferLeaderRequest::new(vote, RaftId(22), last);
     let snapshot = format!("03 030b00 010228 010105 01010b 010b02 {MEMBER} 06 07 0109");
     for (call, expected) in [
-        (Call::Vote(Frozen(after_transfer)), "00 030b00 010228 01021601"),
-        (Call::PreVote(Frozen(VoteRequest::new(vote, None))), "01 030b00 00 00"),
-        (Call::Append(Frozen(append)), "02 030b01 010228 01032900 00"),
-        (Call::Snapshot(chunk), &*snapshot),
-        (Call::TransferLeader(Frozen(transfer)), "04 030b00 16 010228"),
+        (RaftCall::Vote(Frozen(after_transfer)), "00 030b00 010228 01021601"),
+        (RaftCall::PreVote(Frozen(VoteRequest::new(vote, None))), "01 030b00 00 00"),
+        (RaftCall::Append(Frozen(append)), "02 030b01 010228 01032900 00"),
+        (RaftCall::Snapshot(chunk), &*snapshot),
+        (RaftCall::TransferLeader(Frozen(transfer)), "04 030b00 16 010228"),
     ] {
         let bytes = Request { from: RaftId(11), to: RaftId(22), call }.encode().unwrap();
         assert_eq!(payload(&bytes), format!("0b16{expected}").replace(' ', ""));

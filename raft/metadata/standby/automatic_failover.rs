@@ -2,7 +2,7 @@
 //! controller checks that nothing has changed since they looked, and makes an ordinary stop.
 
 use mirror::problem::Problem;
-use mirror::standby::automatic_failover::{State, Status};
+use mirror::standby::automatic_failover::{AutomaticFailoverState, AutomaticFailoverStatus};
 use mirror::standby::backfill::BackfillPhase;
 use protocol::messages::{FailOverMirrorRequest, FailOverMirrorResponse, StopMirroringRequest};
 
@@ -20,27 +20,27 @@ impl MetadataImage {
 
     /// The status of a mirror's automatic failover if it is configured, but the mirror is disarmed
     /// or not running.
-    pub fn suspended_failover(&self, mirror: &str) -> Option<Status> {
+    pub fn suspended_failover(&self, mirror: &str) -> Option<AutomaticFailoverStatus> {
         let after_ms = self.failover_after_ms(mirror)?;
         let settings = self.configs.settings(ResourceKind::Mirror, mirror);
         let members = || self.protected_topics(mirror).filter_map(|topic| topic.mirror.as_ref());
         let is_stopped = members().all(|member| member.desired == MirrorDesired::Stopped);
         let (state, reason) = if self.is_failing_back(mirror) {
-            (State::NotArmed, Some(Problem::FailbackInProgress))
+            (AutomaticFailoverState::NotArmed, Some(Problem::FailbackInProgress))
         } else if is_stopped && members().any(|member| member.is_automatic) {
-            (State::FailedOver, None)
+            (AutomaticFailoverState::FailedOver, None)
         } else if config::standby::is_failover_disarmed(settings) {
-            (State::Disarmed, None)
+            (AutomaticFailoverState::Disarmed, None)
         } else if is_stopped {
-            (State::NotArmed, Some(Problem::NothingCopied))
+            (AutomaticFailoverState::NotArmed, Some(Problem::NothingCopied))
         } else if self.idle_topics(mirror).any(is_paused) {
-            (State::NotArmed, Some(Problem::TopicsPaused))
+            (AutomaticFailoverState::NotArmed, Some(Problem::TopicsPaused))
         } else if self.is_partly_stopped(mirror) {
-            (State::NotArmed, Some(Problem::SomeTopicsStopped))
+            (AutomaticFailoverState::NotArmed, Some(Problem::SomeTopicsStopped))
         } else {
             return None;
         };
-        Some(Status { state, after_ms, reason, trigger: None, limitation: None })
+        Some(AutomaticFailoverStatus { state, after_ms, reason, trigger: None, limitation: None })
     }
 
     /// The topics that an operator has paused or stopped. The restore of a topic does not count.

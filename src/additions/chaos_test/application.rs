@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use crate::history::event::{Change, Event};
+use crate::history::event::{Event, InstanceChange};
 use crate::history::{now_ms, time_of_day};
 use crate::launcher::{Launcher, RunningInstance};
 use crate::logs::Logs;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::recorder::Recorder;
 
 /// Between an instance's exit and its next start.
@@ -67,7 +67,7 @@ impl Application {
     /// The instances start at the first [`Application::start_due`]. Their output goes to files in
     /// `directory`.
     pub fn new(
-        plan: &Plan,
+        plan: &TestPlan,
         launcher: Launcher,
         directory: &Path,
         recorder: Rc<Recorder>,
@@ -98,7 +98,7 @@ impl Application {
         if let Some(process) = instance.state.process() {
             process.kill()?;
         }
-        self.record_change(instance.number, Change::Killed);
+        self.record_change(instance.number, InstanceChange::Killed);
         Ok(())
     }
 
@@ -108,7 +108,7 @@ impl Application {
             let Instance { number, state } = &self.instances[index];
             if matches!(state, State::Due(time) if *time <= Instant::now()) {
                 let number = *number;
-                self.record_change(number, Change::Started);
+                self.record_change(number, InstanceChange::Started);
                 let log =
                     self.logs.open(number).context("cannot save the application's output")?;
                 self.instances[index].state = State::Running(self.launcher.start(number, log)?);
@@ -125,7 +125,7 @@ impl Application {
                 State::Running(process) => {
                     let Some(status) = process.status() else { continue };
                     (
-                        Change::Exited(status.to_string()),
+                        InstanceChange::Exited(status.to_string()),
                         State::Due(Instant::now() + RESTART_PAUSE),
                     )
                 }
@@ -133,7 +133,7 @@ impl Application {
                     if process.has_survivors() {
                         continue;
                     }
-                    (Change::Stopped, State::Down)
+                    (InstanceChange::Stopped, State::Down)
                 }
                 State::Due(_) | State::Frozen(_) | State::Down => continue,
             };
@@ -177,7 +177,7 @@ impl Application {
             }
         }
         self.change(usize::MAX, |mut state| {
-            (State::Down, Ok(state.process().map(|_| Change::Killed)))
+            (State::Down, Ok(state.process().map(|_| InstanceChange::Killed)))
         })
     }
 
@@ -185,7 +185,7 @@ impl Application {
     pub fn ask_to_stop(&mut self) -> Result<()> {
         self.change(usize::MAX, |state| match state {
             State::Running(mut process) => {
-                let change = process.ask_to_stop().map(|()| Some(Change::AskedToStop));
+                let change = process.ask_to_stop().map(|()| Some(InstanceChange::AskedToStop));
                 (State::Stopping(process), change)
             }
             State::Due(_) | State::Down => (State::Down, Ok(None)),
@@ -197,7 +197,7 @@ impl Application {
     pub fn freeze(&mut self) -> Result<()> {
         self.change(1, |state| match state {
             State::Running(mut process) => match process.freeze() {
-                Ok(()) => (State::Frozen(process), Ok(Some(Change::Frozen))),
+                Ok(()) => (State::Frozen(process), Ok(Some(InstanceChange::Frozen))),
                 Err(error) => (State::Running(process), Err(error)),
             },
             other @ (State::Due(_) | State::Frozen(_) | State::Stopping(_) | State::Down) => {
@@ -211,7 +211,7 @@ impl Application {
         // This is recorded first, because an instance can commit before its signal has returned.
         for index in self.targeted() {
             if let Instance { number, state: State::Frozen(_) } = self.instances[index] {
-                self.record_change(number, Change::Woken);
+                self.record_change(number, InstanceChange::Woken);
             }
         }
         self.change(usize::MAX, |state| match state {
@@ -228,7 +228,7 @@ impl Application {
     fn change(
         &mut self,
         count: usize,
-        next: impl Fn(State) -> (State, Result<Option<Change>>),
+        next: impl Fn(State) -> (State, Result<Option<InstanceChange>>),
     ) -> Result<()> {
         for index in self.targeted().into_iter().take(count) {
             let Instance { number, ref mut state } = self.instances[index];
@@ -246,7 +246,7 @@ impl Application {
         self.instances.iter().all(|instance| matches!(instance.state, State::Due(_) | State::Down))
     }
 
-    fn record_change(&mut self, instance: usize, change: Change) {
+    fn record_change(&mut self, instance: usize, change: InstanceChange) {
         self.logs.append_note(instance, &format!("{} {change}", time_of_day(now_ms())));
         self.recorder.record(Event::Instance { instance, change });
     }

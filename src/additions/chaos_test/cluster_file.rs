@@ -9,7 +9,7 @@ use embedded::file::{ClusterFile, DeclaredTopic};
 use embedded::topics::NewTopic;
 
 use crate::launcher::REGISTRY_PLACEHOLDER;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 const NODES: usize = 3;
 
@@ -28,7 +28,7 @@ const RISKY_SETTINGS: [&str; 4] =
     ["replication.factor", "min.isr", "retention.", "unclean.leader.election"];
 
 /// Returns the test's cluster, and a warning if that leaves out parts of the user's file.
-pub fn read(plan: &Plan) -> Result<(ClusterFile, Option<String>)> {
+pub fn read(plan: &TestPlan) -> Result<(ClusterFile, Option<String>)> {
     let mut file = plan.file.as_deref().map(ClusterFile::read).transpose()?.unwrap_or_default();
     check(plan, &file)?;
     let mut unused = BTreeSet::new();
@@ -73,7 +73,7 @@ pub fn read(plan: &Plan) -> Result<(ClusterFile, Option<String>)> {
     Ok((file, warning))
 }
 
-fn check(plan: &Plan, file: &ClusterFile) -> Result<()> {
+fn check(plan: &TestPlan, file: &ClusterFile) -> Result<()> {
     let is_open = !file.security.tls && file.security.users.is_empty();
     ensure!(
         is_open || crate::scenarios::failover(plan).is_none(),

@@ -11,9 +11,9 @@ use anyhow::{Context, Result};
 
 use crate::compose::forwarder;
 use crate::history::event::Event;
-use crate::judge::outcome::Status;
+use crate::judge::outcome::ScenarioStatus;
 use crate::options::Options;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::recorder::Recorder;
 use crate::report::{self, Format, Printer};
 use crate::run::Interrupted;
@@ -103,18 +103,19 @@ fn judge(
     }
     let (status, verdict) = judge.outcome().verdict();
     let code = match status {
-        Status::Failed => EXIT_BUG,
-        Status::Passed if written.is_ok() => 0,
-        Status::Passed | Status::Accepted | Status::NotChecked | Status::NotExercised => {
-            EXIT_NOT_CHECKED
-        }
+        ScenarioStatus::Failed => EXIT_BUG,
+        ScenarioStatus::Passed if written.is_ok() => 0,
+        ScenarioStatus::Passed
+        | ScenarioStatus::Accepted
+        | ScenarioStatus::NotChecked
+        | ScenarioStatus::NotExercised => EXIT_NOT_CHECKED,
     };
     (code, verdict)
 }
 
 /// `directory` is that of the report. Without one, it makes one for the application's output,
 /// which is kept after the run.
-fn test(plan: Plan, recorder: &Rc<Recorder>, directory: &mut Option<PathBuf>) -> Result<()> {
+fn test(plan: TestPlan, recorder: &Rc<Recorder>, directory: &mut Option<PathBuf>) -> Result<()> {
     let directory: &Path = match directory {
         Some(path) => {
             let file =

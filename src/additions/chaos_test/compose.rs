@@ -23,7 +23,7 @@ use embedded::cluster::Cluster;
 use tools::progress::with_spinner;
 
 use crate::dependencies::Dependency;
-use crate::plan::{DependencyKind, Plan, Requests};
+use crate::plan::{DependencyKind, Requests, TestPlan};
 use crate::process::{ChildProcess, Cleanup, Finished};
 use crate::recorder::Recorder;
 pub use containers::{Exit, OtherServices};
@@ -70,7 +70,7 @@ pub struct Project {
 impl Project {
     /// Reads the files, and points the plan's addresses at the project's own containers. It
     /// creates nothing in Docker yet. The output of all services will be saved in `logs`.
-    pub async fn prepare(plan: &mut Plan, logs: &Path) -> Result<Project> {
+    pub async fn prepare(plan: &mut TestPlan, logs: &Path) -> Result<Project> {
         let file = plan.compose.join(" and ");
         let read = reading::read(plan).await;
         let (root, warnings) = read.with_context(|| format!("--compose {file}"))?;
@@ -128,7 +128,7 @@ impl Project {
     /// Creates all containers, and starts those that are not the application.
     pub async fn start(
         &mut self,
-        plan: &Plan,
+        plan: &TestPlan,
         cluster: &Cluster,
         dependencies: &[Dependency],
         recorder: &Recorder,
@@ -205,7 +205,10 @@ async fn run(command: &mut Command) -> Result<String> {
 
 /// The user names a service as its containers do, or by a port that the team's file publishes.
 /// Returns the service that each dependency stands for.
-fn point_at_project(model: &mut Model, plan: &mut Plan) -> Result<Vec<Option<ServiceEndpoint>>> {
+fn point_at_project(
+    model: &mut Model,
+    plan: &mut TestPlan,
+) -> Result<Vec<Option<ServiceEndpoint>>> {
     if let Some(Requests::Post { url, .. }) = &mut plan.requests {
         let rest = url.trim_start_matches("http://");
         let authority = rest.split(['/', '?']).next().unwrap_or_default();

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::history::event::{Event, FaultKind};
 use crate::history::now_ms;
 use crate::ids::Ids;
-use crate::plan::{DependencyKind, Plan, PlannedDependency};
+use crate::plan::{DependencyKind, PlannedDependency, TestPlan};
 use crate::process::{ChildProcess, Cleanup, Finished};
 use crate::recorder::Recorder;
 use gate::{Fate, Gate, Notice};
@@ -51,7 +51,7 @@ pub struct Dependency {
 
 impl Dependency {
     /// Starts the relays and the stubs, which live as long as the runtime.
-    pub async fn start_all(plan: &Plan, ids: &Ids) -> Result<Vec<Dependency>> {
+    pub async fn start_all(plan: &TestPlan, ids: &Ids) -> Result<Vec<Dependency>> {
         let mut all = Vec::new();
         for planned in &plan.dependencies {
             let started = Dependency::start(planned.clone(), ids.clone()).await;

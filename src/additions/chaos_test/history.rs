@@ -20,8 +20,10 @@ use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 
 use crate::ids::{Ids, Number};
-use crate::plan::Plan;
-use event::{Call, Change, Entry, Event, FaultKind, InputKind, ResultPlace};
+use crate::plan::TestPlan;
+use event::{
+    DependencyCall, Event, FaultKind, HistoryEntry, InputKind, InstanceChange, ResultPlace,
+};
 use foreign::{ForeignRecords, is_foreign_write};
 use habits::Habits;
 use odd::OddRecord;
@@ -34,11 +36,11 @@ const KEPT_MS: f64 = 600_000.0;
 /// Only its owner, the judge, can append. All others get a shared reference.
 #[derive(Debug, Default)]
 pub struct History {
-    pub plan: Plan,
+    pub plan: TestPlan,
     pub ids: Ids,
     pub samples: usize,
     /// The recent entries, except those for single records and requests.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<HistoryEntry>,
     /// The application's recent requests, in the order in which they have ended.
     pub requests: Vec<RequestEntry>,
     /// By number.
@@ -175,7 +177,7 @@ impl History {
 
     /// Appends an entry that it [admits](History::admits).
     #[expect(clippy::too_many_lines, reason = "one arm for each event")]
-    pub fn append(&mut self, entry: &Entry) {
+    pub fn append(&mut self, entry: &HistoryEntry) {
         let time_ms = entry.time_ms;
         match entry.event.clone() {
             Event::Offered { kind, topic_partition, key } => {
@@ -283,7 +285,7 @@ impl History {
         self.entries.insert(index, entry.clone());
     }
 
-    fn begin(&mut self, plan: Plan, ids: Ids, samples: usize) {
+    fn begin(&mut self, plan: TestPlan, ids: Ids, samples: usize) {
         self.results = plan
             .sinks
             .iter()
@@ -447,7 +449,7 @@ impl History {
     }
 
     /// Oldest first.
-    pub fn entries_since(&self, time_ms: f64) -> &[Entry] {
+    pub fn entries_since(&self, time_ms: f64) -> &[HistoryEntry] {
         &self.entries[self.entries.partition_point(|entry| entry.time_ms < time_ms)..]
     }
 
@@ -458,7 +460,10 @@ impl History {
     }
 
     /// What has happened to the instances since a time, each with its time and its instance.
-    pub fn changes_since(&self, time_ms: f64) -> impl Iterator<Item = (f64, usize, &Change)> {
+    pub fn changes_since(
+        &self,
+        time_ms: f64,
+    ) -> impl Iterator<Item = (f64, usize, &InstanceChange)> {
         self.entries_since(time_ms).iter().filter_map(|entry| {
             let Event::Instance { instance, change } = &entry.event else { return None };
             Some((entry.time_ms, *instance, change))
@@ -476,7 +481,10 @@ impl History {
     }
 
     /// The calls that have failed since a time, each with its time and its dependency.
-    pub fn failed_calls_since(&self, time_ms: f64) -> impl Iterator<Item = (f64, &str, &Call)> {
+    pub fn failed_calls_since(
+        &self,
+        time_ms: f64,
+    ) -> impl Iterator<Item = (f64, &str, &DependencyCall)> {
         self.entries_since(time_ms).iter().filter_map(|entry| {
             let Event::CallFailed { dependency, call } = &entry.event else { return None };
             Some((entry.time_ms, &**dependency, call))
@@ -496,8 +504,9 @@ impl History {
 
     /// When the current round's first fault has hit.
     pub fn first_fault_ms(&self) -> f64 {
-        let is_fault =
-            |entry: &&Entry| matches!(entry.event, Event::Fault { .. } | Event::CallFailed { .. });
+        let is_fault = |entry: &&HistoryEntry| {
+            matches!(entry.event, Event::Fault { .. } | Event::CallFailed { .. })
+        };
         let first = self.entries_since(self.round.began_ms).iter().find(is_fault);
         first.map_or(self.round.began_ms, |entry| entry.time_ms)
     }
@@ -581,7 +590,7 @@ impl History {
         if let Some(attempts) = &input.request {
             return attempts.promised_ms;
         }
-        let is_past = |entry: &&Entry| {
+        let is_past = |entry: &&HistoryEntry| {
             let Event::Commits(offsets) = &entry.event else { return false };
             offsets.iter().any(|(partition, offset)| {
                 *partition == input.topic_partition && Some(*offset) > input.offset

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use client::text::plural;
 
 use crate::history::History;
-use crate::history::event::{Entry, Event};
+use crate::history::event::{Event, HistoryEntry};
 use crate::ids::Number;
 use crate::plan::FindingKind;
 use case::Case;
@@ -54,7 +54,7 @@ impl Judge {
     }
 
     /// Appends an entry that the history [admits](History::admits).
-    pub fn append(&mut self, entry: &Entry) {
+    pub fn append(&mut self, entry: &HistoryEntry) {
         self.history.append(entry);
         match (&entry.event, &mut self.current) {
             (Event::Learned, _) => {

@@ -10,7 +10,7 @@ use embedded::cluster::Cluster;
 use rustix::process::Signal;
 
 use crate::dependencies::Dependency;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::process::ChildProcess;
 
 /// Stands for the URL of the schema registry in the user's commands.
@@ -22,7 +22,7 @@ const SIGNAL_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub struct Launcher {
-    plan: Plan,
+    plan: TestPlan,
     /// The Compose project that has the application's containers.
     project: Option<String>,
     /// The cluster's addresses for the next start.
@@ -38,7 +38,7 @@ pub struct RunningInstance {
 }
 
 impl Launcher {
-    pub fn new(plan: &Plan, project: Option<String>) -> Launcher {
+    pub fn new(plan: &TestPlan, project: Option<String>) -> Launcher {
         Launcher { plan: plan.clone(), project, addresses: Addresses::default() }
     }
 
@@ -65,7 +65,7 @@ impl Launcher {
 }
 
 /// The name of an instance's container.
-fn container(project: &str, plan: &Plan, instance: usize) -> String {
+fn container(project: &str, plan: &TestPlan, instance: usize) -> String {
     match plan.service_of(instance) {
         Some((service, 1)) => format!("{project}-{service}"),
         Some((service, replica)) => format!("{project}-{service}-{replica}"),
@@ -197,7 +197,7 @@ impl Addresses {
     /// All environment variables of an instance of the application.
     pub fn environment(
         &self,
-        plan: &Plan,
+        plan: &TestPlan,
         instance: usize,
     ) -> impl Iterator<Item = (String, String)> {
         // Otherwise a killed Python program would leave no output.

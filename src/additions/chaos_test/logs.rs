@@ -7,7 +7,7 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use crate::ids;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::process::{last_lines, quoted};
 
 /// Begins our own lines in an instance's output.
@@ -32,7 +32,7 @@ pub struct Logs {
 }
 
 impl Logs {
-    pub fn new(plan: &Plan, directory: &Path) -> Logs {
+    pub fn new(plan: &TestPlan, directory: &Path) -> Logs {
         Logs {
             paths: file_names(plan).map(|name| directory.join(name)).collect(),
             lengths: BTreeMap::new(),
@@ -111,7 +111,7 @@ impl Logs {
 }
 
 /// Each service can have one more instance, which replaces a frozen one.
-pub fn file_names(plan: &Plan) -> impl Iterator<Item = String> {
+pub fn file_names(plan: &TestPlan) -> impl Iterator<Item = String> {
     let count = (usize::from(plan.instances) + 1) * plan.services.len().max(1);
     (1..=count).map(|instance| plan.log_name(instance))
 }
@@ -136,7 +136,8 @@ mod tests {
     #[test]
     fn quotation_has_the_lines_with_the_id_or_else_the_first_error_since_the_fault() {
         let directory = tempfile::tempdir().unwrap();
-        let mut logs = Logs::new(&Plan { instances: 1, ..Plan::default() }, directory.path());
+        let mut logs =
+            Logs::new(&TestPlan { instances: 1, ..TestPlan::default() }, directory.path());
         writeln!(logs.open(1).unwrap(), "ERROR in an earlier round").unwrap();
         logs.begin_round();
         writeln!(logs.open(1).unwrap(), "ERROR before the fault").unwrap();

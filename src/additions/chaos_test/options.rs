@@ -17,8 +17,8 @@ use crate::ids;
 use crate::inputs::requests;
 use crate::inputs::samples::InputSample;
 use crate::plan::{
-    BREAK_DEPENDENCY, DependencyKind, FanOut, FindingKind, InputTopic, Plan, PlannedDependency,
-    PlannedScenario, Requests, Sink,
+    BREAK_DEPENDENCY, DependencyKind, FanOut, FindingKind, InputTopic, PlannedDependency,
+    PlannedScenario, Requests, Sink, TestPlan,
 };
 use crate::scenarios::{self, ScenarioKind, ScenarioTarget};
 use settings::{Declared, GivenOptions};
@@ -297,7 +297,7 @@ impl Options {
     }
 
     /// The tests to run, all of them checked. For those of a file, this changes to its directory.
-    pub(crate) fn plans(&self) -> Result<Vec<Plan>> {
+    pub(crate) fn plans(&self) -> Result<Vec<TestPlan>> {
         let Invocation { tests: names, .. } = &self.invocation;
         if names.is_empty() && self.given.has_application() {
             return Ok(vec![self.plan(&self.given, None)?]);
@@ -331,7 +331,7 @@ impl Options {
             .collect()
     }
 
-    fn plan(&self, settings: &GivenOptions, test: Option<&Declared>) -> Result<Plan> {
+    fn plan(&self, settings: &GivenOptions, test: Option<&Declared>) -> Result<TestPlan> {
         let name = test.map(|test| &*test.name);
         let no_reasons = BTreeMap::new();
         let reasons = test.map_or(&no_reasons, |test| &test.reasons);
@@ -355,10 +355,10 @@ impl TestOptions {
         &self,
         repeat: &dyn Fn(&str) -> String,
         reasons: &BTreeMap<String, String>,
-    ) -> Result<Plan> {
+    ) -> Result<TestPlan> {
         let topics = self.output.iter().cloned().map(Sink::Topic);
         let stubs = self.stub.iter().cloned().map(Sink::Stub);
-        let mut plan = Plan {
+        let mut plan = TestPlan {
             name: None,
             checks_only_setup: false,
             command: self.command.clone(),
@@ -433,7 +433,7 @@ impl TestOptions {
 
     fn scenarios(
         &self,
-        plan: &Plan,
+        plan: &TestPlan,
         repeat: &dyn Fn(&str) -> String,
         reasons: &BTreeMap<String, String>,
     ) -> Result<Vec<PlannedScenario>> {

@@ -26,7 +26,7 @@ pub const BREAK_DEPENDENCY: &str = "break";
 /// The options with the same names explain its fields.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Plan {
+pub struct TestPlan {
     /// That of its test in the file.
     pub name: Option<String>,
     pub checks_only_setup: bool,
@@ -165,7 +165,7 @@ pub enum FindingKind {
     Verify,
 }
 
-impl Plan {
+impl TestPlan {
     /// Refuses a plan with which nothing could be checked.
     pub fn validate(&self) -> Result<()> {
         ensure!(

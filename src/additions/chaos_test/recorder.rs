@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufWriter, Write};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::history::event::{Entry, Event};
+use crate::history::event::{Event, HistoryEntry};
 use crate::history::now_ms;
 use crate::judge::Judge;
 use crate::secrets::Secrets;
@@ -60,7 +60,7 @@ impl Recorder {
             self.secrets.replace(Secrets::of(plan));
         }
         self.secrets.borrow().hide_in(&mut event);
-        let entry = Entry { time_ms, event };
+        let entry = HistoryEntry { time_ms, event };
         let write = |file: io::Result<BufWriter<File>>| {
             let mut file = file?;
             serde_json::to_writer(&mut file, &entry)?;
@@ -75,7 +75,7 @@ impl Recorder {
     /// Records the events that a run has saved.
     pub fn replay(&self, saved: impl BufRead) -> Result<()> {
         for (line, number) in saved.lines().zip(1..) {
-            let Entry { time_ms, event } = serde_json::from_str(&line?)
+            let HistoryEntry { time_ms, event } = serde_json::from_str(&line?)
                 .with_context(|| format!("line {number} is no event of `chaos test`"))?;
             let is_last = matches!(event, Event::Ended { .. });
             ensure!(self.record_at(time_ms, event), "line {number} does not fit the earlier ones");

@@ -16,8 +16,8 @@ use wording::text::printable;
 
 use crate::history::event::Event;
 use crate::judge::Judge;
-use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status, Violation};
-use crate::plan::{FindingKind, Plan, PlannedScenario};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, ScenarioStatus, Violation};
+use crate::plan::{FindingKind, PlannedScenario, TestPlan};
 use stories::PrintedStories;
 
 /// The width of the text where no terminal gives one.
@@ -79,7 +79,7 @@ impl Printer {
         let outcome = judge.outcome();
         Some(match event {
             Event::Ready => {
-                let status = Status::Passed;
+                let status = ScenarioStatus::Passed;
                 let summary = &outcome.baseline.summary;
                 let value = json!({"scenario": "no-faults", "status": status, "summary": summary});
                 match self.format {
@@ -132,9 +132,9 @@ impl Printer {
         }
         lines.extend(notes(outcome));
         lines.extend(omissions(outcome));
-        let passed = outcome.count(Status::Passed);
+        let passed = outcome.count(ScenarioStatus::Passed);
         // Otherwise the verdict has that count.
-        if passed > 0 && outcome.verdict().0 != Status::Passed {
+        if passed > 0 && outcome.verdict().0 != ScenarioStatus::Passed {
             lines.push(format!("Passed: {}, which --details lists.", plural(passed, "scenario")));
         }
         lines.extend(limits(outcome));
@@ -175,7 +175,7 @@ impl Format {
     }
 }
 
-fn row(judge: &Judge, name: &str, status: Status, summary: &str) -> String {
+fn row(judge: &Judge, name: &str, status: ScenarioStatus, summary: &str) -> String {
     let names = judge.history().plan.scenarios.iter().map(|scenario| scenario.name.len());
     let width = names.fold(NAME_COLUMNS, usize::max);
     format!("{name:width$} {:13} {summary}", status.label())
@@ -197,7 +197,7 @@ pub fn spinner_label(outcome: &ScenarioOutcome, next: &PlannedScenario, time: Du
 /// Such as "12 done, 2 failed".
 fn tally(outcome: &ScenarioOutcome) -> String {
     let done = outcome.scenarios.len();
-    match outcome.count(Status::Failed) {
+    match outcome.count(ScenarioStatus::Failed) {
         0 => format!("{done} done"),
         failed => format!("{done} done, {failed} failed"),
     }
@@ -225,9 +225,10 @@ fn ending_json(judge: &Judge, files: Option<(&str, &Path)>) -> String {
         "verdict": status, "summary": verdict, "error": outcome.gap, "failures": failures,
         "warnings": outcome.all_warnings(), "learned": outcome.baseline.learned,
         "outage_seconds": outcome.outage.map(|outage| outage.as_secs_f64()),
-        "never_broken": outcome.never_broken, "passed": outcome.count(Status::Passed),
-        "failed": outcome.count(Status::Failed), "accepted": outcome.count(Status::Accepted),
-        "not_exercised": outcome.count(Status::NotExercised),
+        "never_broken": outcome.never_broken, "passed": outcome.count(ScenarioStatus::Passed),
+        "failed": outcome.count(ScenarioStatus::Failed),
+        "accepted": outcome.count(ScenarioStatus::Accepted),
+        "not_exercised": outcome.count(ScenarioStatus::NotExercised),
         "directory": files.map(|(_, path)| path.to_string_lossy()),
     });
     format!("{value}\n")
@@ -258,7 +259,7 @@ fn failure_value(result: &ScenarioResult, failure: &Violation) -> Value {
 /// The scenarios that have neither passed nor failed, grouped by their reasons.
 fn omissions(outcome: &ScenarioOutcome) -> Vec<String> {
     let mut lines = Vec::new();
-    for status in [Status::NotChecked, Status::NotExercised] {
+    for status in [ScenarioStatus::NotChecked, ScenarioStatus::NotExercised] {
         let mut reasons: Vec<(String, Vec<&str>)> = Vec::new();
         for result in outcome.scenarios.iter().filter(|result| result.summary().0 == status) {
             let reason = result.summary().1;
@@ -307,7 +308,7 @@ fn details(result: &ScenarioResult, failure: &Violation) -> Vec<String> {
 fn notes(outcome: &ScenarioOutcome) -> Vec<String> {
     let warnings = outcome.all_warnings().into_iter().map(|warning| format!("Warning: {warning}"));
     let costs = outcome.scenarios.iter().filter_map(|result| result.lag_cost.clone());
-    let error = outcome.gap.as_ref().filter(|_| outcome.count(Status::Failed) > 0);
+    let error = outcome.gap.as_ref().filter(|_| outcome.count(ScenarioStatus::Failed) > 0);
     warnings
         .chain(costs)
         .chain(error.map(|error| format!("The run ended early: {error}")))
@@ -321,7 +322,7 @@ fn limits(outcome: &ScenarioOutcome) -> Vec<String> {
     let outage = outcome.outage.map(humantime::format_duration).map(|outage| {
         format!("Outages lasted {outage}. To find what gives up only later, raise --outage.")
     });
-    let frameworks = (outcome.count(Status::Failed) > 0).then(|| {
+    let frameworks = (outcome.count(ScenarioStatus::Failed) > 0).then(|| {
         "`heliograph guide frameworks` has the settings of common frameworks.".to_owned()
     });
     frameworks
@@ -335,7 +336,7 @@ fn limits(outcome: &ScenarioOutcome) -> Vec<String> {
         .collect()
 }
 
-pub fn write_files(directory: &Path, plan: &Plan, outcome: &ScenarioOutcome) -> Result<()> {
+pub fn write_files(directory: &Path, plan: &TestPlan, outcome: &ScenarioOutcome) -> Result<()> {
     let logs = crate::logs::file_names(plan).filter(|name| directory.join(name).exists());
     let page = html::page(plan, outcome, &logs.collect::<Vec<_>>());
     for (name, text) in [("report.html", page), ("junit.xml", junit::suite(outcome))] {

@@ -37,7 +37,7 @@ use crate::history::event::Event;
 use crate::ids::Ids;
 use crate::inputs::samples::InputSample;
 use crate::launcher::Launcher;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::recorder::Recorder;
 use crate::scenarios::{self, Choice, ScenarioKind};
 use crate::stage::{self, Stage, TestSubject};
@@ -48,7 +48,7 @@ use forecast::Forecast;
 pub struct Interrupted;
 
 /// The application's output goes to `directory`.
-pub fn run(mut plan: Plan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> {
+pub fn run(mut plan: TestPlan, recorder: &Rc<Recorder>, directory: &Path) -> Result<()> {
     let samples = InputSample::read_all(&plan)?;
     let ids = Ids::random();
     recorder.record(Event::Began {
@@ -175,7 +175,7 @@ fn bind_samples(
 }
 
 /// The output topics for whose values the file declares a schema.
-fn encoded_output(plan: &Plan, file: &ClusterFile) -> Vec<String> {
+fn encoded_output(plan: &TestPlan, file: &ClusterFile) -> Vec<String> {
     let encoded = file.topics.iter().filter(|declared| declared.value_schema.is_some());
     let names = encoded.map(|declared| declared.topic.name.clone());
     names.filter(|name| plan.output_topics().contains(name)).collect()

@@ -24,7 +24,7 @@ use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::ids::Number;
 use crate::inputs::Pace;
-use crate::plan::{Plan, PlannedScenario};
+use crate::plan::{PlannedScenario, TestPlan};
 use crate::stage::{Stage, Standstill};
 use needs::Need;
 pub use table::ALL;
@@ -114,21 +114,21 @@ pub enum Miss {
     WrongMoment(&'static str),
 }
 
-pub fn planned(plan: &Plan) -> impl Iterator<Item = Choice<'_>> {
+pub fn planned(plan: &TestPlan) -> impl Iterator<Item = Choice<'_>> {
     plan.scenarios.iter().filter_map(|planned| {
         Some(Choice { row: ALL.iter().find(|row| row.name == planned.row_name())?, planned })
     })
 }
 
 /// The one among them that needs a standby.
-pub fn failover(plan: &Plan) -> Option<Choice<'_>> {
+pub fn failover(plan: &TestPlan) -> Option<Choice<'_>> {
     planned(plan).find(|choice| choice.row.kind == ScenarioKind::Failover)
 }
 
 impl Scenario {
     /// One target for each time that it is planned. If the plan has no place for it, the error
     /// names the option that is missing.
-    pub fn targets(&self, plan: &Plan) -> Result<Vec<ScenarioTarget>, &'static str> {
+    pub fn targets(&self, plan: &TestPlan) -> Result<Vec<ScenarioTarget>, &'static str> {
         let mut targets = match self.fault {
             ScenarioFault::Own(_) => vec![None],
             ScenarioFault::Dependency(_) => {

@@ -6,7 +6,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use crate::history::event::Event;
-use crate::plan::{Plan, Requests};
+use crate::plan::{Requests, TestPlan};
 
 /// A word, because a shell would replace asterisks by the names of files.
 const MASK: &str = "HIDDEN";
@@ -35,7 +35,7 @@ const SECRET_BYTES_MIN: usize = 8;
 pub struct Secrets(Vec<String>);
 
 impl Secrets {
-    pub fn of(plan: &Plan) -> Secrets {
+    pub fn of(plan: &TestPlan) -> Secrets {
         let Some(Requests::Post { headers, .. }) = &plan.requests else {
             return Secrets::default();
         };
@@ -119,7 +119,7 @@ mod tests {
                         pg://u:a/b@h u:pw@tcp(h) API_TOKEN='a b' --password x \
                         docker run -u 0:0 curl \\\n -su 'me:p $w' ; curl -u key: h"
             .to_owned();
-        Secrets::of(&Plan { requests, ..Plan::default() }).hide(&mut text);
+        Secrets::of(&TestPlan { requests, ..TestPlan::default() }).hide(&mut text);
         let expected = "postgres://shop:*@{db}/a jdbc:x://h:5432/a?password=*&user=u \
                         PGPASSWORD=* * http://h:80/a@b \
                         pg://u:*@h u:*@tcp(h) API_TOKEN=* --password * \

@@ -27,7 +27,7 @@ use crate::history::{History, now_ms};
 use crate::ids::Ids;
 use crate::inputs::samples::InputSample;
 use crate::launcher::Addresses;
-use crate::plan::{Plan, Requests};
+use crate::plan::{Requests, TestPlan};
 use crate::recorder::Recorder;
 use freshness::Freshness;
 
@@ -45,7 +45,7 @@ pub const RECOVERY_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// What outlives a cluster. All of it is used by one task, and never borrowed across an await.
 pub struct TestSubject {
-    pub plan: Plan,
+    pub plan: TestPlan,
     pub samples: Vec<InputSample>,
     /// The output topics for whose values the file declares a schema.
     pub encoded_output: Vec<String>,
@@ -63,7 +63,7 @@ pub struct TestSubject {
 /// The application on one cluster.
 pub struct Stage<'a> {
     pub subject: &'a TestSubject,
-    pub plan: &'a Plan,
+    pub plan: &'a TestPlan,
     pub cluster: &'a Cluster,
     pub admin: Admin,
     pub freshness: Freshness,

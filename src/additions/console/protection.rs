@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use chaos_api::Error;
 use mirror::problem::{Clusters, Subject};
-use operations::standby::check::{Cause, Protection, Readiness, Severity, Verdict};
+use operations::standby::check::{Protection, Readiness, Severity, UnprotectedCause, Verdict};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -23,7 +23,7 @@ pub struct MirrorProtection {
     state: Verdict,
     /// What is wrong with the copy itself, such as `source-down` or `paused`.
     #[schema(value_type = Option<String>)]
-    cause: Option<Cause>,
+    cause: Option<UnprotectedCause>,
     reason: Option<String>,
     /// What has happened, if the source is down or the mirror has failed over.
     headline: Option<String>,

@@ -6,7 +6,7 @@ use axum::extract::State;
 use chaos_api::Error;
 use client::admin::fetch::Isolation;
 use client::admin::offsets::{OffsetMap, OffsetSpec};
-use client::admin::replicas::Sizes;
+use client::admin::replicas::PartitionSizes;
 use futures_util::future::join_all;
 use protocol::ids::{NodeId, TopicPartition};
 use raft::{PartitionImage, TopicImage};
@@ -228,7 +228,7 @@ fn records_at_most(topic: &TopicImage, starts: &OffsetMap, ends: &OffsetMap) -> 
 }
 
 /// The sizes of those partitions whose leader responds.
-async fn sizes(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> Sizes {
+async fn sizes(scan: &ClusterScan<'_>, partitions: &[TopicPartition]) -> PartitionSizes {
     let mut queries = Vec::new();
     for (leader, led) in scan.by_leader(partitions) {
         let query = Box::pin(scan.admin.log_sizes(leader, Some(led)));

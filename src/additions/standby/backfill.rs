@@ -71,7 +71,7 @@ use self::groups::search::{PendingOffsets, find_groups};
 pub use self::groups::{BackfillGroup, Obstacle};
 use self::groups::{moves, source_offsets};
 pub use self::offsets::{LogOffset, SourceOffset, StandbyOffset};
-pub use self::options::{BackfillCluster, Options};
+pub use self::options::{BackfillCluster, BackfillOptions};
 use self::records::pass;
 pub use self::report::{BackfillReport, Cost, OffsetConflict, PartitionReport, Warnings};
 pub(crate) use self::rules::choice::is_progress;
@@ -110,7 +110,7 @@ impl<'a> Backfill<'a> {
     pub async fn open(
         admin: &'a MirrorAdmin,
         source: Admin,
-        options: Options,
+        options: BackfillOptions,
         now: TimestampMs,
         on_event: &'a dyn Fn(BackfillEvent<'_>),
     ) -> Result<Backfill<'a>> {
@@ -125,7 +125,7 @@ impl<'a> Backfill<'a> {
     async fn open_topics(
         admin: &'a MirrorAdmin,
         source: Admin,
-        options: Options,
+        options: BackfillOptions,
         now: TimestampMs,
         on_event: &'a dyn Fn(BackfillEvent<'_>),
     ) -> Result<Backfill<'a>> {

@@ -15,7 +15,7 @@ use operations::outcome::{RecordedChange, TopicsOutcome};
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
 use operations::source::{self, OtherCluster};
-use operations::standby::check::Cause;
+use operations::standby::check::UnprotectedCause;
 use operations::start;
 use operations::stop::{INCLUDE, await_writable};
 use operations::wait::WaitOptions;
@@ -498,7 +498,7 @@ impl CreatePlan {
 
 fn is_copying(row: &PartitionRow) -> bool {
     let cause = row.mirror_status.protection.as_ref().and_then(|protection| protection.cause);
-    row.is_running() && matches!(cause, None | Some(Cause::CatchingUp))
+    row.is_running() && matches!(cause, None | Some(UnprotectedCause::CatchingUp))
 }
 
 #[cfg(test)]

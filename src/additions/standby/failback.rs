@@ -32,7 +32,7 @@ use operations::admin::MirrorAdmin;
 
 use self::error::Error;
 use self::operator::{FailbackEvent, Operator};
-use self::options::{Goal, Options};
+use self::options::{FailbackOptions, Goal};
 use self::phases::Phase;
 use self::phases::exporting::{AfterExport, Exporting};
 use self::phases::planning::{AfterPlanning, Planning};
@@ -58,7 +58,7 @@ pub enum Ending {
 /// to repeat the run. No data was changed if the run was still in [`Phase::Planning`].
 pub async fn run<O: Operator>(
     admin: &MirrorAdmin,
-    options: &Options,
+    options: &FailbackOptions,
     operator: &O,
 ) -> Result<Ending, Error<O::Error>> {
     loop {

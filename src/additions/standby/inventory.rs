@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use client::admin::Admin;
 use client::admin::acls::{ANY, filter};
-use client::admin::replicas::Sizes;
+use client::admin::replicas::PartitionSizes;
 use client::{Result, check_code};
 use futures_util::future::try_join_all;
 use protocol::error_code::ErrorCode;
@@ -38,7 +38,7 @@ impl Inventory {
 async fn size(admin: &Admin, topics: &BTreeSet<String>) -> Result<u64> {
     let brokers = admin.brokers().await?;
     let replicas = try_join_all(brokers.into_iter().map(|broker| admin.log_sizes(broker, None)));
-    let mut largest = Sizes::new();
+    let mut largest = PartitionSizes::new();
     for (partition, bytes) in replicas.await?.into_iter().flatten() {
         if topics.contains(partition.topic.as_str()) {
             let known = largest.entry(partition).or_default();

@@ -33,9 +33,9 @@ Exit codes:
 #[command(after_help = HELP)]
 pub struct Arguments {
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
     #[command(flatten)]
-    dialog: dialog::Options,
+    dialog: dialog::DialogOptions,
 }
 
 /// Runs `standby disarm`.

@@ -34,7 +34,7 @@ const REMEMBERED_STANDBY: &str = "This machine remembers that standby from an ea
 #[derive(clap::Args, Debug)]
 #[command(next_display_order = 100)]
 #[group(id = "connection")]
-pub struct Options {
+pub struct StandbyOptions {
     /// The standby cluster: HOST:PORT, or a client properties file [default: as given to `create`]
     #[arg(long, value_name = "STANDBY", value_parser = Endpoint::parse)]
     on: Option<Endpoint>,
@@ -68,7 +68,7 @@ pub(super) struct Kafka {
     pub endpoint: Endpoint,
 }
 
-impl Options {
+impl StandbyOptions {
     /// Connects to a standby that exists.
     pub async fn connect(&self, machine: Arc<dyn Machine>) -> Result<StandbyConnection> {
         let connection = self.connect_to_cluster(machine).await?;
@@ -251,7 +251,7 @@ impl StandbyConnection {
         let remembered = Remembered { from: kafka.absolute()?, on: self.endpoint.absolute()? };
         self.memory.remember(&self.mirror, &remembered)?;
         let name = (self.memory.names().len() > 1).then(|| self.mirror.clone());
-        self.given_options = Options { on: None, name }.as_words();
+        self.given_options = StandbyOptions { on: None, name }.as_words();
         Ok(())
     }
 }

@@ -123,9 +123,9 @@ pub struct Arguments {
     #[arg(long)]
     unattended: bool,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
     #[command(flatten)]
-    dialog: dialog::Options,
+    dialog: dialog::DialogOptions,
 }
 
 fn parse_failover_after(text: &str) -> Result<Duration, &'static str> {
@@ -139,7 +139,7 @@ fn parse_failover_after(text: &str) -> Result<Duration, &'static str> {
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let yes = arguments.dialog.yes || arguments.unattended;
-    let options = dialog::Options { yes, ..arguments.dialog };
+    let options = dialog::DialogOptions { yes, ..arguments.dialog };
     Dialog::run(machine, options, async |dialog| create(dialog, arguments).await).await
 }
 

@@ -25,7 +25,7 @@ const REFUSED: u8 = 3;
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 #[command(next_display_order = 200)]
 #[group(id = "dialog")]
-pub struct Options {
+pub struct DialogOptions {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub yes: bool,
@@ -89,7 +89,7 @@ pub type DialogResult<T = ()> = Result<T, Halt>;
 /// The conversation of one command.
 pub struct Dialog {
     machine: Arc<dyn Machine>,
-    options: Options,
+    options: DialogOptions,
     json: RefCell<Map<String, Value>>,
 }
 
@@ -97,7 +97,7 @@ impl Dialog {
     /// Runs a command, reports how it has ended, and returns its exit code.
     pub async fn run(
         machine: Arc<dyn Machine>,
-        options: Options,
+        options: DialogOptions,
         command: impl AsyncFnOnce(&Dialog) -> DialogResult,
     ) -> ExitCode {
         let dialog = Dialog { machine, options, json: RefCell::default() };

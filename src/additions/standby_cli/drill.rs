@@ -23,7 +23,7 @@ use tools::layout::paragraph;
 use tools::{say, terminal_width};
 
 use self::rehearsal::Rehearsal;
-use self::report::Report;
+use self::report::DrillReport;
 use crate::connection::{self, StandbyConnection};
 use crate::machine::LocalMachine;
 
@@ -91,7 +91,7 @@ pub struct Arguments {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
 }
 
 impl Arguments {
@@ -188,13 +188,13 @@ async fn rehearse(
     standby: &StandbyConnection,
     cluster: &Cluster,
     disk: &Path,
-) -> Result<Option<Report>> {
+) -> Result<Option<DrillReport>> {
     let rehearsal = Box::pin(Rehearsal::prepare(arguments, standby, cluster)).await?;
     Box::pin(rehearsal.check_space(disk)).await?;
     Ok(if arguments.dry_run { None } else { Some(Box::pin(rehearsal.run()).await) })
 }
 
-fn publish(arguments: &Arguments, report: &Report) -> Result<()> {
+fn publish(arguments: &Arguments, report: &DrillReport) -> Result<()> {
     let default_name =
         || format!("drill-{}-{}.html", report.mirror, report.started_at.replace(':', ""));
     let html_path = arguments.report.clone().unwrap_or_else(|| default_name().into());

@@ -43,9 +43,9 @@ pub struct Arguments {
     #[arg(long, value_name = "LIST", value_parser = NonEmptyStringValueParser::new())]
     topics: String,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
     #[command(flatten)]
-    dialog: dialog::Options,
+    dialog: dialog::DialogOptions,
 }
 
 /// Runs the command.

@@ -52,7 +52,7 @@ pub struct Arguments {
     #[arg(long, value_name = "KAFKA", value_parser = Endpoint::parse)]
     from: Option<Endpoint>,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
     /// Print the result as one line of JSON, and the text on standard error
     #[arg(long)]
     json: bool,
@@ -60,7 +60,8 @@ pub struct Arguments {
 
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
-    let options = dialog::Options { json: arguments.json, ..dialog::Options::default() };
+    let options =
+        dialog::DialogOptions { json: arguments.json, ..dialog::DialogOptions::default() };
     Dialog::run(machine, options, async |dialog| export(dialog, arguments).await).await
 }
 

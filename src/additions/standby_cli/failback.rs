@@ -16,7 +16,7 @@ use std::sync::Arc;
 use config::schema::split_list;
 use operations::request::TopicSelector;
 use standby::failback;
-use standby::failback::options::{Goal, Options};
+use standby::failback::options::{FailbackOptions, Goal};
 use standby::failback::phases::Phase;
 
 use self::arguments::word;
@@ -95,7 +95,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
         ("--take-along", take_along.clone()),
         ("--until", until.and_then(word)),
     ];
-    let complete = |options| Options {
+    let complete = |options| FailbackOptions {
         goal: until.map_or(Goal::Mirroring, |Until::Copied| Goal::Copied),
         topics: topics.as_deref().map(TopicSelector::parse),
         left_behind: split_list(leave_behind.as_deref().unwrap_or_default()),
@@ -110,7 +110,7 @@ pub(super) async fn converse(
     machine: Arc<dyn Machine>,
     arguments: &CommonArguments,
     repetition: &str,
-    complete: impl FnOnce(Options) -> Options,
+    complete: impl FnOnce(FailbackOptions) -> FailbackOptions,
 ) -> ExitCode {
     Dialog::run(machine, arguments.dialog(), async |dialog| {
         let connection = &arguments.connection.connect(dialog.machine()).await?;

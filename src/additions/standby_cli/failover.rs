@@ -62,9 +62,9 @@ pub struct Arguments {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
     #[command(flatten)]
-    dialog: dialog::Options,
+    dialog: dialog::DialogOptions,
 }
 
 /// Runs the command.

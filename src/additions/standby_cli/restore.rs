@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use operations::request::TopicSelector;
-use standby::failback::options::Options;
+use standby::failback::options::FailbackOptions;
 
 use super::failback::{CommonArguments, TOPICS, converse};
 use super::machine::Machine;
@@ -60,7 +60,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
     let Arguments { topics, common } = arguments;
     let repetition = common.repetition("restore", &[("--topics", topics.clone())]);
     let topics = topics.as_deref().map(TopicSelector::parse);
-    converse(machine, common, &repetition, |options| Options {
+    converse(machine, common, &repetition, |options| FailbackOptions {
         is_restore: true,
         topics,
         ..options

@@ -10,9 +10,9 @@ use anyhow::Context;
 use client::text::plural;
 use config::SecurityProtocol;
 use mirror::problem::{Clusters, Item, Problem};
-use mirror::standby::automatic_failover::State;
+use mirror::standby::automatic_failover::AutomaticFailoverState;
 use mirror::standby::verdict::remedy::Remedy;
-use operations::standby::check::{Cause, Finding, Readiness, Severity, Verdict};
+use operations::standby::check::{Finding, Readiness, Severity, UnprotectedCause, Verdict};
 use standby::settings::StoredSettings;
 use standby::stuck_commits;
 use standby::usage::{self, Usage};
@@ -71,7 +71,7 @@ pub struct Arguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    connection: connection::Options,
+    connection: connection::StandbyOptions,
 }
 
 impl Arguments {
@@ -89,7 +89,8 @@ pub enum StatusLength {
 
 /// Runs the command.
 pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
-    let options = dialog::Options { json: arguments.json, ..dialog::Options::default() };
+    let options =
+        dialog::DialogOptions { json: arguments.json, ..dialog::DialogOptions::default() };
     Dialog::run(machine, options, async |dialog| {
         let connection = arguments.connection.connect(dialog.machine()).await?;
         if arguments.report {
@@ -97,7 +98,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
             dialog.say(report.as_deref().unwrap_or("The standby has not failed over."));
             // Nobody has seen the problems before a failover that was automatic.
             if let Ok(status) = StandbyStatus::check(&connection, Duration::ZERO).await
-                && status.is_automatic_failover(State::FailedOver)
+                && status.is_automatic_failover(AutomaticFailoverState::FailedOver)
             {
                 status.show_problems(dialog, status.problems());
             }
@@ -205,7 +206,7 @@ impl StandbyStatus<'_> {
         let automatic = &self.readiness.protection.automatic_failover;
         dialog.set("automaticFailover", serde_json::to_value(automatic)?);
         summary.extend(automatic.as_ref().map(standby::wording::automatic_failover::status));
-        if self.is_automatic_failover(State::Disarmed) {
+        if self.is_automatic_failover(AutomaticFailoverState::Disarmed) {
             summary.push(format!("To arm it, run:\n{}", self.paste.connection.command("arm")));
         }
         if let Some(error) = self.readiness.source_error.as_ref().filter(|_| shows_all) {
@@ -329,7 +330,8 @@ impl StandbyStatus<'_> {
     }
 
     fn next_step_after_failover(&self) -> String {
-        let is_kafka_in_use = self.readiness.protection.cause == Some(Cause::SourceInUse);
+        let is_kafka_in_use =
+            self.readiness.protection.cause == Some(UnprotectedCause::SourceInUse);
         let report = format!(
             "To see what was lost, run:\n{}",
             self.paste.connection.command("status --report")
@@ -371,7 +373,7 @@ impl StandbyStatus<'_> {
         }
     }
 
-    fn is_automatic_failover(&self, state: State) -> bool {
+    fn is_automatic_failover(&self, state: AutomaticFailoverState) -> bool {
         self.readiness
             .protection
             .automatic_failover
@@ -443,13 +445,13 @@ impl StandbyStatus<'_> {
         let command = |arguments| self.paste.connection.command(arguments);
         let cause = self.readiness.protection.cause;
         let reason = &self.readiness.protection.reason;
-        let is_down = self.is_automatic_failover(State::Refused);
+        let is_down = self.is_automatic_failover(AutomaticFailoverState::Refused);
         match self.verdict() {
             Verdict::Ready => self.next_step_while_ready(),
             Verdict::KafkaUnavailable => Some(self.next_step_in_outage()),
             // The problem itself says which nodes to start.
             Verdict::NotReady if matches!(reason, Some(Problem::QuorumLost { .. })) => None,
-            Verdict::NotReady if !is_down && cause == Some(Cause::SourceSilent) => {
+            Verdict::NotReady if !is_down && cause == Some(UnprotectedCause::SourceSilent) => {
                 Some(format!("Wait 20 seconds, and check again:\n{}", command("status")))
             }
             Verdict::NotReady
@@ -465,10 +467,12 @@ impl StandbyStatus<'_> {
             Verdict::NotReady if !is_down && self.readiness.is_failing_back() => {
                 Some(self.next_step_during_failback())
             }
-            Verdict::NotReady if !is_down && cause == Some(Cause::PartlyStopped) => Some(format!(
-                "To return the stopped topics to Kafka with their new records, run:\n{}",
-                command("failback")
-            )),
+            Verdict::NotReady if !is_down && cause == Some(UnprotectedCause::PartlyStopped) => {
+                Some(format!(
+                    "To return the stopped topics to Kafka with their new records, run:\n{}",
+                    command("failback")
+                ))
+            }
             Verdict::NotReady => is_down.then(|| {
                 format!("If Kafka is lost, make the standby writable:\n{}", command("failover"))
             }),

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use client::admin::Admin;
-use client::admin::acls::Operation;
+use client::admin::acls::AclOperation;
 
 use self::binding::{AclEntry, AclResource, Acls, PatternType};
 use self::plan::AclsAction;
@@ -106,7 +106,7 @@ pub struct Arguments {
     /// IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All [default: All]
     #[arg(long, value_parser = binding::operation, help_heading = "Permissions")]
     #[arg(conflicts_with_all = ["producer", "consumer", "list"])]
-    operation: Vec<Operation>,
+    operation: Vec<AclOperation>,
     /// Write, Describe and Create on the topics; Write and Describe on transactional ids
     #[arg(long, requires = "topic", help_heading = "Permissions")]
     producer: bool,

@@ -108,7 +108,7 @@ pub struct Arguments {
     #[arg(value_parser = unsupported("the coordinator checks a pattern when a consumer joins"))]
     validate_regex: Option<String>,
     #[command(flatten, next_help_heading = "Options of --reset-offsets")]
-    reset: reset::Options,
+    reset: reset::ResetOptions,
 }
 
 const NOT_DESCRIBE: [&str; 4] = ["list", "delete", "reset_offsets", "delete_offsets"];

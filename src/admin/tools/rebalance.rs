@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use client::admin::Admin;
 use client::admin::configs::SettingsResource;
 use client::admin::offsets::by_topic;
-use client::admin::replicas::{Reassignment, ReplicationFactor, Sizes};
+use client::admin::replicas::{PartitionSizes, Reassignment, ReplicationFactor};
 use client::admin::topics::is_missing;
 use client::text::plural;
 use coordinator::internal_topics::{FACTOR_SETTINGS, wanted_replicas};
@@ -87,7 +87,7 @@ struct ClusterScan {
     /// Topics that have logs, but are not in the metadata that this user sees.
     hidden: BTreeSet<String>,
     /// The largest replica of each partition, among the running brokers.
-    sizes: Sizes,
+    sizes: PartitionSizes,
 }
 
 /// Runs the tool.
@@ -221,7 +221,7 @@ async fn scan(admin: &Admin) -> Result<ClusterScan> {
         .iter()
         .map(|id| (*id, view.brokers.get(id).and_then(|broker| broker.rack.clone())))
         .collect();
-    let mut sizes = Sizes::new();
+    let mut sizes = PartitionSizes::new();
     for broker in brokers {
         let logs = admin.retry(|| admin.log_sizes(broker, None)).await;
         let logs = logs.with_context(|| format!("cannot list the logs of broker {broker}"))?;
@@ -331,7 +331,7 @@ mod tests {
             running: Vec::new(),
             leaderless: BTreeSet::new(),
             hidden: BTreeSet::new(),
-            sizes: Sizes::new(),
+            sizes: PartitionSizes::new(),
         }
     }
 

@@ -85,7 +85,7 @@ pub enum CoordinatorEffect<Response, Timer> {
     /// Call the source of a standby, and report the result under this token.
     Standby {
         /// The call to make.
-        call: Box<standby::Call>,
+        call: Box<standby::StandbyCall>,
         /// Identifies the call in the report.
         token: EffectToken,
     },

@@ -9,14 +9,14 @@ use offset_call::{OffsetCall, OffsetResult};
 
 /// A call that the actor carries out for a machine, mostly at a mirror's source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Call {
+pub enum StandbyCall {
     /// A step of a forwarded transaction.
     Transaction(ForwardingCall),
     /// A step for the offsets that the source owns.
     Offsets(OffsetCall),
 }
 
-/// The result of the [`Call`] with the same name.
+/// The result of the [`StandbyCall`] with the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallResult {
     Transaction(ForwardingResult),

@@ -12,7 +12,7 @@ use std::time::Duration;
 use mirror::describe::await_stops_ms;
 use mirror::patterns::PatternSet;
 use mirror::standby::backfill::BackfillPhase;
-use mirror::standby::protection::{Cause, Protection};
+use mirror::standby::protection::{Protection, UnprotectedCause};
 use mirror::standby::verdict::Readiness;
 use protocol::api::{Request, Response};
 use protocol::messages::check_mirror_source_request::SourceCheck;
@@ -137,7 +137,7 @@ impl Watcher {
             BTreeSet::new()
         };
         let has_grown = !written.is_empty();
-        if protection.cause != Some(Cause::SourceInUse) {
+        if protection.cause != Some(UnprotectedCause::SourceInUse) {
             self.shared.standby.written_topics.lock().clear();
         }
         self.shared.standby.written_topics.lock().extend(written);

@@ -19,7 +19,7 @@ use serde_json::{Map, Value, json};
 
 use super::HOST;
 use crate::launcher::Addresses;
-use crate::plan::{Plan, Sink};
+use crate::plan::{Sink, TestPlan};
 pub use network::{Callers, ServiceEndpoint};
 use network::{addresses_in, alias_links, names_of};
 pub use routes::{Listener, Site, Target};
@@ -99,7 +99,7 @@ impl Model {
     pub fn isolate(
         mut root: Value,
         project: &str,
-        plan: &Plan,
+        plan: &TestPlan,
         directory: &Path,
     ) -> Result<Model> {
         let mut originals = root["services"].as_object().cloned().unwrap_or_default();
@@ -139,7 +139,7 @@ impl Model {
     }
 
     /// Decides which services are replaced, which run, and which are left out.
-    fn choose_services(&mut self, plan: &Plan) -> Result<()> {
+    fn choose_services(&mut self, plan: &TestPlan) -> Result<()> {
         let mut not_run = BTreeSet::new();
         let mut replaced = BTreeSet::new();
         for (name, service) in self.originals.clone() {
@@ -258,7 +258,7 @@ impl Model {
     }
 
     /// Returns whether the test takes the service's place.
-    fn replace(&mut self, name: &str, service: &Value, plan: &Plan) -> bool {
+    fn replace(&mut self, name: &str, service: &Value, plan: &TestPlan) -> bool {
         let image = image_name(service);
         let names = names_of(name, service);
         let has_broker_setting = has_broker_setting(service, &names);
@@ -314,7 +314,7 @@ impl Model {
     }
 
     /// Only the test starts and restarts the application, so Compose must not wait for it.
-    fn untangle(&mut self, plan: &Plan) {
+    fn untangle(&mut self, plan: &TestPlan) {
         for (name, service) in &mut self.services {
             let needs = entries(service, "depends_on");
             needs.retain(|needed, _| self.others.contains(needed));
@@ -325,7 +325,7 @@ impl Model {
     }
 
     /// Tells the application the addresses, and adds a service for each further instance.
-    pub fn complete(&mut self, plan: &Plan, addresses: &Addresses) {
+    pub fn complete(&mut self, plan: &TestPlan, addresses: &Addresses) {
         for name in &plan.services {
             let first = self.services[name].clone();
             // One more replaces a frozen instance.
@@ -368,7 +368,7 @@ fn declared_subnets(root: &Value) -> Vec<IpNet> {
     pools.filter_map(|pool| pool["subnet"].as_str()?.parse().ok()).collect()
 }
 
-fn job_warning(name: &str, plan: &Plan) -> String {
+fn job_warning(name: &str, plan: &TestPlan) -> String {
     let advice = match &plan.file {
         Some(file) => format!("check that {} declares them all", file.display()),
         None => "declare them in kafka.yaml".to_owned(),

@@ -19,7 +19,7 @@ use super::{HOST, Project};
 use crate::dependencies::Dependency;
 use crate::history::event::Event;
 use crate::launcher::Addresses;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::recorder::Recorder;
 
 /// The forwarders that stand in front of real services, and still need their watchers.
@@ -43,7 +43,7 @@ impl Project {
     /// Creates the network, and completes the model with the addresses in it.
     pub(super) async fn connect(
         &mut self,
-        plan: &Plan,
+        plan: &TestPlan,
         cluster: &Cluster,
         dependencies: &[Dependency],
         recorder: &Recorder,
@@ -75,7 +75,7 @@ impl Project {
         image: Image,
         sites: &[Site],
         exposed: &Exposed,
-        plan: &Plan,
+        plan: &TestPlan,
     ) -> Result<Watchers> {
         let starts = sites.iter().enumerate();
         let starts =
@@ -136,7 +136,7 @@ impl Project {
         &mut self,
         sites: &[Site],
         exposed: &Exposed,
-        plan: &Plan,
+        plan: &TestPlan,
     ) -> Result<()> {
         let host = exposed.gateway.host();
         let mut reached = BTreeSet::new();

@@ -6,10 +6,10 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::run;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 /// Returns what `docker compose config` prints, and a warning for each profile that it lacks.
-pub async fn read(plan: &Plan) -> Result<(Value, Vec<String>)> {
+pub async fn read(plan: &TestPlan) -> Result<(Value, Vec<String>)> {
     let listed = config(plan, &[], &["--profiles"]).await.unwrap_or_default();
     let all: Vec<_> = listed.lines().map(str::to_owned).collect();
     if let Ok(root) = services(plan, &all, &[]).await {
@@ -36,7 +36,7 @@ pub async fn read(plan: &Plan) -> Result<(Value, Vec<String>)> {
 }
 
 /// One profile for each service that the user has named. Compose enables those by itself.
-async fn profiles_of_named(plan: &Plan) -> Vec<String> {
+async fn profiles_of_named(plan: &TestPlan) -> Vec<String> {
     let mut profiles = Vec::new();
     for name in plan.services.iter().chain(&plan.added_services) {
         let root = services(plan, &[], &[name]).await.unwrap_or_default();
@@ -46,12 +46,12 @@ async fn profiles_of_named(plan: &Plan) -> Vec<String> {
 }
 
 /// Without `names`, it reads all services.
-async fn services(plan: &Plan, profiles: &[String], names: &[&str]) -> Result<Value> {
+async fn services(plan: &TestPlan, profiles: &[String], names: &[&str]) -> Result<Value> {
     let arguments = [&["--format", "json"], names].concat();
     Ok(serde_json::from_str(&config(plan, profiles, &arguments).await?)?)
 }
 
-async fn config(plan: &Plan, profiles: &[String], arguments: &[&str]) -> Result<String> {
+async fn config(plan: &TestPlan, profiles: &[String], arguments: &[&str]) -> Result<String> {
     let mut command = Command::new("docker");
     command.arg("compose");
     command.args(plan.compose.iter().flat_map(|file| ["--file", file]));

@@ -9,7 +9,7 @@ use humantime::format_duration;
 use super::containers::{self, ContainerState, Exit};
 use super::model::selection::{Chosen, Condition};
 use super::{POLL_INTERVAL, Project};
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 /// Parts of the names of services that prepare something, and then end.
 const JOBS: [&str; 7] = ["init", "migrat", "setup", "seed", "flyway", "liquibase", "bootstrap"];
@@ -36,7 +36,7 @@ struct Started<'a> {
 
 impl Project {
     /// Returns when the application can start.
-    pub(super) async fn start_others(&self, plan: &Plan) -> Result<()> {
+    pub(super) async fn start_others(&self, plan: &TestPlan) -> Result<()> {
         let chosen = &self.model.selection.chosen;
         let mut started: BTreeMap<&str, Started<'_>> = BTreeMap::new();
         loop {
@@ -70,7 +70,7 @@ impl Project {
         self.docker(&[&up, names].concat()).await.map(drop)
     }
 
-    async fn observe(&self, service: &mut Started<'_>, plan: &Plan) -> Result<()> {
+    async fn observe(&self, service: &mut Started<'_>, plan: &TestPlan) -> Result<()> {
         let container = format!("{}-{}", self.name, service.name);
         service.state = ContainerState::of(&container).await?;
         match service.state.exit_code {
@@ -102,7 +102,7 @@ impl Project {
         &self,
         service: &mut Started<'_>,
         open: Option<BTreeSet<u16>>,
-        plan: &Plan,
+        plan: &TestPlan,
     ) -> Result<()> {
         let Started { name, chosen, .. } = *service;
         let called = chosen.called_ports.iter().flatten();
@@ -153,7 +153,7 @@ impl Project {
 fn are_met(
     conditions: &BTreeMap<String, Condition>,
     started: &BTreeMap<&str, Started<'_>>,
-    plan: &Plan,
+    plan: &TestPlan,
 ) -> Result<bool> {
     let mut are_met = true;
     for (name, condition) in conditions {
@@ -172,7 +172,7 @@ impl<'a> Started<'a> {
         Started { name, chosen, since: Instant::now(), restarts: 0, state, is_open: false }
     }
 
-    fn meets(&self, condition: Condition, plan: &Plan) -> Result<bool> {
+    fn meets(&self, condition: Condition, plan: &TestPlan) -> Result<bool> {
         let is_met = match (condition, self.state.exit_code) {
             (Condition::Open, _) => return Ok(self.is_open),
             (Condition::Completed, Some(0)) => true,

@@ -8,7 +8,7 @@ use std::io;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::history::event::{Call, CallFailure};
+use crate::history::event::{CallFailure, DependencyCall};
 use crate::history::now_ms;
 use crate::ids::{Ids, Number};
 
@@ -114,7 +114,7 @@ pub enum Fate {
 /// What the history has to learn.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    Failed(Call),
+    Failed(DependencyCall),
     /// A stub has accepted a request, after so many others.
     Accepted {
         records: BTreeSet<Number>,
@@ -327,7 +327,7 @@ impl Gate {
             let request = None;
             let records = Vec::new();
             let failure = CallFailure::Disconnected;
-            self.notify(Notice::Failed(Call { request, records, failure })).await;
+            self.notify(Notice::Failed(DependencyCall { request, records, failure })).await;
         }
         Err(io::ErrorKind::ConnectionReset.into())
     }
@@ -386,7 +386,7 @@ impl Gate {
                 (Fate::Reset, GateSide::Response) => CallFailure::ResponseLost,
             };
             if interception.is_reported {
-                self.notify(Notice::Failed(Call { request, records, failure })).await;
+                self.notify(Notice::Failed(DependencyCall { request, records, failure })).await;
             }
             fate
         }

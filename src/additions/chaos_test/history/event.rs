@@ -8,11 +8,11 @@ use protocol::ids::TopicPartition;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{Ids, Number};
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 /// An event, with its time in milliseconds since 1970.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Entry {
+pub struct HistoryEntry {
     pub time_ms: f64,
     pub event: Event,
 }
@@ -22,7 +22,7 @@ pub struct Entry {
 pub enum Event {
     // The course of the run.
     Began {
-        plan: Box<Plan>,
+        plan: Box<TestPlan>,
         ids: Ids,
         samples: usize,
     },
@@ -118,7 +118,7 @@ pub enum Event {
     },
     CallFailed {
         dependency: String,
-        call: Call,
+        call: DependencyCall,
     },
     /// A command was sent to the cluster.
     Commanded(Box<Command>),
@@ -129,7 +129,7 @@ pub enum Event {
     },
     Instance {
         instance: usize,
-        change: Change,
+        change: InstanceChange,
     },
     /// The application's groups were moved past records at which it had stopped.
     Skipped(Vec<(TopicPartition, i64)>),
@@ -212,7 +212,7 @@ pub enum SparingReason {
 
 /// A call to a dependency that the test has made fail.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Call {
+pub struct DependencyCall {
     /// For HTTP: the method and the path.
     pub request: Option<String>,
     /// Those whose ids it has shown.
@@ -264,7 +264,7 @@ pub enum FaultKind {
 /// A change in the life of one instance of the application.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Change {
+pub enum InstanceChange {
     Started,
     /// By itself, with this status.
     Exited(String),
@@ -313,27 +313,30 @@ impl InputKind {
     }
 }
 
-impl Change {
+impl InstanceChange {
     pub fn is_exit(&self) -> bool {
-        matches!(self, Change::Exited(_))
+        matches!(self, InstanceChange::Exited(_))
     }
 
     pub fn is_end(&self) -> bool {
-        matches!(self, Change::Exited(_) | Change::Stopped | Change::Killed)
+        matches!(
+            self,
+            InstanceChange::Exited(_) | InstanceChange::Stopped | InstanceChange::Killed
+        )
     }
 }
 
 /// What follows "Instance 1".
-impl fmt::Display for Change {
+impl fmt::Display for InstanceChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::Started => f.write_str("was started"),
-            Change::Exited(status) => write!(f, "exited ({status})"),
-            Change::AskedToStop => f.write_str("was asked to stop"),
-            Change::Stopped => f.write_str("stopped"),
-            Change::Killed => f.write_str("was killed"),
-            Change::Frozen => f.write_str("was frozen"),
-            Change::Woken => f.write_str("woke up"),
+            InstanceChange::Started => f.write_str("was started"),
+            InstanceChange::Exited(status) => write!(f, "exited ({status})"),
+            InstanceChange::AskedToStop => f.write_str("was asked to stop"),
+            InstanceChange::Stopped => f.write_str("stopped"),
+            InstanceChange::Killed => f.write_str("was killed"),
+            InstanceChange::Frozen => f.write_str("was frozen"),
+            InstanceChange::Woken => f.write_str("woke up"),
         }
     }
 }

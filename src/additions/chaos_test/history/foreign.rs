@@ -9,7 +9,7 @@ use protocol::ids::TopicPartition;
 use super::History;
 use super::requests::{is_write, partition_of};
 use crate::ids::Number;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 /// How many client ids are kept for the report.
 const CLIENTS_MAX: usize = 3;
@@ -28,7 +28,7 @@ pub struct ForeignRecords {
 
 impl ForeignRecords {
     /// Counts what a request has written to the input. The test's own requests are not recorded.
-    pub(super) fn learn_from(&mut self, request: &RequestEntry, plan: &Plan) {
+    pub(super) fn learn_from(&mut self, request: &RequestEntry, plan: &TestPlan) {
         if !is_write(request) {
             return;
         }
@@ -49,7 +49,7 @@ impl ForeignRecords {
 }
 
 /// Whether a request only writes to the input, and so says nothing about the application.
-pub fn is_foreign_write(request: &RequestEntry, plan: &Plan) -> bool {
+pub fn is_foreign_write(request: &RequestEntry, plan: &TestPlan) -> bool {
     let is_only_input =
         |topic: &String| plan.is_input(topic) && !plan.output_topics().contains(topic);
     is_write(request)

@@ -9,7 +9,7 @@ use protocol::error_code::ErrorCode;
 
 use super::readers::Readers;
 use super::requests::{error_name, is_api, is_commit, is_write};
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 #[derive(Debug, Default)]
 pub struct Habits {
@@ -52,7 +52,7 @@ impl Habits {
         !self.has_all_groups || group.is_none_or(|group| self.groups.contains(group))
     }
 
-    pub(super) fn learn_from(&mut self, request: &RequestEntry, plan: &Plan) {
+    pub(super) fn learn_from(&mut self, request: &RequestEntry, plan: &TestPlan) {
         let topics = || request.partitions.iter().map(|entry| &entry.topic);
         let unplanned = || topics().filter(|topic| plan.topics().all(|name| name != *topic));
         self.groups.extend(request.group.clone());

@@ -8,7 +8,7 @@ use embedded::file::DeclaredTopic;
 
 use crate::encoding::SchemaEncoder;
 use crate::ids::{self, ID_PLACEHOLDER, Number, UUID_PLACEHOLDER};
-use crate::plan::{InputTopic, Plan};
+use crate::plan::{InputTopic, TestPlan};
 
 const DEFAULT_VALUE: &str = r#"{"id":"{id}"}"#;
 
@@ -28,7 +28,7 @@ pub struct InputSample {
 
 impl InputSample {
     /// Reads the samples of all input topics, or those of the requests, which have no topic.
-    pub fn read_all(plan: &Plan) -> Result<Vec<InputSample>> {
+    pub fn read_all(plan: &TestPlan) -> Result<Vec<InputSample>> {
         if plan.requests.is_some() {
             let lines = read_lines(plan, plan.samples.as_deref(), "--samples ")?;
             return Ok(lines
@@ -161,7 +161,7 @@ impl InputSample {
 }
 
 /// The lines of the file that an `option` names, each with its name for errors.
-fn read_lines(plan: &Plan, path: Option<&str>, option: &str) -> Result<Vec<(String, String)>> {
+fn read_lines(plan: &TestPlan, path: Option<&str>, option: &str) -> Result<Vec<(String, String)>> {
     let Some(path) = path else {
         let origin = format!("without {option}FILE, the sample {DEFAULT_VALUE}");
         return Ok(vec![(DEFAULT_VALUE.to_owned(), origin)]);

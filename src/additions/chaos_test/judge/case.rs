@@ -3,7 +3,7 @@
 use chaos_api::RequestEntry;
 
 use super::findings::TestFinding;
-use crate::history::event::{Change, Event};
+use crate::history::event::{Event, InstanceChange};
 use crate::history::requests::{ended_ms, is_acknowledged, is_refused, is_write_to};
 use crate::history::results::Results;
 use crate::history::{History, Input};
@@ -133,7 +133,7 @@ impl<'a> Case<'a> {
         entries.find(|entry| matches(&entry.event)).map(|entry| entry.time_ms)
     }
 
-    pub fn first_change_since(&self, time_ms: f64, wanted: &Change) -> Option<f64> {
+    pub fn first_change_since(&self, time_ms: f64, wanted: &InstanceChange) -> Option<f64> {
         self.history
             .changes_since(time_ms)
             .find(|(.., change)| *change == wanted)

@@ -14,7 +14,7 @@ use crate::plan::FindingKind::{
 };
 
 #[derive(Debug)]
-pub struct Cause {
+pub struct KnownCause {
     pub name: &'static str,
     /// What was seen, and what follows from it.
     pub evidence: String,
@@ -74,13 +74,13 @@ const REQUEST_RULES: &[Row] = &[
     ("repeated-call", &[Duplicated], calls::repeated_call),
 ];
 
-pub(super) fn find(case: &Case<'_>) -> Option<Cause> {
+pub(super) fn find(case: &Case<'_>) -> Option<KnownCause> {
     // The rules follow a record of the input, and know nothing of a copy that is read back.
     require(case.kind != Lost || !case.unusual_topics().any(|topic| case.reads(topic)))?;
     let rules = if case.input.is_request() { REQUEST_RULES } else { RULES };
     let mut rules = rules.iter().filter(|(_, kinds, _)| kinds.contains(&case.kind));
     rules.find_map(|(name, _, rule)| {
-        rule(case).map(|Advice { evidence, cure }| Cause { name, evidence, cure })
+        rule(case).map(|Advice { evidence, cure }| KnownCause { name, evidence, cure })
     })
 }
 

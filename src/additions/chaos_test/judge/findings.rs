@@ -8,7 +8,7 @@ use super::order;
 use crate::history::History;
 use crate::history::event::InputKind;
 use crate::ids::Number;
-use crate::plan::{FindingKind, Plan};
+use crate::plan::{FindingKind, TestPlan};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TestFinding {
@@ -18,7 +18,7 @@ pub struct TestFinding {
 }
 
 impl TestFinding {
-    pub fn is_bug(&self, plan: &Plan) -> bool {
+    pub fn is_bug(&self, plan: &TestPlan) -> bool {
         plan.is_exactly_once
             || !matches!(self.kind, FindingKind::Duplicated | FindingKind::Aborted)
     }

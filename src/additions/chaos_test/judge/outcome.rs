@@ -7,13 +7,13 @@ use client::text::plural;
 use serde::Serialize;
 
 use super::baseline::{Baseline, shared_line};
-use super::causes::Cause;
+use super::causes::KnownCause;
 use super::findings::TestFinding;
 use super::story::InputStory;
 use super::{first_round, order};
 use crate::history::History;
 use crate::history::event::{FaultKind, SparingReason};
-use crate::plan::{BREAK_DEPENDENCY, Plan, PlannedScenario, Sink};
+use crate::plan::{BREAK_DEPENDENCY, PlannedScenario, Sink, TestPlan};
 
 const UNDECLARED: &str = "any database or other service that the application calls";
 
@@ -71,12 +71,12 @@ pub struct Violation {
     /// The application has been restarted since, so no late result withdraws it.
     pub is_final: bool,
     pub story: InputStory,
-    pub cause: Option<Cause>,
+    pub cause: Option<KnownCause>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Status {
+pub enum ScenarioStatus {
     Passed,
     Failed,
     Accepted,
@@ -84,14 +84,14 @@ pub enum Status {
     NotChecked,
 }
 
-impl Status {
+impl ScenarioStatus {
     pub fn label(self) -> &'static str {
         match self {
-            Status::Passed => "ok",
-            Status::Failed => "FAILED",
-            Status::Accepted => "accepted",
-            Status::NotExercised => "not exercised",
-            Status::NotChecked => "not checked",
+            ScenarioStatus::Passed => "ok",
+            ScenarioStatus::Failed => "FAILED",
+            ScenarioStatus::Accepted => "accepted",
+            ScenarioStatus::NotExercised => "not exercised",
+            ScenarioStatus::NotChecked => "not checked",
         }
     }
 }
@@ -106,15 +106,17 @@ impl ScenarioResult {
     }
 
     /// Its status, and the words that follow that.
-    pub fn summary(&self) -> (Status, String) {
+    pub fn summary(&self) -> (ScenarioStatus, String) {
         let worst = self.failures.iter().min_by_key(|failure| failure.is_accepted);
         match (worst, &self.unchecked, &self.miss) {
-            (Some(bug), ..) if !bug.is_accepted => (Status::Failed, bug.finding.summary()),
-            (_, Some(reason), _) => (Status::NotChecked, reason.clone()),
-            (Some(accepted), ..) => (Status::Accepted, accepted.finding.summary()),
-            (.., Some(reason)) => (Status::NotExercised, reason.clone()),
-            _ if self.tolerated.is_empty() => (Status::Passed, plural(self.records, "record")),
-            _ => (Status::Passed, self.tolerated.join(", ")),
+            (Some(bug), ..) if !bug.is_accepted => (ScenarioStatus::Failed, bug.finding.summary()),
+            (_, Some(reason), _) => (ScenarioStatus::NotChecked, reason.clone()),
+            (Some(accepted), ..) => (ScenarioStatus::Accepted, accepted.finding.summary()),
+            (.., Some(reason)) => (ScenarioStatus::NotExercised, reason.clone()),
+            _ if self.tolerated.is_empty() => {
+                (ScenarioStatus::Passed, plural(self.records, "record"))
+            }
+            _ => (ScenarioStatus::Passed, self.tolerated.join(", ")),
         }
     }
 
@@ -124,13 +126,13 @@ impl ScenarioResult {
 }
 
 impl ScenarioOutcome {
-    pub fn count(&self, status: Status) -> usize {
+    pub fn count(&self, status: ScenarioStatus) -> usize {
         self.scenarios.iter().filter(|result| result.summary().0 == status).count()
     }
 
     pub fn has_hit(&self, name: &str) -> bool {
         let mut results = self.scenarios.iter().filter(|result| result.scenario.name == name);
-        results.any(|result| result.summary().0 != Status::NotExercised)
+        results.any(|result| result.summary().0 != ScenarioStatus::NotExercised)
     }
 
     /// Each warning once.
@@ -147,7 +149,7 @@ impl ScenarioOutcome {
 
     pub(super) fn conclude(&mut self, history: &History, error: Option<String>) {
         self.checks_only_setup = history.plan.checks_only_setup;
-        let can_pass = self.count(Status::Failed) == 0 && !self.checks_only_setup;
+        let can_pass = self.count(ScenarioStatus::Failed) == 0 && !self.checks_only_setup;
         self.gap = error.or_else(|| self.find_gap(history).filter(|_| can_pass));
         self.warnings.extend(self.unneeded_acceptances());
         self.warnings.extend(order::warnings(history));
@@ -189,7 +191,7 @@ impl ScenarioOutcome {
     }
 
     /// The dependencies that no scenario has hit, by index and name.
-    fn spared<'a>(&self, plan: &'a Plan) -> Vec<(usize, &'a str)> {
+    fn spared<'a>(&self, plan: &'a TestPlan) -> Vec<(usize, &'a str)> {
         let names = plan.dependencies.iter().map(|dependency| dependency.name.as_str());
         names
             .enumerate()
@@ -243,7 +245,7 @@ impl ScenarioOutcome {
             Some(format!("the scenario {} was not exercised", scenario.name))
         } else if kills.peek().is_some() && !kills.any(|kill| self.has_hit(&kill.name)) {
             Some("no kill has hit the application at its moment".to_owned())
-        } else if self.count(Status::NotExercised) == self.scenarios.len() {
+        } else if self.count(ScenarioStatus::NotExercised) == self.scenarios.len() {
             Some("no scenario was exercised".to_owned())
         } else if history.is_blocked && !self.scenarios.iter().any(|ran| ran.has_stopped_at_gap) {
             let reason = "the application has not got past an accepted finding, so the later \
@@ -255,33 +257,35 @@ impl ScenarioOutcome {
     }
 
     /// The verdict, and its line. A bug that was found stands, even if the run ended early.
-    pub fn verdict(&self) -> (Status, String) {
+    pub fn verdict(&self) -> (ScenarioStatus, String) {
         if let Some(result) = self.scenarios.iter().find(|result| result.is_first_round()) {
             let (status, summary) = result.summary();
             return (status, format!("FAILED: even without faults, {summary}. No scenario ran."));
         }
-        let failed = self.count(Status::Failed);
+        let failed = self.count(ScenarioStatus::Failed);
         let all = plural(self.scenarios.len(), "scenario");
-        let others = [Status::Accepted, Status::NotExercised, Status::NotChecked];
+        let others =
+            [ScenarioStatus::Accepted, ScenarioStatus::NotExercised, ScenarioStatus::NotChecked];
         let others = others.map(|status| match self.count(status) {
             0 => String::new(),
             count => format!(", {count} {}", status.label()),
         });
-        let passed = self.count(Status::Passed);
+        let passed = self.count(ScenarioStatus::Passed);
         let others = others.concat();
         match &self.gap {
             _ if failed > 0 => {
-                (Status::Failed, format!("FAILED: {failed} of {all} found a bug{others}."))
+                (ScenarioStatus::Failed, format!("FAILED: {failed} of {all} found a bug{others}."))
             }
-            Some(gap) => (Status::NotChecked, format!("NOT CHECKED: {gap}")),
+            Some(gap) => (ScenarioStatus::NotChecked, format!("NOT CHECKED: {gap}")),
             None if self.checks_only_setup => (
-                Status::Passed,
+                ScenarioStatus::Passed,
                 "SET-UP WORKS, but no fault was caused. Now run it without --check-setup."
                     .to_owned(),
             ),
-            None => {
-                (Status::Passed, format!("PASSED: {passed} of {all}{others}.{}", self.caveat()))
-            }
+            None => (
+                ScenarioStatus::Passed,
+                format!("PASSED: {passed} of {all}{others}.{}", self.caveat()),
+            ),
         }
     }
 
@@ -318,6 +322,6 @@ impl ScenarioOutcome {
 }
 
 /// The scenarios that the plan has for one of its dependencies.
-fn scenarios_of(plan: &Plan, dependency: usize) -> impl Iterator<Item = &PlannedScenario> {
+fn scenarios_of(plan: &TestPlan, dependency: usize) -> impl Iterator<Item = &PlannedScenario> {
     plan.scenarios.iter().filter(move |scenario| scenario.dependency == Some(dependency))
 }

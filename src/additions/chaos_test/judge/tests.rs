@@ -173,7 +173,7 @@ impl Script {
         let mut printer = Printer::new(format);
         let mut text = String::new();
         for line in self.saved.lines() {
-            let entry: Entry = serde_json::from_str(line).unwrap();
+            let entry: HistoryEntry = serde_json::from_str(line).unwrap();
             judge.append(&entry);
             text.extend(printer.progress(&entry.event, &judge));
             if matches!(entry.event, Event::Ended { .. }) {
@@ -184,7 +184,7 @@ impl Script {
     }
 
     fn add(&mut self, event: Event) {
-        let entry = Entry { time_ms: self.time_ms, event };
+        let entry = HistoryEntry { time_ms: self.time_ms, event };
         self.saved += &format!("{}\n", json!(entry));
         self.judge.append(&entry);
     }

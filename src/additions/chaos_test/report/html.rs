@@ -5,9 +5,9 @@ use client::text::plural;
 use super::stories::{self, Bug, Failure};
 use super::{details, escaped, limits, notes};
 use crate::history::time_of_day;
-use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, ScenarioStatus};
 use crate::judge::story::Moment;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 const STYLE: &str = include_str!("page.css");
 
@@ -21,7 +21,7 @@ const ROW: f64 = 22.0;
 const INTERVALS: u8 = 4;
 
 /// `logs` has the names of the files with the application's output.
-pub(super) fn page(plan: &Plan, outcome: &ScenarioOutcome, logs: &[String]) -> String {
+pub(super) fn page(plan: &TestPlan, outcome: &ScenarioOutcome, logs: &[String]) -> String {
     let links: Vec<_> = logs.iter().map(|name| format!("<a href=\"{name}\">{name}</a>")).collect();
     let links = links.join(", ");
     let bugs = stories::bugs(outcome);
@@ -42,18 +42,23 @@ fn scenarios(outcome: &ScenarioOutcome) -> String {
     if outcome.scenarios.is_empty() {
         return String::new();
     }
-    let rows = |status: Status| -> String {
+    let rows = |status: ScenarioStatus| -> String {
         let results = outcome.scenarios.iter().filter(|result| result.summary().0 == status);
         results.map(row).collect()
     };
-    let others = [Status::Failed, Status::NotChecked, Status::Accepted, Status::NotExercised];
+    let others = [
+        ScenarioStatus::Failed,
+        ScenarioStatus::NotChecked,
+        ScenarioStatus::Accepted,
+        ScenarioStatus::NotExercised,
+    ];
     let mut html = format!("<h2>Scenarios</h2>\n<table>\n{}</table>\n", others.map(rows).concat());
-    let passed = outcome.count(Status::Passed);
+    let passed = outcome.count(ScenarioStatus::Passed);
     if passed > 0 {
         html += &format!(
             "<details><summary>{} passed</summary>\n<table>\n{}</table></details>\n",
             plural(passed, "scenario"),
-            rows(Status::Passed),
+            rows(ScenarioStatus::Passed),
         );
     }
     html

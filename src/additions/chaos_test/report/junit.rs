@@ -1,12 +1,13 @@
 //! The results as JUnit XML, which CI systems show as tests.
 
 use super::{details, escaped, limits, notes};
-use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, Status};
+use crate::judge::outcome::{ScenarioOutcome, ScenarioResult, ScenarioStatus};
 
 /// One test case for each scenario, and one with an error if the run could not check everything.
 pub(super) fn suite(outcome: &ScenarioOutcome) -> String {
-    let failures = outcome.count(Status::Failed);
-    let skipped = outcome.count(Status::NotExercised) + outcome.count(Status::NotChecked);
+    let failures = outcome.count(ScenarioStatus::Failed);
+    let skipped =
+        outcome.count(ScenarioStatus::NotExercised) + outcome.count(ScenarioStatus::NotChecked);
     let error = |gap| case("verdict", 0.0, &format!("<error message=\"{}\"/>", escaped(gap)));
     let errors = usize::from(outcome.gap.is_some());
     let tests = outcome.scenarios.len() + errors;
@@ -25,11 +26,11 @@ fn scenario(result: &ScenarioResult) -> String {
     let mut lines: Vec<_> =
         result.failures.iter().flat_map(|failure| details(result, failure)).collect();
     let content = match status {
-        Status::Passed | Status::Accepted => String::new(),
-        Status::NotExercised | Status::NotChecked => {
+        ScenarioStatus::Passed | ScenarioStatus::Accepted => String::new(),
+        ScenarioStatus::NotExercised | ScenarioStatus::NotChecked => {
             format!("<skipped message=\"{}\"/>", escaped(&summary))
         }
-        Status::Failed => {
+        ScenarioStatus::Failed => {
             lines.push(format!("Repeat: {}", result.scenario.repeat));
             let text = escaped(&std::mem::take(&mut lines).join("\n"));
             format!("<failure message=\"{}\">{text}</failure>", escaped(&summary))

@@ -13,7 +13,7 @@ use super::{exits, trials, verification};
 use crate::history::event::Event;
 use crate::history::{History, now_ms};
 use crate::judge::first_round;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::stage::{RECOVERY_TIMEOUT, Stage};
 
 /// How long the results of the first records must stay unchanged.
@@ -219,7 +219,7 @@ async fn process(
 
 /// Only time tells an application that never commits from one with long pauses between commits.
 async fn await_commit(stage: &Stage<'_>, has_committed: fn(&History) -> bool, began_ms: f64) {
-    let Plan { wait, stuck_after, .. } = *stage.plan;
+    let TestPlan { wait, stuck_after, .. } = *stage.plan;
     let is_decided = |history: &History| has_committed(history) || keeps_exiting(stage, began_ms);
     let timeout = wait.min(stuck_after);
     stage.watch_progress(|history, quiet| is_decided(history) || quiet >= timeout).await;

@@ -3,15 +3,17 @@
 use std::process::ExitStatus;
 
 use crate::history::History;
-use crate::history::event::Change;
-use crate::plan::Plan;
+use crate::history::event::InstanceChange;
+use crate::plan::TestPlan;
 
 /// What to say if it has reached Kafka, and all its exits since a time were successful.
 pub fn clean_exits(history: &History, since_ms: f64) -> Option<String> {
     let success = ExitStatus::default().to_string();
     let clean = history
         .changes_since(since_ms)
-        .filter(|(.., change)| matches!(change, Change::Exited(status) if *status == success))
+        .filter(
+            |(.., change)| matches!(change, InstanceChange::Exited(status) if *status == success),
+        )
         .count();
     if clean == 0 || clean < history.exits_since(since_ms) || history.requests.is_empty() {
         return None;
@@ -31,7 +33,7 @@ pub fn clean_exits(history: &History, since_ms: f64) -> Option<String> {
 }
 
 /// What to say if it keeps exiting while it gets input.
-pub fn on_input(history: &History, plan: &Plan, since_ms: f64) -> String {
+pub fn on_input(history: &History, plan: &TestPlan, since_ms: f64) -> String {
     let sentence = clean_exits(history, since_ms)
         .unwrap_or_else(|| "the application keeps exiting on its input".to_owned());
     if plan.has_samples() || has_all_results(history) {

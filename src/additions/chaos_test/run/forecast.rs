@@ -13,7 +13,7 @@ use anyhow::Result;
 use super::rounds;
 use crate::history::History;
 use crate::history::event::Event;
-use crate::judge::outcome::Status;
+use crate::judge::outcome::ScenarioStatus;
 use crate::scenarios::{Choice, ScenarioKind};
 use crate::stage::Stage;
 
@@ -141,7 +141,7 @@ impl<'a> Forecast<'a> {
     }
 
     fn failures(&self) -> usize {
-        self.stage.subject.recorder.judge().outcome().count(Status::Failed)
+        self.stage.subject.recorder.judge().outcome().count(ScenarioStatus::Failed)
     }
 
     fn time_left(&self) -> Duration {

@@ -11,7 +11,7 @@ use crate::history::History;
 use crate::history::event::Event;
 use crate::inputs::Pace;
 use crate::inputs::requests::InputCaller;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::progress::RoundProgress;
 use crate::scenarios::odd;
 use crate::stage::Stage;
@@ -67,7 +67,7 @@ pub async fn settle(stage: &Stage<'_>) -> Result<()> {
 }
 
 async fn await_results(stage: &Stage<'_>) -> Result<()> {
-    let Plan { wait, stuck_after, .. } = *stage.plan;
+    let TestPlan { wait, stuck_after, .. } = *stage.plan;
     let mut waited = wait.min(stuck_after);
     stage.watch_progress(|history, quiet| history.is_caught_up() || quiet >= waited).await;
     if let Some(standstill) = stage.standstill.take()

@@ -11,7 +11,7 @@ use protocol::ids::TopicPartition;
 use super::exits;
 use crate::history::{History, now_ms};
 use crate::inputs::requests::{InputCaller, RequestFailure};
-use crate::plan::{Plan, Requests};
+use crate::plan::{Requests, TestPlan};
 use crate::progress::EXITS_MAX;
 use crate::stage::Stage;
 
@@ -47,7 +47,7 @@ pub async fn await_readiness(stage: &Stage<'_>) -> Result<()> {
 struct Suspicion(Option<Instant>);
 
 impl Suspicion {
-    fn is_confirmed(&mut self, plan: &Plan, has_signs: impl FnOnce() -> bool) -> bool {
+    fn is_confirmed(&mut self, plan: &TestPlan, has_signs: impl FnOnce() -> bool) -> bool {
         self.0 =
             (plan.checks_only_setup && has_signs()).then(|| self.0.unwrap_or_else(Instant::now));
         self.0.is_some_and(|since| since.elapsed() >= MISTAKE_TIME)

@@ -2,7 +2,7 @@
 //! that needs an option which the user has not given is left out of the plan.
 
 use crate::history::History;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::stage::TestSubject;
 
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +36,11 @@ pub enum Need {
 
 impl Need {
     /// The option that a plan lacks for it, with the dependency of this index.
-    pub fn missing_option(self, plan: &Plan, dependency: Option<usize>) -> Option<&'static str> {
+    pub fn missing_option(
+        self,
+        plan: &TestPlan,
+        dependency: Option<usize>,
+    ) -> Option<&'static str> {
         let kind = dependency.map(|index| &plan.dependencies[index].kind);
         let (is_met, option) = match self {
             Need::OutputTopic | Need::Transactions | Need::Acknowledgements => return None,

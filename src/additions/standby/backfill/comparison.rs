@@ -12,7 +12,7 @@ pub(crate) mod transactions;
 
 use std::rc::Rc;
 
-use client::admin::acls::Operation;
+use client::admin::acls::AclOperation;
 use client::admin::transactions::standby::OpenTransaction;
 use client::topic::Isolation;
 use operations::export::lost::LostRecords;
@@ -126,8 +126,8 @@ async fn missing_permissions(
     let existing = topics::of(partitions).filter(|topic| !topic.is_missing());
     let existing: Vec<_> = existing.map(|topic| topic.name().to_owned()).collect();
     let (unwritable, unalterable, denied_groups) = tokio::join!(
-        Box::pin(context.source.denied_topics(&existing, Operation::Write)),
-        Box::pin(context.source.denied_topics(&grown, Operation::Alter)),
+        Box::pin(context.source.denied_topics(&existing, AclOperation::Write)),
+        Box::pin(context.source.denied_topics(&grown, AclOperation::Alter)),
         Box::pin(denied_groups(context, partitions))
     );
     let mut refusals = Vec::new();

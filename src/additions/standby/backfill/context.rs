@@ -20,7 +20,7 @@ use super::error::{Error, Result};
 use super::event::Events;
 use super::groups::BackfillGroup;
 use super::offsets::{LogOffset, SourceOffsets, StandbyOffsets};
-use super::options::Options;
+use super::options::BackfillOptions;
 use super::report::Warnings;
 use super::topics::ids;
 use super::topics::partition::PartitionPair;
@@ -28,7 +28,7 @@ use crate::codes::{FailbackFailure, FailbackNote};
 
 /// The part of a backfill that stays the same from its first step to its last.
 pub struct BackfillContext<'a> {
-    pub options: Options,
+    pub options: BackfillOptions,
     pub events: Events<'a>,
     pub admin: &'a MirrorAdmin,
     pub store: CheckpointStore<'a>,

@@ -21,7 +21,7 @@ use crate::backfill::context::BackfillContext;
 use crate::backfill::error::Result;
 use crate::backfill::event::ProgressStep;
 use crate::backfill::offsets::{SourceOffsets, StandbyOffset, untyped};
-use crate::backfill::options::Options;
+use crate::backfill::options::BackfillOptions;
 use crate::backfill::padding::is_padding;
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
@@ -47,14 +47,14 @@ impl DivergedLogs {
         now: TimestampMs,
     ) -> Result<DivergedLogs> {
         let are_named = topics.is_some();
-        let options = Options {
+        let options = BackfillOptions {
             mirror: mirror.to_owned(),
             topics,
             are_frozen: are_named && admin.describe(Some(mirror)).await?.iter().any(is_halted),
             accepts_new_cluster: are_named,
             // An export writes no fillers, so it must not test its permission to do so.
             shifts_offsets: true,
-            ..Options::default()
+            ..BackfillOptions::default()
         };
         let opening = Backfill::open_topics(admin, source, options, now, &|_| {});
         let Backfill { context, mut partitions, .. } = Box::pin(opening).await?;

@@ -6,7 +6,7 @@ use operations::request::TopicSelector;
 
 /// The options of one run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Options {
+pub struct BackfillOptions {
     pub mirror: String,
     /// `None` selects all stopped topics.
     pub topics: Option<TopicSelector>,

@@ -22,11 +22,14 @@ use self::topic_pair::{TopicPair, TopicSide};
 use super::checkpoint::{Fillers, Shift};
 use super::concurrency::concurrently;
 use super::error::{Error, Result};
-use super::options::Options;
+use super::options::BackfillOptions;
 use crate::codes::FailbackFailure;
 
 /// The rows of the selected topics, sorted. By default, all stopped topics are selected.
-pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
+pub fn selected(
+    options: &BackfillOptions,
+    mut rows: Vec<PartitionRow>,
+) -> Result<Vec<PartitionRow>> {
     if let Some(topics) = &options.topics {
         let TopicSelection { names, failures } = select(topics, PatternScope::All, &rows)?;
         if let Some(failure) = failures.into_iter().next() {
@@ -67,7 +70,7 @@ pub async fn open(
     standby: &Admin,
     source: &Admin,
     rows: &[PartitionRow],
-    options: &Options,
+    options: &BackfillOptions,
     now: TimestampMs,
 ) -> Result<Vec<PartitionPair>> {
     let rows_by_topic: Vec<_> = rows.chunk_by(|a, b| a.topic == b.topic).collect();
@@ -156,7 +159,7 @@ fn unusable_at_source(topic: &str, cause: client::Error) -> Error {
 }
 
 /// Returns `None` if the run may write fillers.
-async fn why_no_fillers(options: &Options, topics: &[TopicPair]) -> Result<Option<Shift>> {
+async fn why_no_fillers(options: &BackfillOptions, topics: &[TopicPair]) -> Result<Option<Shift>> {
     if options.shifts_offsets {
         return Ok(Some(Shift::Requested));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use client::Result;
 use client::admin::Admin;
-use client::admin::acls::Operation;
+use client::admin::acls::AclOperation;
 use client::admin::topics::metadata_request;
 use config::Properties;
 use config::schema::split_list;
@@ -38,9 +38,10 @@ const GROUP_PROBES_MAX: usize = 100;
 /// Stands for a set of authorized operations that the source has not reported.
 const UNKNOWN: i32 = i32::MIN;
 
-const FORWARDING: [Operation; 3] = [Operation::Write, Operation::Delete, Operation::Alter];
+const FORWARDING: [AclOperation; 3] =
+    [AclOperation::Write, AclOperation::Delete, AclOperation::Alter];
 /// The operations on a group that commits and deletions of offsets need. Each implies Describe.
-const FORWARDING_OFFSETS: [Operation; 2] = [Operation::Read, Operation::Delete];
+const FORWARDING_OFFSETS: [AclOperation; 2] = [AclOperation::Read, AclOperation::Delete];
 
 /// What an ACL applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -58,7 +59,7 @@ pub enum Resource {
 /// The permissions to grant.
 #[derive(Debug, Default)]
 pub struct MissingPermissions {
-    pub operations: BTreeMap<Resource, BTreeSet<Operation>>,
+    pub operations: BTreeMap<Resource, BTreeSet<AclOperation>>,
     /// Whether the standby could copy no topic at all, or not one that the operator has named.
     pub prevents_copying: bool,
     /// Whether permissions on groups may be missing too, because their check has failed.
@@ -75,7 +76,7 @@ pub(super) struct Needs<'a> {
 }
 
 impl MissingPermissions {
-    fn add(&mut self, resource: Resource, operation: Operation) {
+    fn add(&mut self, resource: Resource, operation: AclOperation) {
         self.operations.entry(resource).or_default().insert(operation);
     }
 }
@@ -97,7 +98,7 @@ impl Needs<'_> {
             ..Default::default()
         };
         if let Some(Response::DescribeCluster(cluster)) = self.probe(request.into()).await? {
-            for operation in [Operation::Describe, Operation::DescribeConfigs] {
+            for operation in [AclOperation::Describe, AclOperation::DescribeConfigs] {
                 if operation.is_denied_by(cluster.cluster_authorized_operations) {
                     missing.add(Resource::Cluster, operation);
                 }
@@ -115,12 +116,12 @@ impl Needs<'_> {
     }
 
     /// The operations that the mirror must be allowed on a topic to copy it.
-    fn copying_operations(&self) -> Result<Vec<Operation>> {
+    fn copying_operations(&self) -> Result<Vec<AclOperation>> {
         let excluded = PatternSet::new(&self.list(PROPERTIES_EXCLUDE))?;
         if config::mirrored_topic_keys().all(|name| excluded.matches(name)) {
-            return Ok(vec![Operation::Read]);
+            return Ok(vec![AclOperation::Read]);
         }
-        Ok(vec![Operation::Read, Operation::DescribeConfigs])
+        Ok(vec![AclOperation::Read, AclOperation::DescribeConfigs])
     }
 
     async fn check_topics(&self, missing: &mut MissingPermissions) -> Result<()> {
@@ -139,8 +140,8 @@ impl Needs<'_> {
             let (resource, example) = resource_of(pattern);
             let future = self.authorized_operations(&[example]).await?.into_values().next();
             let future = future.unwrap_or(UNKNOWN);
-            if forwards && Operation::Create.is_denied_by(future) {
-                missing.add(resource.clone(), Operation::Create);
+            if forwards && AclOperation::Create.is_denied_by(future) {
+                missing.add(resource.clone(), AclOperation::Create);
             }
             // An administrator who grants single topics does not want to open all others.
             if future <= 0 && !matching.is_empty() {
@@ -199,7 +200,7 @@ impl Needs<'_> {
             return Ok(());
         }
         let forwards = config::standby::forwards_writes(self.settings);
-        let needed = if forwards { &FORWARDING_OFFSETS[..] } else { &[Operation::Describe] };
+        let needed = if forwards { &FORWARDING_OFFSETS[..] } else { &[AclOperation::Describe] };
         for &operation in needed {
             if self.denied_groups(vec![PROBE.into()], operation).await?.is_empty() {
                 continue;
@@ -224,14 +225,14 @@ impl Needs<'_> {
     async fn denied_groups(
         &self,
         groups: Vec<String>,
-        operation: Operation,
+        operation: AclOperation,
     ) -> Result<Vec<String>> {
-        if operation == Operation::Read {
+        if operation == AclOperation::Read {
             let without_member =
                 |group_id| HeartbeatRequest { group_id, ..Default::default() }.into();
             return self.try_each_group(&groups, without_member).await;
         }
-        if operation == Operation::Delete {
+        if operation == AclOperation::Delete {
             let without_topics =
                 |group_id| OffsetDeleteRequest { group_id, topics: Vec::new() }.into();
             return self.try_each_group(&groups, without_topics).await;
@@ -273,7 +274,7 @@ impl Needs<'_> {
             if let Some(Response::DescribeTransactions(found)) = self.probe(request.into()).await?
                 && found.transaction_states.iter().any(|state| state.error_code == id_denied)
             {
-                missing.add(Resource::AllTransactionalIds, Operation::Describe);
+                missing.add(Resource::AllTransactionalIds, AclOperation::Describe);
             }
             return Ok(());
         }
@@ -289,7 +290,7 @@ impl Needs<'_> {
                 .await?
                 .is_some_and(|response| response.error_code() == id_denied)
         {
-            missing.add(Resource::AllTransactionalIds, Operation::Write);
+            missing.add(Resource::AllTransactionalIds, AclOperation::Write);
         }
         Ok(())
     }

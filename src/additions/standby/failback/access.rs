@@ -12,7 +12,7 @@ use protocol::error_code::ErrorCode;
 
 use super::blocker::{Blocker, Permission};
 use super::error::Error;
-use super::options::{AclChoice, Options};
+use super::options::{AclChoice, FailbackOptions};
 use crate::inventory::{self, has_authorizer, source_has_authorizer};
 use crate::settings::{ACL_INCLUDE, StoredSettings};
 
@@ -77,7 +77,7 @@ impl MissingAccess {
     }
 
     /// The ACLs that a run with these options creates at the source.
-    pub fn acls_to_create(&self, options: &Options) -> &[Acl] {
+    pub fn acls_to_create(&self, options: &FailbackOptions) -> &[Acl] {
         if options.acls == Some(AclChoice::Source) { &[] } else { &self.acls.missing }
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use client::admin::Admin;
-use client::admin::acls::Operation;
+use client::admin::acls::AclOperation;
 use client::admin::configs::{MIRROR, Setting, SettingsResource};
 use client::admin::offsets::OffsetSpec;
 use client::admin::topics::{TopicDescription, find, new_topic};
@@ -139,7 +139,7 @@ impl Creation {
         let denied = Box::pin(creation.define_all(source, absent, replicas)).await?;
         let missing = |permission| move |names| Blocker::MissingPermission { permission, names };
         let unchangeable =
-            source.denied_topics(&creation.existing, Operation::AlterConfigs).await?;
+            source.denied_topics(&creation.existing, AclOperation::AlterConfigs).await?;
         creation.refuse(taken, |topics| Blocker::TopicNamesTaken { topics });
         creation.refuse(too_wide, |topics| Blocker::ExtraPartitions { topics });
         creation.refuse(denied, missing(Permission::CreateTopics));

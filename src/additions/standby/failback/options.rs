@@ -8,7 +8,7 @@ use crate::backfill::BackfillCluster;
 
 /// The options of one run.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct FailbackOptions {
     pub mirror: String,
     pub goal: Goal,
     /// Whether to put back what the source has lost of topics that have not failed over.
@@ -43,7 +43,7 @@ pub struct Options {
     pub drain: Drain,
 }
 
-impl Options {
+impl FailbackOptions {
     /// The word for this kind of run in messages.
     pub fn noun(&self) -> &'static str {
         if self.is_restore { "restore" } else { "failback" }

@@ -43,5 +43,5 @@ pub struct FailbackPlan {
     pub(super) topics_to_freeze: Vec<String>,
     /// Whether a failover has stopped the mirror, so that the run must start it again.
     pub(super) restarts_mirror: bool,
-    pub(super) backfill_options: backfill::Options,
+    pub(super) backfill_options: backfill::BackfillOptions,
 }

@@ -8,7 +8,7 @@ use protocol::error_code::ErrorCode;
 
 use super::blocker::Blocker;
 use super::error::Error;
-use super::options::Options;
+use super::options::FailbackOptions;
 use crate::requests::binding::{self, SourceContact};
 
 /// A change of the mirror's source. It never includes a login.
@@ -29,7 +29,7 @@ impl Rebinding {
     pub(super) async fn plan<E>(
         admin: &MirrorAdmin,
         source: &Admin,
-        options: &Options,
+        options: &FailbackOptions,
         has_lost_topics: bool,
     ) -> Result<Option<Rebinding>, Error<E>> {
         let mirror = &options.mirror;
@@ -81,7 +81,7 @@ impl Rebinding {
     }
 
     /// A blocker that asks the operator to confirm a new cluster, unless they have named it.
-    pub(super) fn question(&self, options: &Options) -> Option<Blocker> {
+    pub(super) fn question(&self, options: &FailbackOptions) -> Option<Blocker> {
         (self.is_new_cluster() && options.cluster_id.is_none()).then(|| Blocker::NewCluster {
             found: self.cluster_id.clone(),
             expected: self.old_cluster_id.clone(),
@@ -94,7 +94,7 @@ impl Rebinding {
 pub(super) async fn check_identity<E>(
     admin: &MirrorAdmin,
     source: &Admin,
-    options: &Options,
+    options: &FailbackOptions,
 ) -> Result<Option<ListRow>, Error<E>> {
     let found = source.client().view().cluster_id.unwrap_or_default();
     if let Some(named) = options.cluster_id.clone().filter(|named| *named != found) {

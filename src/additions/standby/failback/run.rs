@@ -6,7 +6,7 @@ use operations::admin::MirrorAdmin;
 
 use super::error::Error;
 use super::operator::{FailbackEvent, Operator, Question};
-use super::options::{Goal, Options};
+use super::options::{FailbackOptions, Goal};
 use super::phases::Phase;
 use super::scope::FailbackScope;
 use super::staging_lease::StagingLease;
@@ -17,7 +17,7 @@ pub(super) type RunResult<O, T = ()> = Result<T, Error<<O as Operator>::Error>>;
 /// One attempt to fail back or restore, from Planning to its end.
 pub(super) struct FailbackRun<'a, O> {
     pub admin: &'a MirrorAdmin,
-    pub options: &'a Options,
+    pub options: &'a FailbackOptions,
     pub operator: &'a O,
     /// The standby as the run found it.
     pub scope: &'a FailbackScope,
@@ -29,7 +29,7 @@ pub(super) struct FailbackRun<'a, O> {
 impl<'a, O: Operator> FailbackRun<'a, O> {
     pub fn new(
         admin: &'a MirrorAdmin,
-        options: &'a Options,
+        options: &'a FailbackOptions,
         operator: &'a O,
         scope: &'a FailbackScope,
     ) -> FailbackRun<'a, O> {

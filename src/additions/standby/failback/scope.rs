@@ -20,7 +20,7 @@ use protocol::error_code::ErrorCode;
 use super::blocker::Blocker;
 use super::losses::{LostTopics, has_lost_tail, topics_with_lost_tail};
 use super::new_topics::{NewTopics, is_only_attached};
-use super::options::{Goal, Options};
+use super::options::{FailbackOptions, Goal};
 use crate::backfill;
 use crate::settings::{EXCLUDE, StoredSettings, exact_pattern};
 
@@ -96,7 +96,7 @@ struct Standby {
 impl Standby {
     /// The topics that have failed over, and are left for a later run. New topics do not count,
     /// because they cannot fail back alone.
-    fn postponed_topics(&self, options: &Options) -> Result<BTreeSet<String>> {
+    fn postponed_topics(&self, options: &FailbackOptions) -> Result<BTreeSet<String>> {
         let is_selected = selection(options)?;
         Ok(self.failed_over_topics()?.into_iter().filter(|topic| !is_selected(topic)).collect())
     }
@@ -109,8 +109,8 @@ impl Standby {
     }
 
     /// Returns the first rule that the operator's choice of topics breaks.
-    fn selection_error(&self, options: &Options) -> Result<Option<Blocker>> {
-        let Options { left_behind, taken_along, .. } = options;
+    fn selection_error(&self, options: &FailbackOptions) -> Result<Option<Blocker>> {
+        let FailbackOptions { left_behind, taken_along, .. } = options;
         let excluded = PatternSet::new(&self.exclusions)?;
         let is_selected = selection(options)?;
         let may_return = |topic: &String| is_selected(topic) && !left_behind.contains(topic);
@@ -167,8 +167,11 @@ impl Standby {
 }
 
 impl FailbackScope {
-    pub(super) async fn find(admin: &MirrorAdmin, options: &Options) -> Result<FailbackScope> {
-        let Options { mirror, left_behind, taken_along, .. } = options;
+    pub(super) async fn find(
+        admin: &MirrorAdmin,
+        options: &FailbackOptions,
+    ) -> Result<FailbackScope> {
+        let FailbackOptions { mirror, left_behind, taken_along, .. } = options;
         let settings = StoredSettings::of(admin, mirror).await?;
         let exclusions = settings.list(EXCLUDE);
         let excluded = PatternSet::new(&exclusions)?;
@@ -195,7 +198,7 @@ impl FailbackScope {
     pub(super) async fn find_losses(
         admin: &MirrorAdmin,
         source: &Admin,
-        options: &Options,
+        options: &FailbackOptions,
     ) -> Result<FailbackScope> {
         let settings = StoredSettings::of(admin, &options.mirror).await?;
         let excluded = PatternSet::new(&settings.list(EXCLUDE))?;
@@ -233,7 +236,7 @@ impl FailbackScope {
     }
 
     /// Applies the operator's choice of topics. No I/O.
-    fn of(standby: Standby, options: &Options) -> Result<FailbackScope> {
+    fn of(standby: Standby, options: &FailbackOptions) -> Result<FailbackScope> {
         let left_behind = &options.left_behind;
         let selection_error = standby.selection_error(options)?;
         let postponed = standby.postponed_topics(options)?;
@@ -327,8 +330,8 @@ impl FailbackScope {
     }
 
     /// The options of the backfill, once Binding has created the new topics.
-    pub(super) fn backfill_options(&self, options: &Options) -> backfill::Options {
-        backfill::Options {
+    pub(super) fn backfill_options(&self, options: &FailbackOptions) -> backfill::BackfillOptions {
+        backfill::BackfillOptions {
             mirror: options.mirror.clone(),
             topics: Some(TopicSelector::names(self.returning_topics())),
             are_frozen: false,
@@ -386,7 +389,7 @@ impl FailbackScope {
 }
 
 /// Returns the test of whether the operator has selected a topic.
-fn selection(options: &Options) -> Result<impl Fn(&String) -> bool> {
+fn selection(options: &FailbackOptions) -> Result<impl Fn(&String) -> bool> {
     let selector = options.topics.clone().unwrap_or_default();
     let patterns = PatternSet::new(&selector.patterns)?;
     Ok(move |topic: &String| {
@@ -398,7 +401,7 @@ fn selection(options: &Options) -> Result<impl Fn(&String) -> bool> {
 }
 
 /// Finds the selected names and patterns that match none of the `known` topics.
-fn unknown_topics(options: &Options, known: &BTreeSet<String>) -> Result<Option<Blocker>> {
+fn unknown_topics(options: &FailbackOptions, known: &BTreeSet<String>) -> Result<Option<Blocker>> {
     let TopicSelector { literals: mut topics, patterns } =
         options.topics.clone().unwrap_or_default();
     topics.retain(|name| !known.contains(name));
@@ -479,7 +482,7 @@ mod tests {
     }
 
     fn scope(standby: Standby, topics: &str, left_behind: &str) -> FailbackScope {
-        let options = Options {
+        let options = FailbackOptions {
             mirror: "main".to_owned(),
             goal: Goal::Mirroring,
             is_dry_run: false,

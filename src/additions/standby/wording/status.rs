@@ -2,7 +2,7 @@
 
 use client::text::plural;
 use mirror::problem::{Clusters, Problem};
-use operations::standby::check::{Cause, Protection, Readiness, Verdict};
+use operations::standby::check::{Protection, Readiness, UnprotectedCause, Verdict};
 use wording::standby::check::time;
 use wording::timestamp::utc;
 
@@ -46,7 +46,7 @@ pub fn headline(protection: &Protection, now_ms: i64, clusters: Clusters) -> Opt
             let trouble = clusters.fill("{Source} cannot take writes");
             format!("{trouble} in {share} of its {partitions}; {copy}.")
         }
-        _ if protection.cause == Some(Cause::SourceSilent) => clusters
+        _ if protection.cause == Some(UnprotectedCause::SourceSilent) => clusters
             .fill("Some partitions are not being copied. {Source} may be electing new leaders."),
         _ => return None,
     })

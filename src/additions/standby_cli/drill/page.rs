@@ -7,9 +7,9 @@ use operations::standby::check::Severity;
 use wording::text::thousands;
 use wording::timestamp::utc;
 
-use super::report::{Report, span};
+use super::report::{DrillReport, span};
 
-pub fn render(report: &Report) -> String {
+pub fn render(report: &DrillReport) -> String {
     let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
     format!(
         include_str!("page.html"),
@@ -30,7 +30,7 @@ pub fn render(report: &Report) -> String {
     )
 }
 
-fn figures(report: &Report) -> String {
+fn figures(report: &DrillReport) -> String {
     let point = &report.recovery_point;
     let behind = if !point.is_copying() {
         Some(point.state.to_string())
@@ -72,7 +72,7 @@ fn figure(name: &str, value: Option<String>, caption: String) -> String {
     format!("<div><h2>{name}</h2><strong>{value}</strong><p>{}</p></div>", escape(caption))
 }
 
-fn steps(report: &Report) -> String {
+fn steps(report: &DrillReport) -> String {
     report
         .steps
         .iter()
@@ -83,7 +83,7 @@ fn steps(report: &Report) -> String {
         .collect()
 }
 
-fn findings(report: &Report) -> String {
+fn findings(report: &DrillReport) -> String {
     let check = &report.check;
     let source_error = check
         .source_error
@@ -114,7 +114,7 @@ fn status_row(tone: &str, label: &str, name: &str, text: impl Display) -> String
     format!("<tr><td>{badge}<th scope=row>{name}<td>{}</tr>\n", escape(text))
 }
 
-fn topics(report: &Report) -> String {
+fn topics(report: &DrillReport) -> String {
     let rows = report.topics.iter();
     let rows = rows.map(|topic| {
         [escape(&topic.topic), thousands(topic.partitions), thousands(topic.equal_offsets)]
@@ -122,7 +122,7 @@ fn topics(report: &Report) -> String {
     table("Topics", ["Name", "Partitions", "Equal offsets"], rows)
 }
 
-fn groups(report: &Report) -> String {
+fn groups(report: &DrillReport) -> String {
     let rows = report.groups.iter();
     let rows = rows.map(|group| {
         [

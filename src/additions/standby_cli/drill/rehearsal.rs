@@ -34,7 +34,7 @@ use wording::timestamp::utc;
 use super::Arguments;
 use super::groups::{self, OffsetsByGroup};
 use super::records::equal_offsets;
-use super::report::{self, DrillStep, Report, TopicResult, span};
+use super::report::{self, DrillReport, DrillStep, TopicResult, span};
 use crate::connection::StandbyConnection;
 
 /// The name of the temporary cluster's mirror, of our clients, and of the topic for test records.
@@ -52,7 +52,7 @@ pub struct Rehearsal<'a> {
     ends: OffsetMap,
     /// The standby's committed offsets at that time.
     groups: OffsetsByGroup,
-    report: Report,
+    report: DrillReport,
 }
 
 impl<'a> Rehearsal<'a> {
@@ -82,7 +82,7 @@ impl<'a> Rehearsal<'a> {
             // A login that may not request a new check can still read the last one.
             Err(_) => standby.check(mirror, Duration::ZERO).await?,
         };
-        let report = Report {
+        let report = DrillReport {
             passed: false,
             mirror: mirror.clone(),
             started_at: utc(now().0),
@@ -163,7 +163,7 @@ impl<'a> Rehearsal<'a> {
     }
 
     /// Runs the steps in order. If the copy or the failover fails, the later steps are skipped.
-    pub async fn run(mut self) -> Report {
+    pub async fn run(mut self) -> DrillReport {
         self.step("Check the standby", async |rehearsal| rehearsal.check_standby()).await;
         if self.step("Copy the topics", Self::copy_topics).await
             && self.step("Fail over", Self::fail_over).await
@@ -173,7 +173,7 @@ impl<'a> Rehearsal<'a> {
             self.step("Write and read", Self::write_and_read).await;
             self.report.bootstrap = self.arguments.keep.then(|| self.cluster.bootstrap().into());
         }
-        Report { passed: self.report.steps.iter().all(|step| step.passed), ..self.report }
+        DrillReport { passed: self.report.steps.iter().all(|step| step.passed), ..self.report }
     }
 
     /// Runs one step within the time limit, records its result, and returns whether it passed.
@@ -198,7 +198,7 @@ impl<'a> Rehearsal<'a> {
     }
 
     fn check_standby(&self) -> Result<String> {
-        let Report { check, mirror, .. } = &self.report;
+        let DrillReport { check, mirror, .. } = &self.report;
         let verdict = wording::standby::check::verdict(check);
         if check.verdict != Verdict::Ready {
             let lines =

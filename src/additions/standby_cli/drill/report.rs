@@ -8,7 +8,7 @@ use super::Arguments;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub struct DrillReport {
     pub passed: bool,
     pub mirror: String,
     pub started_at: String,
@@ -59,7 +59,7 @@ pub struct GroupResult {
     pub skipped: i64,
 }
 
-impl Report {
+impl DrillReport {
     pub fn verdict(&self) -> &'static str {
         if self.passed {
             "The drill passed"

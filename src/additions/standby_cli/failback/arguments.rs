@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use config::schema::split_list;
 use standby::backfill::BackfillCluster;
-use standby::failback::options::{AclChoice, Drain, Goal, Options};
+use standby::failback::options::{AclChoice, Drain, FailbackOptions, Goal};
 use wording::shell::shell_word;
 
 use crate::endpoint::Endpoint;
@@ -84,9 +84,9 @@ pub struct CommonArguments {
     #[arg(help_heading = WAITING)]
     pub(super) json_phases: bool,
     #[command(flatten)]
-    pub(super) connection: connection::Options,
+    pub(super) connection: connection::StandbyOptions,
     #[command(flatten)]
-    dialog: dialog::Options,
+    dialog: dialog::DialogOptions,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy)]
@@ -132,13 +132,16 @@ impl CommonArguments {
         words.join(" ")
     }
 
-    pub(super) fn dialog(&self) -> dialog::Options {
-        dialog::Options { dry_run: self.dialog.dry_run || self.save_conflicts, ..self.dialog }
+    pub(super) fn dialog(&self) -> dialog::DialogOptions {
+        dialog::DialogOptions {
+            dry_run: self.dialog.dry_run || self.save_conflicts,
+            ..self.dialog
+        }
     }
 
     /// The options of a complete failback of all topics.
-    pub(super) fn options(&self, mirror: &str) -> Options {
-        Options {
+    pub(super) fn options(&self, mirror: &str) -> FailbackOptions {
+        FailbackOptions {
             mirror: mirror.to_owned(),
             goal: Goal::Mirroring,
             is_restore: false,

@@ -21,7 +21,7 @@ use standby::failback::blocker::Blocker;
 use standby::failback::conflicts::Conflict;
 use standby::failback::error::Error;
 use standby::failback::operator::{FailbackEvent, Operator, Question};
-use standby::failback::options::{Goal, Options};
+use standby::failback::options::{FailbackOptions, Goal};
 use standby::failback::phases::Phase;
 use standby::failback::scope::{ClientRoute, FailbackScope};
 use standby::failback::{Ending, FailbackPlan};
@@ -48,7 +48,7 @@ pub struct Conversation<'a> {
     dialog: &'a Dialog,
     connection: &'a StandbyConnection,
     arguments: &'a CommonArguments,
-    options: &'a Options,
+    options: &'a FailbackOptions,
     /// The arguments that repeat the run.
     repetition: &'a str,
     kafka: OnceCell<Kafka>,
@@ -175,7 +175,7 @@ impl<'a> Conversation<'a> {
         dialog: &'a Dialog,
         connection: &'a StandbyConnection,
         arguments: &'a CommonArguments,
-        options: &'a Options,
+        options: &'a FailbackOptions,
         repetition: &'a str,
     ) -> Conversation<'a> {
         let time = utc(connection.machine.now().0).replace(':', "");

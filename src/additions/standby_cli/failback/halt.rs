@@ -6,7 +6,7 @@ use operations::admin::TopicOutcome;
 use serde_json::json;
 use standby::failback::blocker::Blocker;
 use standby::failback::error::{Error, RunFailure};
-use standby::failback::options::Options;
+use standby::failback::options::FailbackOptions;
 use standby::failback::phases::Phase;
 use standby::settings::exact_pattern;
 use standby::wording::failback::errors::{blocker_text, failure_text, grant, leave_behind};
@@ -22,7 +22,7 @@ pub struct EndedRun<'a> {
     pub dialog: &'a Dialog,
     pub connection: &'a StandbyConnection,
     pub kafka: Option<&'a Kafka>,
-    pub options: &'a Options,
+    pub options: &'a FailbackOptions,
     pub phase: Phase,
     /// The arguments that repeat the run.
     pub repetition: String,

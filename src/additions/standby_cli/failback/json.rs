@@ -6,7 +6,7 @@ use standby::backfill::{
     BackfillGroup, BackfillReport, Cost, MappedRange, OffsetConflict, PartitionReport, Shift,
 };
 use standby::failback::FailbackPlan;
-use standby::failback::options::Options;
+use standby::failback::options::FailbackOptions;
 
 use crate::dialog::Dialog;
 
@@ -20,7 +20,7 @@ pub fn set_preview(dialog: &Dialog, preview: &BackfillReport) {
 }
 
 /// Sets the fields that describe what Kafka has lost.
-pub fn set_plan(dialog: &Dialog, plan: &FailbackPlan, options: &Options) {
+pub fn set_plan(dialog: &Dialog, plan: &FailbackPlan, options: &FailbackOptions) {
     dialog.set("standbyUnused", plan.is_standby_unused);
     dialog.set("lostTopics", plan.lost_topics.clone());
     dialog.set("shiftedTopics", plan.preview.shifted_topics());

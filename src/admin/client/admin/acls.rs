@@ -20,7 +20,7 @@ const CREATIONS_MAX: usize = 2_000;
 
 /// What an ACL allows or denies. The names and codes are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub enum Operation {
+pub enum AclOperation {
     All = 2,
     Read = 3,
     Write = 4,
@@ -37,22 +37,22 @@ pub enum Operation {
     TwoPhaseCommit = 15,
 }
 
-impl Operation {
-    pub const VARIANTS: [Operation; 14] = [
-        Operation::All,
-        Operation::Read,
-        Operation::Write,
-        Operation::Create,
-        Operation::Delete,
-        Operation::Alter,
-        Operation::Describe,
-        Operation::ClusterAction,
-        Operation::DescribeConfigs,
-        Operation::AlterConfigs,
-        Operation::IdempotentWrite,
-        Operation::CreateTokens,
-        Operation::DescribeTokens,
-        Operation::TwoPhaseCommit,
+impl AclOperation {
+    pub const VARIANTS: [AclOperation; 14] = [
+        AclOperation::All,
+        AclOperation::Read,
+        AclOperation::Write,
+        AclOperation::Create,
+        AclOperation::Delete,
+        AclOperation::Alter,
+        AclOperation::Describe,
+        AclOperation::ClusterAction,
+        AclOperation::DescribeConfigs,
+        AclOperation::AlterConfigs,
+        AclOperation::IdempotentWrite,
+        AclOperation::CreateTokens,
+        AclOperation::DescribeTokens,
+        AclOperation::TwoPhaseCommit,
     ];
 
     /// Reads a set of authorized operations (KIP-430), which is negative if it is unknown.

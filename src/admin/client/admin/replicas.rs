@@ -20,7 +20,7 @@ use super::topics::is_missing;
 use crate::{Result, check};
 
 /// Bytes by partition.
-pub type Sizes = BTreeMap<TopicPartition, i64>;
+pub type PartitionSizes = BTreeMap<TopicPartition, i64>;
 
 /// A partition's replicas before and after a reassignment, the preferred leader first.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl Admin {
         &self,
         broker: i32,
         partitions: Option<Vec<&TopicPartition>>,
-    ) -> Result<Sizes> {
+    ) -> Result<PartitionSizes> {
         let topics = partitions.map(|partitions| {
             by_topic(partitions.into_iter().map(|id| (id, id.partition.0)))
                 .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions })
@@ -60,7 +60,7 @@ impl Admin {
         let response: DescribeLogDirsResponse =
             self.call(broker, DescribeLogDirsRequest { topics }).await?;
         check("its logs", response.error_code, None)?;
-        let mut sizes = Sizes::new();
+        let mut sizes = PartitionSizes::new();
         for directory in response.results {
             check(&directory.log_dir, directory.error_code, None)?;
             for topic in directory.topics {

@@ -15,7 +15,7 @@ use protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, MetadataRequest, MetadataResponse,
 };
 
-use super::acls::Operation;
+use super::acls::AclOperation;
 use super::{Admin, ChangeMode};
 use crate::{Result, check, only};
 
@@ -90,7 +90,7 @@ impl Admin {
     pub async fn denied_topics(
         &self,
         names: &[String],
-        operation: Operation,
+        operation: AclOperation,
     ) -> Result<Vec<String>> {
         let mut request = metadata_request(Some(names));
         request.include_topic_authorized_operations = true;

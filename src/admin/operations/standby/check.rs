@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{Error, Result};
 pub use mirror::problem::Subject;
-pub use mirror::standby::protection::{Cause, Protection, Verdict};
+pub use mirror::standby::protection::{Protection, UnprotectedCause, Verdict};
 pub use mirror::standby::verdict::finding::Finding;
 pub use mirror::standby::verdict::{Readiness, Severity};
 use protocol::messages::CheckMirrorRequest;

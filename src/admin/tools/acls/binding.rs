@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug};
 
 use clap::ValueEnum;
-use client::admin::acls::{Acl, Operation};
+use client::admin::acls::{Acl, AclOperation};
 use client::upper_snake_case;
 use wording::text::printable;
 
@@ -56,8 +56,8 @@ pub enum Permission {
 
 impl ResourceType {
     /// The operations that have a meaning for it.
-    pub fn operations(self) -> &'static [Operation] {
-        use Operation::*;
+    pub fn operations(self) -> &'static [AclOperation] {
+        use AclOperation::*;
         match self {
             ResourceType::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, All]
@@ -84,9 +84,9 @@ impl ResourceType {
 }
 
 /// Reads `DescribeConfigs` or `DESCRIBE_CONFIGS`, in any case.
-pub fn operation(text: &str) -> Result<Operation, &'static str> {
+pub fn operation(text: &str) -> Result<AclOperation, &'static str> {
     let name = text.trim().replace('_', "");
-    let mut all = Operation::VARIANTS.into_iter();
+    let mut all = AclOperation::VARIANTS.into_iter();
     let found = all.find(|operation| format!("{operation:?}").eq_ignore_ascii_case(&name));
     found.ok_or("no such operation")
 }
@@ -99,7 +99,7 @@ pub fn summary(acl: &Acl) -> String {
         "the ACL {} {}{host} {} on {} {}{}",
         name(acl.permission, |permission: Permission| permission as i8),
         acl.principal,
-        name_among(&Operation::VARIANTS, acl.operation, |operation| operation as i8),
+        name_among(&AclOperation::VARIANTS, acl.operation, |operation| operation as i8),
         name(acl.resource_type, |kind: ResourceType| kind as i8),
         if is_prefix { "prefix " } else { "" },
         acl.name
@@ -139,7 +139,7 @@ impl fmt::Display for AclEntry {
             "(principal={}, host={}, operation={}, permissionType={})",
             printable(&self.principal),
             printable(&self.host),
-            name_among(&Operation::VARIANTS, self.operation, |operation| operation as i8),
+            name_among(&AclOperation::VARIANTS, self.operation, |operation| operation as i8),
             name(self.permission, |permission: Permission| permission as i8),
         )
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
-use client::admin::acls::Operation;
+use client::admin::acls::AclOperation;
 
 use super::Arguments;
 use super::binding::{AclEntry, AclResource, Acls, PatternType, Permission, ResourceType};
@@ -69,8 +69,8 @@ fn resources(arguments: &Arguments) -> Vec<(ResourceType, AclResource)> {
     named.chain(cluster).collect()
 }
 
-fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation>> {
-    use Operation::{All, Create, Describe, IdempotentWrite, Read, Write};
+fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<AclOperation>> {
+    use AclOperation::{All, Create, Describe, IdempotentWrite, Read, Write};
     if !arguments.producer && !arguments.consumer {
         let given = &arguments.operation;
         let valid = kind.operations();
@@ -79,7 +79,7 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
         }
         return Ok(if given.is_empty() { vec![All] } else { given.clone() });
     }
-    let roles: [(bool, ResourceType, &[Operation]); 5] = [
+    let roles: [(bool, ResourceType, &[AclOperation]); 5] = [
         (arguments.producer, ResourceType::Topic, &[Write, Describe, Create]),
         (arguments.producer, ResourceType::TransactionalId, &[Write, Describe]),
         (arguments.idempotent, ResourceType::Cluster, &[IdempotentWrite]),
@@ -88,14 +88,14 @@ fn operations(arguments: &Arguments, kind: ResourceType) -> Result<Vec<Operation
     ];
     let chosen =
         roles.into_iter().filter(|(is_chosen, resource, _)| *is_chosen && *resource == kind);
-    let operations: Vec<Operation> =
+    let operations: Vec<AclOperation> =
         chosen.flat_map(|(_, _, operations)| operations).copied().collect();
     ensure!(!operations.is_empty(), "the role has no permissions on a {kind:?}: leave that out");
     Ok(operations)
 }
 
 /// Every combination of principal, host and operation.
-fn entries(arguments: &Arguments, operations: &[Operation]) -> BTreeSet<AclEntry> {
+fn entries(arguments: &Arguments, operations: &[AclOperation]) -> BTreeSet<AclEntry> {
     let mut entries = BTreeSet::new();
     let any_host = vec!["*".to_owned()];
     for (permission, principals, hosts) in [

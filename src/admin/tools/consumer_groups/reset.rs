@@ -20,7 +20,7 @@ use crate::say;
 #[derive(clap::Args, Debug)]
 #[group(multiple = true, conflicts_with_all = ["list", "describe", "delete", "delete_offsets"])]
 #[command(group(clap::ArgGroup::new("scenario")))]
-pub struct Options {
+pub struct ResetOptions {
     /// All partitions for which the group has offsets
     #[arg(long, conflicts_with = "topic")]
     all_topics: bool,
@@ -62,7 +62,7 @@ pub struct Options {
 /// A reset whose options are valid.
 #[derive(Debug)]
 pub struct Reset<'a> {
-    options: &'a Options,
+    options: &'a ResetOptions,
     topics: &'a [String],
     scenario: Scenario,
     /// With exactly one `--group`, CSV has no column for it.
@@ -81,7 +81,7 @@ enum Scenario {
     File(BTreeMap<String, OffsetMap>),
 }
 
-impl Options {
+impl ResetOptions {
     /// Validates the options, together with `--topic` and `--group`.
     pub fn plan<'a>(&'a self, topics: &'a [String], groups: &[String]) -> Result<Reset<'a>> {
         let only_group = if let [group] = groups { Some(group.as_str()) } else { None };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::admin::replicas::{Reassignment, Sizes};
+use client::admin::replicas::{PartitionSizes, Reassignment};
 use client::text::plural;
 use indicatif::DecimalBytes;
 
@@ -131,7 +131,7 @@ fn drained_line(scan: &ClusterScan, id: i32) -> String {
 }
 
 /// The partition's size, once for each new replica.
-pub fn bytes_to_copy(reassignment: &Reassignment, sizes: &Sizes) -> i64 {
+pub fn bytes_to_copy(reassignment: &Reassignment, sizes: &PartitionSizes) -> i64 {
     let size = sizes.get(&reassignment.partition).copied().unwrap_or(0);
     reassignment.adding().map(|_| size).sum()
 }

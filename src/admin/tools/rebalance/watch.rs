@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use client::admin::offsets::topic_names;
-use client::admin::replicas::{Reassignment, Sizes};
+use client::admin::replicas::{PartitionSizes, Reassignment};
 use client::admin::{Admin, RETRY_PAUSE, topics};
 use client::notice::RetryNotice;
 use client::wait::Wait;
@@ -28,7 +28,7 @@ const METADATA_LAG_MAX: Duration = Duration::from_secs(30);
 /// The progress of all moves of a plan.
 pub struct Watch<'a> {
     admin: &'a Admin,
-    sizes: &'a Sizes,
+    sizes: &'a PartitionSizes,
     progress: StepProgress,
     total: Amount,
     /// The size of the batches that have not been waited for yet.
@@ -42,7 +42,10 @@ struct Amount {
 }
 
 impl Amount {
-    fn of<'a>(moves: impl IntoIterator<Item = &'a Reassignment>, sizes: &Sizes) -> Amount {
+    fn of<'a>(
+        moves: impl IntoIterator<Item = &'a Reassignment>,
+        sizes: &PartitionSizes,
+    ) -> Amount {
         moves.into_iter().fold(Amount::default(), |sum, reassignment| Amount {
             partitions: sum.partitions + 1,
             bytes: sum.bytes + bytes_to_copy(reassignment, sizes),
@@ -58,7 +61,7 @@ impl<'a> Watch<'a> {
     /// `sizes` are those at the start; what is written later is not counted.
     pub fn new<'b>(
         admin: &'a Admin,
-        sizes: &'a Sizes,
+        sizes: &'a PartitionSizes,
         moves: impl IntoIterator<Item = &'b Reassignment>,
     ) -> Watch<'a> {
         let total = Amount::of(moves, sizes);

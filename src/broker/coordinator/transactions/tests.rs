@@ -14,7 +14,7 @@ use super::TransactionProtocol::{Classic, EpochPerTransaction};
 use super::TransactionResponse::{Done, NeedsProducerId, Refused};
 use super::*;
 use crate::machine::{CoordinatorRecord, Markers};
-use crate::standby::Call;
+use crate::standby::StandbyCall;
 
 const ID: &str = "app";
 const TIMEOUT_MS: i32 = 60_000;
@@ -57,7 +57,7 @@ struct World {
     appends: VecDeque<(EffectToken, Vec<CoordinatorRecord>)>,
     unwritten: VecDeque<(EffectToken, Markers)>,
     written: Vec<Markers>,
-    calls: VecDeque<(EffectToken, Call)>,
+    calls: VecDeque<(EffectToken, StandbyCall)>,
     timers: BTreeMap<TransactionTimer, TimestampMs>,
     replies: BTreeMap<RequestId, TransactionResponse>,
 }

@@ -59,7 +59,7 @@ pub enum Trigger {
 /// Whether a mirror would fail over by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum State {
+pub enum AutomaticFailoverState {
     Armed,
     /// A condition is not met. The mirror arms itself once it is.
     NotArmed,
@@ -71,16 +71,16 @@ pub enum State {
     FailedOver,
 }
 
-impl State {
+impl AutomaticFailoverState {
     /// Its name in metrics and in JSON.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            State::Armed => "armed",
-            State::NotArmed => "not-armed",
-            State::Disarmed => "disarmed",
-            State::Refused => "refused",
-            State::FailedOver => "failed-over",
+            AutomaticFailoverState::Armed => "armed",
+            AutomaticFailoverState::NotArmed => "not-armed",
+            AutomaticFailoverState::Disarmed => "disarmed",
+            AutomaticFailoverState::Refused => "refused",
+            AutomaticFailoverState::FailedOver => "failed-over",
         }
     }
 }
@@ -88,8 +88,8 @@ impl State {
 /// The status of automatic failover, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Status {
-    pub state: State,
+pub struct AutomaticFailoverStatus {
+    pub state: AutomaticFailoverState,
     /// `mirror.failover.after.ms`.
     pub after_ms: i64,
     /// Why it is not armed, was refused, or is armed only by an earlier check.
@@ -222,7 +222,7 @@ pub struct PollReport {
 /// The outcome of a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailoverDecision {
-    pub status: Status,
+    pub status: AutomaticFailoverStatus,
     /// For how long the trigger has lasted, or else the silence.
     pub duration_ms: i64,
 }
@@ -231,7 +231,8 @@ impl FailoverDecision {
     /// Whether the mirror's topics are to be stopped now.
     #[must_use]
     pub fn fails_over(&self) -> bool {
-        self.status.state == State::Armed && self.duration_ms >= self.status.after_ms
+        self.status.state == AutomaticFailoverState::Armed
+            && self.duration_ms >= self.status.after_ms
     }
 }
 
@@ -263,7 +264,7 @@ pub struct Monitor {
     blockage: Option<Blockage>,
     brokers: BTreeSet<NodeId>,
     ticked_at: Option<TimestampMs>,
-    status: Option<(Status, TimestampMs)>,
+    status: Option<(AutomaticFailoverStatus, TimestampMs)>,
 }
 
 impl Monitor {
@@ -354,39 +355,42 @@ impl Monitor {
         let reason = self.evidence.objection(after_ms).or(obstacle).or(missing);
         let (state, reason) = match reason {
             None if self.evidence.is_source_failing => {
-                (State::Armed, Some(Problem::SourceFailing))
+                (AutomaticFailoverState::Armed, Some(Problem::SourceFailing))
             }
-            None => (State::Armed, self.evidence.problem.clone()),
-            Some(reason) if duration_ms >= after_ms => (State::Refused, Some(reason)),
-            Some(reason) if self.evidence.is_source_failing => {
-                (State::NotArmed, Some(Problem::SourceAlsoFailing { cause: reason.into() }))
+            None => (AutomaticFailoverState::Armed, self.evidence.problem.clone()),
+            Some(reason) if duration_ms >= after_ms => {
+                (AutomaticFailoverState::Refused, Some(reason))
             }
-            Some(reason) => (State::NotArmed, Some(reason)),
+            Some(reason) if self.evidence.is_source_failing => (
+                AutomaticFailoverState::NotArmed,
+                Some(Problem::SourceAlsoFailing { cause: reason.into() }),
+            ),
+            Some(reason) => (AutomaticFailoverState::NotArmed, Some(reason)),
         };
         let limitation = self.limitation.clone();
         FailoverDecision {
-            status: Status { state, after_ms, reason, trigger, limitation },
+            status: AutomaticFailoverStatus { state, after_ms, reason, trigger, limitation },
             duration_ms,
         }
     }
 
     /// Keeps the status that the coordinator has sent.
-    pub fn set_status(&mut self, status: Status, now: TimestampMs) {
+    pub fn set_status(&mut self, status: AutomaticFailoverStatus, now: TimestampMs) {
         self.status = Some((status, now));
     }
 
     /// The status to show to users.
     #[must_use]
-    pub fn status(&self, after_ms: i64, now: TimestampMs) -> Status {
+    pub fn status(&self, after_ms: i64, now: TimestampMs) -> AutomaticFailoverStatus {
         let reason = match &self.status {
             Some((status, at)) if now.0 - at.0 < STATUS_VALID_MS => {
-                return Status { after_ms, ..status.clone() };
+                return AutomaticFailoverStatus { after_ms, ..status.clone() };
             }
             Some(_) => Problem::PollsMissing,
             None => Problem::FirstPollPending,
         };
-        Status {
-            state: State::NotArmed,
+        AutomaticFailoverStatus {
+            state: AutomaticFailoverState::NotArmed,
             after_ms,
             reason: Some(reason),
             trigger: None,

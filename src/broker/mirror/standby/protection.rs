@@ -75,7 +75,7 @@ impl fmt::Display for Verdict {
 /// The reason why a mirror is unhealthy. Of several causes, the first is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Cause {
+pub enum UnprotectedCause {
     NoTopics,
     Stopping,
     SourceDown,
@@ -96,7 +96,7 @@ pub enum Cause {
 pub struct Protection {
     pub state: Verdict,
     /// What is wrong with the copy itself.
-    pub cause: Option<Cause>,
+    pub cause: Option<UnprotectedCause>,
     /// The cause with the topics that it concerns, or else the first blocker.
     pub reason: Option<Problem>,
     /// When copying ended, the source became unavailable, or the failover completed.
@@ -113,7 +113,7 @@ pub struct Protection {
     pub forwarding: Option<Forwarding>,
     /// Only with `mirror.failover.after.ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub automatic_failover: Option<automatic_failover::Status>,
+    pub automatic_failover: Option<automatic_failover::AutomaticFailoverStatus>,
 }
 
 impl Protection {

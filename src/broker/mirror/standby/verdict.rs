@@ -26,7 +26,7 @@ use self::facts::Facts;
 use self::finding::Finding;
 pub use self::rating::Severity;
 pub use self::rules::direct_writers;
-use super::protection::{Cause, Protection, Verdict};
+use super::protection::{Protection, UnprotectedCause, Verdict};
 use crate::problem::{Permission, Problem, Subject};
 
 /// The verdict, with the findings that it follows from.
@@ -163,7 +163,7 @@ fn situation(
         (CopyPhase::FailedOver, _) => (Verdict::FailedOver, reason),
         (CopyPhase::FailingBack, _) => (Verdict::FailingBack, reason),
         _ if lost_quorum.is_some() => (Verdict::NotReady, lost_quorum),
-        (_, Some(Cause::Stopping)) => (Verdict::NotReady, reason),
+        (_, Some(UnprotectedCause::Stopping)) => (Verdict::NotReady, reason),
         _ if down.is_some() => (Verdict::KafkaUnavailable, down),
         _ if disaster.is_some() => (Verdict::KafkaLostData, disaster),
         _ if unavailable.is_some() => (Verdict::KafkaUnavailable, unavailable),

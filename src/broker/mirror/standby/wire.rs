@@ -6,8 +6,10 @@ use protocol::messages::describe_mirror_details_response::{
 };
 use protocol::messages::poll_source_silence_request::FailoverEvidence;
 
-use super::automatic_failover::{Evidence, State, Status, Trigger};
-use super::protection::{Cause, Protection, Verdict};
+use super::automatic_failover::{
+    AutomaticFailoverState, AutomaticFailoverStatus, Evidence, Trigger,
+};
+use super::protection::{Protection, UnprotectedCause, Verdict};
 use super::recovery_point::{DirectWriter, Forwarding};
 use super::verdict::Readiness;
 use crate::problem::{Problem, ProblemField};
@@ -42,7 +44,7 @@ codes!(Verdict {
     KafkaLostData = 5,
 });
 
-codes!(State {
+codes!(AutomaticFailoverState {
     NotArmed = 0,
     Armed = 1,
     Disarmed = 2,
@@ -56,7 +58,7 @@ codes!(Trigger {
     LostRecords = 2,
 });
 
-codes!(Cause {
+codes!(UnprotectedCause {
     NoTopics = 0,
     Stopping = 1,
     SourceDown = 2,
@@ -76,14 +78,14 @@ impl Protection {
     pub fn into_wire(self) -> MirrorProtection {
         MirrorProtection {
             state: self.state.code(),
-            cause: self.cause.map_or(-1, Cause::code),
+            cause: self.cause.map_or(-1, UnprotectedCause::code),
             reason: self.reason.as_ref().map(Problem::encode),
             since_ms: self.since_ms.unwrap_or(-1),
             behind_ms: self.behind_ms.unwrap_or(-1),
             lag: self.lag.unwrap_or(-1),
             topic_count: self.topics.try_into().unwrap_or(i32::MAX),
             recovery_point: self.forwarding.map(Forwarding::into_wire),
-            automatic_failover: self.automatic_failover.map(Status::into_wire),
+            automatic_failover: self.automatic_failover.map(AutomaticFailoverStatus::into_wire),
         }
     }
 
@@ -92,19 +94,21 @@ impl Protection {
     pub fn from_wire(wire: MirrorProtection) -> Option<Protection> {
         Some(Protection {
             state: Verdict::from_code(wire.state)?,
-            cause: Cause::from_code(wire.cause),
+            cause: UnprotectedCause::from_code(wire.cause),
             reason: wire.reason.map(Problem::decode),
             since_ms: if_known(wire.since_ms),
             behind_ms: if_known(wire.behind_ms),
             lag: if_known(wire.lag),
             topics: wire.topic_count.try_into().unwrap_or(0),
             forwarding: wire.recovery_point.map(Forwarding::from_wire),
-            automatic_failover: wire.automatic_failover.and_then(Status::from_wire),
+            automatic_failover: wire
+                .automatic_failover
+                .and_then(AutomaticFailoverStatus::from_wire),
         })
     }
 }
 
-impl Status {
+impl AutomaticFailoverStatus {
     /// Its form in a message.
     #[must_use]
     pub fn into_wire(self) -> AutomaticFailover {
@@ -119,10 +123,10 @@ impl Status {
 
     /// `None` if this version does not know the state.
     #[must_use]
-    pub fn from_wire(wire: AutomaticFailover) -> Option<Status> {
+    pub fn from_wire(wire: AutomaticFailover) -> Option<AutomaticFailoverStatus> {
         let AutomaticFailover { state, trigger, after_ms, limitation, reason } = wire;
-        Some(Status {
-            state: State::from_code(state)?,
+        Some(AutomaticFailoverStatus {
+            state: AutomaticFailoverState::from_code(state)?,
             trigger: Trigger::from_code(trigger),
             limitation: limitation.map(Problem::decode),
             after_ms,
@@ -258,15 +262,15 @@ mod tests {
         };
         let protection = Protection {
             state: Verdict::NotReady,
-            cause: Some(Cause::PartlyStopped),
+            cause: Some(UnprotectedCause::PartlyStopped),
             reason: Some(Problem::PartlyStopped),
             since_ms: Some(6),
             behind_ms: Some(0),
             lag: None,
             topics: 7,
             forwarding: Some(forwarding),
-            automatic_failover: Some(Status {
-                state: State::Refused,
+            automatic_failover: Some(AutomaticFailoverStatus {
+                state: AutomaticFailoverState::Refused,
                 after_ms: 9,
                 trigger: Some(Trigger::LostRecords),
                 limitation: Some(Problem::other("a limitation")),

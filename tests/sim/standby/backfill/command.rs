@@ -13,7 +13,7 @@ use protocol::record::Record;
 use standby::backfill::{self, BackfillCluster, BackfillGroup, PartitionReport};
 use standby::failback::error::{Error, RunFailure};
 use standby::failback::operator::{FailbackEvent, Operator, Question};
-use standby::failback::options::{Drain, Goal, Options};
+use standby::failback::options::{Drain, FailbackOptions, Goal};
 use standby::failback::phases::Phase;
 use standby::failback::{self, Ending};
 use tokio::sync::Notify;
@@ -27,7 +27,7 @@ use crate::harness::simulation::WAIT_TIMEOUT;
 /// A failback, and the answers of its operator.
 pub struct Command {
     pub tool: Tool,
-    pub options: Options,
+    pub options: FailbackOptions,
     /// The values in all complete export files.
     pub exported: Rc<RefCell<BTreeSet<u64>>>,
     /// How often the runs have warned of a growing backlog.
@@ -59,7 +59,7 @@ pub struct Declined;
 impl Command {
     /// The goal is [`Goal::Copied`] at first.
     pub fn new(pair: &Pair) -> Command {
-        let options = Options {
+        let options = FailbackOptions {
             mirror: MIRROR.to_owned(),
             goal: Goal::Copied,
             is_dry_run: false,

@@ -9,7 +9,7 @@ use chaos_api::{Command, Endpoint};
 use client::admin::Admin;
 use mirror::MirroringState;
 use mirror::problem::{List, Problem};
-use mirror::standby::automatic_failover::State;
+use mirror::standby::automatic_failover::AutomaticFailoverState;
 use operations::admin::MirrorAdmin;
 use protocol::ids::NodeId;
 use protocol::messages::create_topics_request::CreatableTopic;
@@ -41,7 +41,7 @@ fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
             set(site, "mirror.failover.after.ms", &AFTER.as_millis().to_string()).await;
         }
         start(&pair.standby).await;
-        await_state(&pair.standby, State::Armed, None).await;
+        await_state(&pair.standby, AutomaticFailoverState::Armed, None).await;
         Box::pin(story(pair)).await;
     });
 }
@@ -69,7 +69,7 @@ fn run_with_producers(
         ] {
             set(&standby, key, value).await;
         }
-        await_state(&standby, State::Armed, None).await;
+        await_state(&standby, AutomaticFailoverState::Armed, None).await;
         let producers = Producers::new(seed, &standby);
         let mut pair = Pair::new(seed, source, standby, 1);
         let operator = async {
@@ -115,7 +115,7 @@ async fn create_topic(pair: &Pair, topic: CreatableTopic) {
 
 /// Waits until writes succeed on a standby that has failed over, and checks that none is lost.
 async fn await_failover(pair: &Pair, producers: &Producers) {
-    await_state(&pair.standby, State::FailedOver, None).await;
+    await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
     producers.progress().await;
     check(&pair.standby.records(0).await, &producers.acknowledged());
 }
@@ -124,7 +124,7 @@ async fn set(site: &Site, key: &str, value: &str) {
     site.set(MIRROR_RESOURCE, MIRROR, key, value).await;
 }
 
-async fn await_state(site: &Site, state: State, reason: Option<Problem>) {
+async fn await_state(site: &Site, state: AutomaticFailoverState, reason: Option<Problem>) {
     let admin = MirrorAdmin::new(site.client.with_own_connections());
     retry(state.name(), async || {
         let checked =
@@ -150,7 +150,7 @@ async fn assert_no_failover_within(site: &Site, time: Duration) {
 }
 
 async fn assert_refused(site: &Site, reason: Problem) {
-    await_state(site, State::Refused, Some(reason)).await;
+    await_state(site, AutomaticFailoverState::Refused, Some(reason)).await;
     assert_no_failover_within(site, AFTER).await;
 }
 
@@ -186,7 +186,7 @@ async fn three_disasters(seed: u64, pair: &mut Pair) {
     let operator = async {
         for round in 0..3 {
             producers.progress().await;
-            await_state(&pair.standby, State::Armed, None).await;
+            await_state(&pair.standby, AutomaticFailoverState::Armed, None).await;
             amid_writes(pair, &producers).await;
             lose_source(pair, seed / 3 + round).await;
             assert_no_failover_within(&pair.standby, AFTER - Duration::from_secs(1)).await;
@@ -196,7 +196,7 @@ async fn three_disasters(seed: u64, pair: &mut Pair) {
                 sleep(Duration::from_millis(100)).await;
             }
             assert!(producers.acknowledged().len() > before, "writes still wait 2 s later");
-            await_state(&pair.standby, State::FailedOver, None).await;
+            await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
             producers.progress().await;
             check(&pair.standby.records(0).await, &producers.acknowledged());
             restore_source(pair).await;
@@ -235,7 +235,7 @@ fn failover_outlasts_the_loss_of_the_controller_or_the_coordinator_during_the_si
                 _ => pair.standby.brokers()[0].host.quorum_leader().unwrap(),
             };
             pair.standby.cluster.crash(&[node], Crash::Kill).await;
-            await_state(&pair.standby, State::FailedOver, None).await;
+            await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
             pair.row("STOPPED", |row| row.state == "STOPPED").await;
         });
     });
@@ -253,7 +253,7 @@ fn idle_standby_stays_through_its_own_faults_and_while_it_has_no_quorum() {
                 pair.standby.cluster.heal().await;
                 pair.standby.wait_for_full_isrs().await;
             }
-            await_state(&pair.standby, State::Armed, None).await;
+            await_state(&pair.standby, AutomaticFailoverState::Armed, None).await;
             nodes.iter().for_each(|node| pair.standby.cluster.isolate(*node));
             pair.standby.cluster.to_source.cut();
             sleep(3 * AFTER).await;
@@ -277,7 +277,7 @@ fn idle_source_that_dies_broker_by_broker_causes_a_failover_only_with_the_last()
                 assert_no_failover_within(&pair.standby, Duration::from_secs(70)).await;
             }
             pair.source.cluster.crash(&nodes[2..], Crash::Kill).await;
-            await_state(&pair.standby, State::FailedOver, None).await;
+            await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
         });
     });
 }
@@ -294,13 +294,18 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
                 "pause" => {
                     standby.pause().await;
                     sleep(2 * AFTER).await;
-                    await_state(standby, State::NotArmed, Some(Problem::TopicsPaused)).await;
+                    await_state(
+                        standby,
+                        AutomaticFailoverState::NotArmed,
+                        Some(Problem::TopicsPaused),
+                    )
+                    .await;
                     standby.resume().await;
                 }
                 "disarm" => {
                     set(standby, "mirror.failover.disarmed", "true").await;
                     sleep(2 * AFTER).await;
-                    await_state(standby, State::Disarmed, None).await;
+                    await_state(standby, AutomaticFailoverState::Disarmed, None).await;
                     set(standby, "mirror.failover.disarmed", "false").await;
                 }
                 _ => set(standby, "bootstrap.servers", "mistyped:1").await,
@@ -308,7 +313,7 @@ fn restart_pause_disarming_and_new_address_each_need_the_source_to_be_seen_again
             assert_refused(standby, Problem::SourceNotSeenWorking).await;
             standby.cluster.to_source.heal();
             set(standby, "bootstrap.servers", &pair.source.bootstrap.join(",")).await;
-            await_state(standby, State::Armed, None).await;
+            await_state(standby, AutomaticFailoverState::Armed, None).await;
         }
     });
 }
@@ -319,18 +324,19 @@ fn clients_at_the_source_leave_the_decision_to_a_person() {
     run(SINGLE_NODES, async |pair| {
         let members = Problem::MembersAtSource { groups: List::complete([GROUP.to_owned()]) };
         let member = join_group(&pair.source, GROUP, "consumer").await;
-        await_state(&pair.standby, State::NotArmed, Some(members.clone())).await;
+        await_state(&pair.standby, AutomaticFailoverState::NotArmed, Some(members.clone())).await;
         pair.standby.cluster.to_source.cut();
         assert_refused(&pair.standby, members).await;
         leave_group(&pair.source, GROUP, member).await;
         pair.standby.cluster.to_source.heal();
-        await_state(&pair.standby, State::Armed, None).await;
+        await_state(&pair.standby, AutomaticFailoverState::Armed, None).await;
         pair.write(1).await;
         pair.converge().await;
         pair.standby.cluster.to_source.cut();
         assert_refused(&pair.standby, Problem::RecentDirectWriters).await;
         pair.standby.stop().await;
-        await_state(&pair.standby, State::NotArmed, Some(Problem::NothingCopied)).await;
+        await_state(&pair.standby, AutomaticFailoverState::NotArmed, Some(Problem::NothingCopied))
+            .await;
     });
 }
 
@@ -340,9 +346,10 @@ fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover()
     run(SINGLE_NODES, async |pair| {
         set(&pair.standby, "mirror.groups.include", "other").await;
         join_group(&pair.source, "other", "consumer").await;
-        await_state(&pair.standby, State::Armed, Some(Problem::MembersUnknown)).await;
+        await_state(&pair.standby, AutomaticFailoverState::Armed, Some(Problem::MembersUnknown))
+            .await;
         pair.standby.cluster.to_source.cut();
-        await_state(&pair.standby, State::FailedOver, None).await;
+        await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
     });
 }
 
@@ -351,7 +358,12 @@ fn rebalancing_group_without_offsets_in_the_mirror_does_not_prevent_a_failover()
 fn direct_writer_still_counts_after_the_leader_has_forgotten_it() {
     run(SINGLE_NODES, async |pair| {
         pair.write(1).await;
-        await_state(&pair.standby, State::NotArmed, Some(Problem::RecentDirectWriters)).await;
+        await_state(
+            &pair.standby,
+            AutomaticFailoverState::NotArmed,
+            Some(Problem::RecentDirectWriters),
+        )
+        .await;
         pair.standby.cluster.kill_replicas(NodeId(1)).await;
         pair.row("a new count", |row| {
             row.forwarding.direct_records == 0 && row.forwarding.observed_ms > 10_000

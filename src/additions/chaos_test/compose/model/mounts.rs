@@ -172,7 +172,7 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use super::*;
-    use crate::plan::Plan;
+    use crate::plan::TestPlan;
 
     /// The application mounts `team`, in which the database has its directory.
     fn isolated(team: &Path, own: &Path, mode: &str) -> Result<Model> {
@@ -185,7 +185,7 @@ mod tests {
             json!({"type": "bind", "source": team, "target": "/app", "read_only": mode == "ro"});
         let data = json!({"type": "bind", "source": data, "target": "/var/lib/mysql"});
         let root = json!({"services": {"app": {"volumes": [code]}, "db": {"volumes": [data]}}});
-        let plan = Plan { services: vec!["app".to_owned()], ..Plan::default() };
+        let plan = TestPlan { services: vec!["app".to_owned()], ..TestPlan::default() };
         Model::isolate(root, "own", &plan, own)
     }
 

@@ -11,7 +11,7 @@ use sysinfo::System;
 use super::ports::mappings;
 use super::{Model, items};
 use crate::compose::forwarder::Port;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::secrets::for_each_text;
 
 /// Below the ports that the kernel gives to connections, so that one stays free during a restart.
@@ -59,7 +59,7 @@ pub enum Callers {
 }
 
 impl Callers {
-    pub(super) fn include(self, service: &String, plan: &Plan) -> bool {
+    pub(super) fn include(self, service: &String, plan: &TestPlan) -> bool {
         match self {
             Callers::All => true,
             Callers::Application => plan.services.contains(service),
@@ -162,7 +162,13 @@ impl Model {
     }
 
     /// Lets some names lead to an IP address.
-    pub fn give_names(&mut self, names: &[String], callers: Callers, address: &str, plan: &Plan) {
+    pub fn give_names(
+        &mut self,
+        names: &[String],
+        callers: Callers,
+        address: &str,
+        plan: &TestPlan,
+    ) {
         for (caller, service) in &mut self.services {
             if !callers.include(caller, plan) {
                 continue;
@@ -178,7 +184,7 @@ impl Model {
     }
 
     /// Lets the names lead nowhere that belong to no container of the test by now.
-    pub fn close_other_names(&mut self, plan: &Plan) {
+    pub fn close_other_names(&mut self, plan: &TestPlan) {
         let mut names = [self.host_aliases(), self.service_names()].concat();
         for name in self.services.keys() {
             let running = names_of(name, &self.originals[name]);

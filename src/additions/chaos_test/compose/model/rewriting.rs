@@ -9,7 +9,7 @@ use super::network::{HOST_ALIASES, SETTINGS, addresses_in, number};
 use super::routes::{Listener, Site, Target};
 use super::{HOST, Model, entries};
 use crate::compose::forwarder::Port;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 use crate::secrets::for_each_text;
 
 impl Model {
@@ -28,7 +28,7 @@ impl Model {
         &mut self,
         site: &Site,
         ports: &BTreeMap<Listener, u16>,
-        plan: &Plan,
+        plan: &TestPlan,
     ) -> BTreeSet<Listener> {
         let mut found = BTreeSet::new();
         for (port, target) in &site.routes {
@@ -54,7 +54,7 @@ impl Model {
         &self,
         sites: &[Site],
         reached: &BTreeSet<Listener>,
-        plan: &Plan,
+        plan: &TestPlan,
     ) -> Result<()> {
         for site in sites {
             for (port, listener) in site.listeners() {

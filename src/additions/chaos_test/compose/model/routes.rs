@@ -8,7 +8,7 @@ use super::network::{Callers, ServiceEndpoint, addresses_in, settings_of};
 use super::ports::mappings;
 use super::{HOST, Model};
 use crate::compose::forwarder::Port;
-use crate::plan::Plan;
+use crate::plan::TestPlan;
 
 /// Where an application expects Kafka on the host if the file says nothing about that port.
 const USUAL_KAFKA_PORT: u16 = 9092;
@@ -56,7 +56,7 @@ impl Site {
 
 impl Model {
     /// `replaced` has the endpoint of each dependency of the plan.
-    pub fn sites(&self, replaced: &[Option<ServiceEndpoint>], plan: &Plan) -> Vec<Site> {
+    pub fn sites(&self, replaced: &[Option<ServiceEndpoint>], plan: &TestPlan) -> Vec<Site> {
         let mut endpoints = vec![
             (self.brokers.clone(), Listener::Brokers),
             (self.registry_of_brokers(), Listener::Registry),
@@ -103,7 +103,7 @@ impl Model {
     }
 
     /// Only the application's calls go through a relay. The others call the real service.
-    fn site_of_service(&self, names: Vec<String>, plan: &Plan) -> Site {
+    fn site_of_service(&self, names: Vec<String>, plan: &TestPlan) -> Site {
         let service = names[0].clone();
         if !self.services.contains_key(&service) {
             return Site::new(names, Callers::All);

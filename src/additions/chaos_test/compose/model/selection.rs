@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::mentions::{self, Mention, Source};
 use super::network::{HOST_ALIASES, names_of, number};
 use super::{REFUSED, image_name, is_harmless, items};
-use crate::plan::{DependencyKind, Plan, Requests};
+use crate::plan::{DependencyKind, Requests, TestPlan};
 
 /// Parts of the names of images that watch other services. Those work without them, and their
 /// settings name what they watch.
@@ -63,13 +63,13 @@ struct Chooser<'a> {
     services: &'a Map<String, Value>,
     /// The services that the test does not run, or whose place it takes.
     replaced: &'a BTreeSet<String>,
-    plan: &'a Plan,
+    plan: &'a TestPlan,
     selection: Selection,
     unvisited: VecDeque<String>,
 }
 
 /// Refuses the names that the file does not have.
-pub fn check_names(services: &Map<String, Value>, plan: &Plan) -> Result<()> {
+pub fn check_names(services: &Map<String, Value>, plan: &TestPlan) -> Result<()> {
     let known = services.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
     for (option, names) in [("--service", &plan.services), ("--with", &plan.added_services)] {
         for name in names {
@@ -88,7 +88,7 @@ pub fn choose(
     root: &Value,
     services: &Map<String, Value>,
     replaced: &BTreeSet<String>,
-    plan: &Plan,
+    plan: &TestPlan,
 ) -> Selection {
     let mut chooser = Chooser {
         services,

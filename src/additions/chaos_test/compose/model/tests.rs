@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn plan() -> Plan {
-    Plan { services: vec!["shop".to_owned()], instances: 1, ..Plan::default() }
+fn plan() -> TestPlan {
+    TestPlan { services: vec!["shop".to_owned()], instances: 1, ..TestPlan::default() }
 }
 
 fn file(team: &Path) -> Value {

@@ -1,7 +1,7 @@
 //! The causes that lie in how the application calls its dependencies.
 
 use super::{Advice, require};
-use crate::history::event::{CallFailure, Change, Event};
+use crate::history::event::{CallFailure, Event, InstanceChange};
 use crate::judge::case::Case;
 use crate::plan::{BREAK_DEPENDENCY, Sink};
 
@@ -83,5 +83,5 @@ pub(super) fn interrupts_processing(event: &Event) -> bool {
     let Event::Instance { change, .. } = event else {
         return matches!(event, Event::RebalanceBegan);
     };
-    change.is_end() || *change == Change::AskedToStop
+    change.is_end() || *change == InstanceChange::AskedToStop
 }

@@ -5,7 +5,7 @@ use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 
 use super::{Advice, calls, require};
-use crate::history::event::{Change, Event};
+use crate::history::event::{Event, InstanceChange};
 use crate::history::requests::{
     ended_ms, has_error, is_acknowledged, is_api, is_commit, offset_in,
 };
@@ -16,7 +16,7 @@ use crate::plan::Sink;
 
 pub fn not_fenced(case: &Case<'_>) -> Option<Advice> {
     let Case { history, input, .. } = case;
-    let woken_ms = case.first_change_since(history.round.began_ms, &Change::Woken)?;
+    let woken_ms = case.first_change_since(history.round.began_ms, &InstanceChange::Woken)?;
     let outcome_ms =
         |commit: &RequestEntry| history.outcome_of(commit).map(|(time_ms, _)| time_ms);
     let successor =

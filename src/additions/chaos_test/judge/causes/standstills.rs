@@ -5,7 +5,7 @@ use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 
 use super::{Advice, require};
-use crate::history::event::{Change, Event};
+use crate::history::event::{Event, InstanceChange};
 use crate::history::requests::{
     ended_ms, has_error, is_acknowledged, is_api, is_commit, is_write,
 };
@@ -81,7 +81,7 @@ pub fn slow_batch(case: &Case<'_>) -> Option<Advice> {
 
 fn has_lived_on(case: &Case<'_>, failed: &RequestEntry) -> bool {
     case.history.exits_since(failed.time_ms) == 0
-        && case.first_change_since(ended_ms(failed), &Change::Started).is_none()
+        && case.first_change_since(ended_ms(failed), &InstanceChange::Started).is_none()
 }
 
 /// Whether the process has lived on after an error, without writing or committing anything.
@@ -96,7 +96,7 @@ pub fn ignored_fencing(case: &Case<'_>) -> Option<Advice> {
     let mut requests = case.history.requests_since(case.history.round.began_ms);
     let fenced = requests.rfind(|request| has_error(request, ErrorCode::FencedInstanceId))?;
     // An instance that wakes up and joins again fences its replacement, which the test then kills.
-    let woken_ms = case.first_change_since(case.history.round.began_ms, &Change::Woken);
+    let woken_ms = case.first_change_since(case.history.round.began_ms, &InstanceChange::Woken);
     let mut later =
         case.history.requests_since(ended_ms(fenced).min(woken_ms.unwrap_or(f64::MAX)));
     let has_joined =

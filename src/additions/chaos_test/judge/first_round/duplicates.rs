@@ -6,7 +6,7 @@ use client::text::plural;
 use protocol::ids::TopicPartition;
 
 use crate::history::History;
-use crate::history::event::{Change, Event};
+use crate::history::event::{Event, InstanceChange};
 use crate::history::readers::GroupFetches;
 use crate::history::requests::{ended_ms, entries_for, is_write};
 use crate::history::results::Results;
@@ -81,8 +81,9 @@ fn duplicated(history: &History, results: &Results) -> Vec<Number> {
     }
     let repeated = results.by_record.iter().filter(|(number, found)| {
         let mut changes = history.changes_since(history.inputs[**number].offered_ms);
-        let follows_kill = changes
-            .any(|(time_ms, _, change)| *change == Change::Killed && time_ms < found.last_seen_ms);
+        let follows_kill = changes.any(|(time_ms, _, change)| {
+            *change == InstanceChange::Killed && time_ms < found.last_seen_ms
+        });
         let exceeds_declared = declared.last().is_some_and(|most| found.count > *most);
         found.count > 1
             && !follows_kill

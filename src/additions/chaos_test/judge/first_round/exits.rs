@@ -1,7 +1,7 @@
 //! Finds a sample at which the application keeps exiting, although it handles another.
 
 use crate::history::History;
-use crate::history::event::{Entry, Event};
+use crate::history::event::{Event, HistoryEntry};
 use crate::ids::Number;
 use crate::judge::case::Case;
 use crate::judge::findings::TestFinding;
@@ -55,7 +55,7 @@ pub fn is_handled(history: &History, number: Number) -> bool {
     let has_result = history.results.iter().any(|results| results.count(number) > 0);
     // With `--verify`, results need not have ids.
     let is_committed = history.plan.verify.is_some() && history.commits_past(input).count() > 0;
-    let is_in_round = |entry: &&Entry| !matches!(entry.event, Event::RoundBegan);
+    let is_in_round = |entry: &&HistoryEntry| !matches!(entry.event, Event::RoundBegan);
     let later = history.entries_since(input.offered_ms).iter();
     let has_exited = later
         .skip_while(|entry| entry.time_ms <= input.offered_ms)

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Checkpoint;
 use crate::backfill::concurrency::{CONCURRENCY, concurrently};
 use crate::backfill::error::{Error, Result};
-use crate::backfill::options::Options;
+use crate::backfill::options::BackfillOptions;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackFailure;
 use crate::requests::checkpoints::{self, PARTITIONS_MAX};
@@ -50,7 +50,7 @@ pub struct CheckpointStore<'a> {
 }
 
 impl<'a> CheckpointStore<'a> {
-    pub fn new(admin: &'a MirrorAdmin, options: &Options) -> CheckpointStore<'a> {
+    pub fn new(admin: &'a MirrorAdmin, options: &BackfillOptions) -> CheckpointStore<'a> {
         let mirror = options.mirror.clone();
         let are_frozen = options.are_frozen;
         CheckpointStore { admin, mirror, are_frozen, saves: Batcher::new(PARTITIONS_MAX) }

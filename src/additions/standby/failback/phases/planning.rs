@@ -14,7 +14,7 @@ use super::following::Following;
 use super::resuming::Resuming;
 use crate::failback::error::refuse_if_any;
 use crate::failback::operator::{FailbackEvent, Operator};
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 use crate::failback::run::{FailbackRun, RunResult};
 use crate::failback::scope::FailbackScope;
 
@@ -40,7 +40,7 @@ impl Planning {
     /// Reads from the standby which topics the run concerns.
     pub async fn begin<O: Operator>(
         admin: &MirrorAdmin,
-        options: &Options,
+        options: &FailbackOptions,
         operator: &O,
     ) -> RunResult<O, (Planning, FailbackScope)> {
         let (planning, scope) = if options.is_restore {

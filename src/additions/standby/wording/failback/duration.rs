@@ -6,7 +6,7 @@ use client::text::plural;
 use wording::text::some_of;
 
 use crate::failback::FailbackPlan;
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 
 /// A copy that takes less time than this is not worth a warning.
 const NOTICEABLE: Duration = Duration::from_secs(10);
@@ -16,7 +16,7 @@ const LONG: Duration = Duration::from_secs(600);
 const NEAR: Duration = Duration::from_millis(5);
 
 /// The estimate and what would shorten it, unless the copy is quick and only has new records.
-pub fn line(plan: &FailbackPlan, options: &Options) -> Option<String> {
+pub fn line(plan: &FailbackPlan, options: &FailbackOptions) -> Option<String> {
     let estimate = plan.preview.duration_estimate(options.rate_mb);
     let is_outrun =
         estimate > NOTICEABLE && plan.time_since_failover.is_some_and(|time| estimate > time);
@@ -38,7 +38,11 @@ pub fn line(plan: &FailbackPlan, options: &Options) -> Option<String> {
 }
 
 /// What the operator can do if applications write faster than their records are copied.
-pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) -> Vec<String> {
+pub fn backlog_lines(
+    last_pass: Duration,
+    slowed: &[String],
+    options: &FailbackOptions,
+) -> Vec<String> {
     let rest = match last_pass.as_secs() {
         seconds @ ..120 => plural(seconds, "second"),
         seconds => plural(seconds / 60, "minute"),
@@ -66,7 +70,7 @@ pub fn backlog_lines(last_pass: Duration, slowed: &[String], options: &Options) 
     lines
 }
 
-fn quicker_ways(plan: &FailbackPlan, options: &Options) -> Vec<String> {
+fn quicker_ways(plan: &FailbackPlan, options: &FailbackOptions) -> Vec<String> {
     let preview = &plan.preview;
     let milliseconds = preview.round_trip.as_millis();
     let has_gaps = preview

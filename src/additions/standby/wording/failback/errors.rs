@@ -6,13 +6,13 @@ use wording::text::some_of;
 
 use crate::codes::FailbackFailure;
 use crate::failback::blocker::{Blocker, Permission};
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 use crate::wording::remedy::{self, RemedyCommand};
 
 /// Explains a blocker of a run that had these `options`.
 /// It adds to the table's sentences what depends on the options, or on Kafka's tools.
 #[expect(clippy::wildcard_enum_match_arm, reason = "most blockers need only their sentences")]
-pub fn blocker_text(blocker: &Blocker, options: &Options) -> String {
+pub fn blocker_text(blocker: &Blocker, options: &FailbackOptions) -> String {
     let mut text = blocker.text(Clusters::STANDBY);
     text.extend(blocker.advice(Clusters::STANDBY).map(|advice| format!(" {advice}")));
     match blocker {
@@ -124,7 +124,7 @@ pub fn failure_text(failure: &FailbackFailure, details: Vec<String>) -> String {
 }
 
 /// The option that leaves these topics behind too.
-pub fn leave_behind(options: &Options, topics: &[String]) -> String {
+pub fn leave_behind(options: &FailbackOptions, topics: &[String]) -> String {
     format!("--leave-behind {}", option_value(&options.left_behind, topics))
 }
 

@@ -9,7 +9,7 @@ use crate::failback::FailbackPlan;
 use crate::failback::access::MissingAccess;
 use crate::failback::blocker::Blocker;
 use crate::failback::creation::{Creation, Durability};
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 use crate::failback::rebinding::Rebinding;
 
 /// Says how the mirror's source changes.
@@ -123,7 +123,7 @@ fn durability_lines(creation: &Creation) -> Vec<String> {
 }
 
 /// Says which ACLs and quotas come back, and which users do not.
-pub fn access_lines(access: &MissingAccess, options: &Options) -> Vec<String> {
+pub fn access_lines(access: &MissingAccess, options: &FailbackOptions) -> Vec<String> {
     let quotas = access.quotas.values().map(std::collections::BTreeMap::len).sum();
     let counts = [(access.acls_to_create(options).len(), "ACL"), (quotas, "quota")];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);

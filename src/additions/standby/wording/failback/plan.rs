@@ -9,7 +9,7 @@ use crate::backfill::{BackfillCluster, BackfillReport, Obstacle, OffsetConflict}
 use crate::codes::{FailbackDetail, FailbackNote};
 use crate::failback::FailbackPlan;
 use crate::failback::creation::Creation;
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 use crate::failback::scope::FailbackScope;
 use crate::wording::direct_clients::LEAVE_BEHIND;
 
@@ -17,7 +17,7 @@ use crate::wording::direct_clients::LEAVE_BEHIND;
 pub fn lines(
     scope: &FailbackScope,
     plan: &FailbackPlan,
-    options: &Options,
+    options: &FailbackOptions,
     kafka: &str,
 ) -> Vec<String> {
     let preview = &plan.preview;
@@ -48,7 +48,12 @@ pub fn lines(
     lines
 }
 
-fn headline(scope: &FailbackScope, plan: &FailbackPlan, options: &Options, kafka: &str) -> String {
+fn headline(
+    scope: &FailbackScope,
+    plan: &FailbackPlan,
+    options: &FailbackOptions,
+    kafka: &str,
+) -> String {
     let are_new = plan.lost_topics.is_empty() && !options.is_restore;
     let about = if plan.preview.is_estimate() { "about " } else { "" };
     let records = plural(plan.preview.records(), if are_new { "new record" } else { "record" });

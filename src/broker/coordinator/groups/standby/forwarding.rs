@@ -257,7 +257,7 @@ impl GroupMachine {
             self.forwarded_group(group_id).has_call = true;
             let call = OffsetCall { group_id: group_id.to_owned(), step };
             out.push(CoordinatorEffect::Standby {
-                call: Box::new(standby::Call::Offsets(call)),
+                call: Box::new(standby::StandbyCall::Offsets(call)),
                 token,
             });
         } else if !self.is_worth_tracking(group_id) {

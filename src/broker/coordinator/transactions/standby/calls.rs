@@ -13,7 +13,7 @@ use crate::producer::Producer;
 use crate::standby::forwarding_call::{
     FirstOffsets, ForwardingCall, ForwardingResult, ForwardingStep, SourceAnswer,
 };
-use crate::standby::{Call, CallResult};
+use crate::standby::{CallResult, StandbyCall};
 use crate::transactions::command::TransactionResponse;
 use crate::transactions::transaction::{Transaction, TransactionPhase};
 use crate::transactions::{ABORT_RETRY_MS, TransactionMachine, TransactionTimer};
@@ -166,8 +166,10 @@ impl TransactionMachine {
         self.tasks.insert(token, id.to_owned());
         self.standby.by_id.insert(id.to_owned(), PendingCall { token, init });
         let call = ForwardingCall { mirror, transactional_id: id.to_owned(), step };
-        self.effects
-            .push(CoordinatorEffect::Standby { call: Box::new(Call::Transaction(call)), token });
+        self.effects.push(CoordinatorEffect::Standby {
+            call: Box::new(StandbyCall::Transaction(call)),
+            token,
+        });
     }
 
     fn on_initialized(

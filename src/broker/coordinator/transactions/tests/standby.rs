@@ -109,7 +109,7 @@ impl World {
         let effects =
             self.machine.on_standby_result(self.now, token, CallResult::Transaction(result));
         self.execute(effects);
-        let Call::Transaction(call) = call else { panic!("only groups forward offsets") };
+        let StandbyCall::Transaction(call) = call else { panic!("only groups forward offsets") };
         call.step
     }
 

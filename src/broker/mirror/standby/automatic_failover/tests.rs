@@ -126,7 +126,7 @@ impl Coordinator {
             if decision.fails_over() {
                 return Ok(self.now.0 - began.0);
             }
-            if decision.status.state == State::Refused {
+            if decision.status.state == AutomaticFailoverState::Refused {
                 return Err(decision.status.reason.unwrap());
             }
             self.pass(TICK_MS, tick);
@@ -168,7 +168,7 @@ fn other_broker_prevents_a_failover_unless_it_confirms_the_silence() {
     coordinator.pass(AFTER_MS, &silence());
     assert!(coordinator.decide(Some).fails_over());
     assert!(!coordinator.decide(|own| Some(PollReport { silent_ms: 0, ..own })).fails_over());
-    assert_eq!(coordinator.decide(|_| None).status.state, State::Refused);
+    assert_eq!(coordinator.decide(|_| None).status.state, AutomaticFailoverState::Refused);
     let alone = Tick { brokers: [NodeId(1)].into(), ..silence() };
     coordinator.pass(TICK_MS, &alone);
     assert_eq!(coordinator.wait_for_failover(&alone), Ok(AFTER_MS), "counted from the fencing");
@@ -185,9 +185,11 @@ fn direct_write_in_the_last_moment_prevents_a_failover_for_good() {
 #[test]
 fn direct_writer_is_remembered_after_its_leader_has_changed() {
     let watched_ms = WRITERS_WATCHED_MIN_MS;
-    for (since_ms, state) in
-        [(watched_ms, State::Armed), (2 * watched_ms, State::NotArmed), (RECENT_MS, State::Armed)]
-    {
+    for (since_ms, state) in [
+        (watched_ms, AutomaticFailoverState::Armed),
+        (2 * watched_ms, AutomaticFailoverState::NotArmed),
+        (RECENT_MS, AutomaticFailoverState::Armed),
+    ] {
         let mut coordinator = Coordinator::armed();
         coordinator.observe(&written_directly(), &Members::Absent);
         coordinator.pass(since_ms, &responses());
@@ -202,7 +204,7 @@ fn obstacle_prevents_a_failover_while_it_lasts() {
     coordinator.pass(AFTER_MS, &silence());
     let decision =
         coordinator.monitor.decide(&BTreeMap::new(), Some(Problem::LeadersMissing), AFTER_MS);
-    assert_eq!(decision.status.state, State::NotArmed);
+    assert_eq!(decision.status.state, AutomaticFailoverState::NotArmed);
     assert!(coordinator.decide(Some).fails_over());
 }
 
@@ -223,7 +225,11 @@ fn mirror_arms_only_if_every_condition_is_known_to_hold() {
     ] {
         let mut coordinator = Coordinator::started();
         coordinator.observe(&row, &members);
-        assert_eq!(coordinator.decide(Some).status.state, State::NotArmed, "{reason}");
+        assert_eq!(
+            coordinator.decide(Some).status.state,
+            AutomaticFailoverState::NotArmed,
+            "{reason}"
+        );
         assert_eq!(coordinator.wait_for_failover(&silence()), Err(reason));
     }
 }
@@ -273,7 +279,10 @@ fn status_of_a_lost_coordinator_expires() {
     let mut monitor = Monitor::default();
     monitor.set_status(Coordinator::armed().decide(Some).status, TimestampMs(0));
     let state = |now| monitor.status(AFTER_MS, TimestampMs(now)).state;
-    assert_eq!([1, STATUS_VALID_MS].map(state), [State::Armed, State::NotArmed]);
+    assert_eq!(
+        [1, STATUS_VALID_MS].map(state),
+        [AutomaticFailoverState::Armed, AutomaticFailoverState::NotArmed]
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::facts::{Facts, PartitionFacts};
 use super::finding::Finding;
 use crate::problem::{List, Problem};
 use crate::standby::backfill::BackfillPhase;
-use crate::standby::protection::{Cause, Timeline};
+use crate::standby::protection::{Timeline, UnprotectedCause};
 use crate::standby::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
@@ -32,7 +32,7 @@ pub(super) enum CopyPhase {
 pub(super) struct CopyState {
     pub phase: CopyPhase,
     pub findings: Vec<Finding>,
-    pub cause: Option<Cause>,
+    pub cause: Option<UnprotectedCause>,
     pub reason: Option<Problem>,
     pub since_ms: Option<i64>,
     pub behind_ms: Option<i64>,
@@ -45,7 +45,7 @@ impl CopyState {
     fn new(
         facts: &Facts<'_>,
         phase: CopyPhase,
-        cause: Option<Cause>,
+        cause: Option<UnprotectedCause>,
         findings: Vec<Finding>,
     ) -> Self {
         let forwarding = facts.forwards_writes.then(|| {
@@ -70,14 +70,19 @@ impl CopyState {
 
 /// A partition that is not protected.
 struct CopyFault<'a> {
-    cause: Cause,
+    cause: UnprotectedCause,
     partition: PartitionFacts<'a>,
 }
 
 pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
     if facts.partitions.is_empty() {
         let findings = vec![Problem::NoTopics.into()];
-        return CopyState::new(facts, CopyPhase::Interrupted, Some(Cause::NoTopics), findings);
+        return CopyState::new(
+            facts,
+            CopyPhase::Interrupted,
+            Some(UnprotectedCause::NoTopics),
+            findings,
+        );
     }
     if facts.partitions.iter().all(PartitionFacts::is_writable) {
         return failed_over(facts);
@@ -109,10 +114,10 @@ fn copying(facts: &Facts<'_>) -> CopyState {
 }
 
 /// `cause` is the first among those of the `faults`.
-fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[CopyFault<'_>]) -> CopyState {
+fn interrupted(facts: &Facts<'_>, cause: UnprotectedCause, faults: &[CopyFault<'_>]) -> CopyState {
     let Facts { timeline, now_ms, .. } = *facts;
     let mut reason = problem_of(cause, facts);
-    if cause != Cause::SourceDown {
+    if cause != UnprotectedCause::SourceDown {
         let affected = faults.iter().filter(|fault| fault.cause == cause);
         let topics: BTreeSet<_> = affected.map(|fault| fault.partition.topic).collect();
         let topics = List::abbreviated(topics.into_iter().map(str::to_owned));
@@ -134,9 +139,13 @@ fn interrupted(facts: &Facts<'_>, cause: Cause, faults: &[CopyFault<'_>]) -> Cop
 fn fault_findings(facts: &Facts<'_>, faults: &[CopyFault<'_>]) -> Vec<Finding> {
     let written = facts.partitions.iter().filter(|partition| curable::is_written(partition));
     let written: BTreeSet<_> = written.map(|partition| partition.topic).collect();
-    let mut affected: BTreeMap<(Cause, String), (Problem, BTreeSet<&str>)> = BTreeMap::new();
+    let mut affected: BTreeMap<(UnprotectedCause, String), (Problem, BTreeSet<&str>)> =
+        BTreeMap::new();
     for CopyFault { cause, partition } in faults {
-        let is_separate = matches!(cause, Cause::SourceDown | Cause::Offline | Cause::DiskFull);
+        let is_separate = matches!(
+            cause,
+            UnprotectedCause::SourceDown | UnprotectedCause::Offline | UnprotectedCause::DiskFull
+        );
         if !is_separate && super::loss::explains(facts, partition.topic) {
             continue;
         }
@@ -148,13 +157,13 @@ fn fault_findings(facts: &Facts<'_>, faults: &[CopyFault<'_>]) -> Vec<Finding> {
         topics.insert(partition.topic);
     }
     let findings = affected.into_iter().filter_map(|((cause, _), (problem, topics))| {
-        if cause == Cause::SourceDown {
+        if cause == UnprotectedCause::SourceDown {
             Some(problem.into())
         } else {
             Finding::about_topics(problem, topics)
         }
     });
-    let stopped = faults.iter().filter(|fault| fault.cause == Cause::PartlyStopped);
+    let stopped = faults.iter().filter(|fault| fault.cause == UnprotectedCause::PartlyStopped);
     let returning = stopped.map(|fault| fault.partition).filter(PartitionFacts::is_failing_back);
     let failback = Finding::about_topics(
         Problem::FailbackInProgress,
@@ -168,7 +177,7 @@ fn failed_over(facts: &Facts<'_>) -> CopyState {
     let stopped_ms = partitions.iter().filter_map(|partition| partition.stopped_ms).max();
     let recent_write_ms =
         timeline.source_written_ms.filter(|written_ms| now_ms - written_ms < IN_USE_FOR_MS);
-    let cause = (recent_write_ms > stopped_ms).then_some(Cause::SourceInUse);
+    let cause = (recent_write_ms > stopped_ms).then_some(UnprotectedCause::SourceInUse);
     let is_failing_back = partitions.iter().any(PartitionFacts::is_failing_back);
     let phase = if is_failing_back { CopyPhase::FailingBack } else { CopyPhase::FailedOver };
     let state = CopyState::new(facts, phase, cause, vec![Problem::AllStopped.into()]);
@@ -183,19 +192,21 @@ fn source_problem<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
     })
 }
 
-fn problem_of(cause: Cause, facts: &Facts<'_>) -> Problem {
+fn problem_of(cause: UnprotectedCause, facts: &Facts<'_>) -> Problem {
     match cause {
-        Cause::NoTopics => Problem::NoTopics,
-        Cause::Stopping => Problem::FailoverInProgress,
-        Cause::SourceDown => source_problem(facts).expect("the cause follows from it").clone(),
-        Cause::Failed => Problem::PartitionsFailed,
-        Cause::Offline => Problem::PartitionsOffline,
-        Cause::DiskFull => Problem::CopyLacksSpace,
-        Cause::SourceSilent => Problem::SourceSilent,
-        Cause::Paused => Problem::TopicsPaused,
-        Cause::PartlyStopped => Problem::PartlyStopped,
-        Cause::CatchingUp => Problem::CatchingUp,
-        Cause::SourceInUse => Problem::SourceInUse,
+        UnprotectedCause::NoTopics => Problem::NoTopics,
+        UnprotectedCause::Stopping => Problem::FailoverInProgress,
+        UnprotectedCause::SourceDown => {
+            source_problem(facts).expect("the cause follows from it").clone()
+        }
+        UnprotectedCause::Failed => Problem::PartitionsFailed,
+        UnprotectedCause::Offline => Problem::PartitionsOffline,
+        UnprotectedCause::DiskFull => Problem::CopyLacksSpace,
+        UnprotectedCause::SourceSilent => Problem::SourceSilent,
+        UnprotectedCause::Paused => Problem::TopicsPaused,
+        UnprotectedCause::PartlyStopped => Problem::PartlyStopped,
+        UnprotectedCause::CatchingUp => Problem::CatchingUp,
+        UnprotectedCause::SourceInUse => Problem::SourceInUse,
     }
 }
 
@@ -230,26 +241,30 @@ impl PartitionFacts<'_> {
     }
 
     /// Why this partition is not protected; `None` if it is, or if it does not count.
-    fn cause(&self, is_source_down: bool) -> Option<Cause> {
+    fn cause(&self, is_source_down: bool) -> Option<UnprotectedCause> {
         let progress = self.progress;
         let is_current = self.is_in_state(MirroringState::Mirroring) && progress.lag.is_some();
         Some(match self.desired {
-            DesiredState::Stopped if !self.is_writable() => Cause::Stopping,
+            DesiredState::Stopped if !self.is_writable() => UnprotectedCause::Stopping,
             DesiredState::Stopped if self.is_excluded => return None,
-            DesiredState::Stopped => Cause::PartlyStopped,
-            DesiredState::Paused => Cause::Paused,
-            DesiredState::Active if is_source_down => Cause::SourceDown,
+            DesiredState::Stopped => UnprotectedCause::PartlyStopped,
+            DesiredState::Paused => UnprotectedCause::Paused,
+            DesiredState::Active if is_source_down => UnprotectedCause::SourceDown,
             DesiredState::Active if self.row.outage.cause.is_some() && !is_current => {
-                Cause::SourceSilent
+                UnprotectedCause::SourceSilent
             }
-            DesiredState::Active if self.is_in_state(MirroringState::Failed) => Cause::Failed,
-            DesiredState::Active if progress.destination_offset.is_none() => Cause::Offline,
-            DesiredState::Active if self.lacks_space => Cause::DiskFull,
+            DesiredState::Active if self.is_in_state(MirroringState::Failed) => {
+                UnprotectedCause::Failed
+            }
+            DesiredState::Active if progress.destination_offset.is_none() => {
+                UnprotectedCause::Offline
+            }
+            DesiredState::Active if self.lacks_space => UnprotectedCause::DiskFull,
             DesiredState::Active if is_current && !progress.is_incomplete => return None,
             DesiredState::Active if progress.source_offset_age_ms >= Some(SILENCE_MIN_MS) => {
-                Cause::SourceSilent
+                UnprotectedCause::SourceSilent
             }
-            DesiredState::Active => Cause::CatchingUp,
+            DesiredState::Active => UnprotectedCause::CatchingUp,
         })
     }
 
@@ -333,21 +348,34 @@ mod tests {
         let good = row("MIRRORING");
         let silent = Row { lag: -1, source_offset_age_ms: 10_000, ..good.clone() };
         for (desired, other, cause, since_ms) in [
-            (Paused, row("PAUSED"), Cause::Paused, NOW),
-            (Stopped, row("STOPPED"), Cause::PartlyStopped, 50_000),
-            (Stopped, row("STOPPING"), Cause::Stopping, NOW),
-            (Active, row("FAILED"), Cause::Failed, 90_000),
-            (Active, row("STOPPED"), Cause::CatchingUp, 90_000),
-            (Active, silent, Cause::SourceSilent, 90_000),
-            (Active, Row { copy_incomplete: true, ..good.clone() }, Cause::CatchingUp, 90_000),
-            (Active, Row { destination_offset: -1, ..good.clone() }, Cause::Offline, 90_000),
+            (Paused, row("PAUSED"), UnprotectedCause::Paused, NOW),
+            (Stopped, row("STOPPED"), UnprotectedCause::PartlyStopped, 50_000),
+            (Stopped, row("STOPPING"), UnprotectedCause::Stopping, NOW),
+            (Active, row("FAILED"), UnprotectedCause::Failed, 90_000),
+            (Active, row("STOPPED"), UnprotectedCause::CatchingUp, 90_000),
+            (Active, silent, UnprotectedCause::SourceSilent, 90_000),
+            (
+                Active,
+                Row { copy_incomplete: true, ..good.clone() },
+                UnprotectedCause::CatchingUp,
+                90_000,
+            ),
+            (
+                Active,
+                Row { destination_offset: -1, ..good.clone() },
+                UnprotectedCause::Offline,
+                90_000,
+            ),
         ] {
             let partitions = [facts(Active, &good), facts(desired, &other)];
             let found = assess(&partitions, None, Timeline::default(), NOW);
             assert_eq!(found.state, Verdict::NotReady);
             assert_eq!((found.cause, found.since_ms), (Some(cause), Some(since_ms)));
         }
-        assert_eq!(assess(&[], None, Timeline::default(), NOW).cause, Some(Cause::NoTopics));
+        assert_eq!(
+            assess(&[], None, Timeline::default(), NOW).cause,
+            Some(UnprotectedCause::NoTopics)
+        );
     }
 
     #[test]
@@ -403,7 +431,7 @@ mod tests {
         assert_eq!(over.state, Verdict::FailedOver);
         assert_eq!((over.cause, over.since_ms), (None, Some(50_000)));
         let written = Timeline::default().after(&over, true, NOW);
-        assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
+        assert_eq!(at(written, NOW).cause, Some(UnprotectedCause::SourceInUse));
         assert_eq!(at(written, NOW + IN_USE_FOR_MS).cause, None);
     }
 

@@ -3,19 +3,19 @@
 
 use super::facts::PartitionFacts;
 use crate::problem::Problem;
-use crate::standby::protection::Cause;
+use crate::standby::protection::UnprotectedCause;
 
 /// The problem of a partition for which the usual remedy of its `cause` would fail.
 pub(super) fn special_problem(
-    cause: Cause,
+    cause: UnprotectedCause,
     partition: &PartitionFacts<'_>,
     is_topic_written: bool,
 ) -> Option<Problem> {
-    if cause == Cause::PartlyStopped && is_topic_written {
+    if cause == UnprotectedCause::PartlyStopped && is_topic_written {
         // A start refuses to discard the new records.
         return Some(Problem::StoppedTopicsWritten);
     }
-    if cause != Cause::Failed {
+    if cause != UnprotectedCause::Failed {
         return None;
     }
     if partition.progress.is_reading_denied {

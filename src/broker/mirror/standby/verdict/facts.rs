@@ -33,7 +33,7 @@ pub struct Facts<'a> {
     pub syncs: Vec<SyncFacts>,
     pub timeline: Timeline,
     pub forwards_writes: bool,
-    pub automatic_failover: Option<automatic_failover::Status>,
+    pub automatic_failover: Option<automatic_failover::AutomaticFailoverStatus>,
 
     /// The latest comparison with the source.
     pub comparison: Option<Comparison>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::acls::Acl;
 use client::admin::topics::new_topic;
-use mirror::standby::automatic_failover::State;
+use mirror::standby::automatic_failover::AutomaticFailoverState;
 use operations::admin::MirrorAdmin;
 use protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -142,7 +142,7 @@ async fn assert_armed_after(standby: &Site, time: Duration) {
     let admin = MirrorAdmin::new(standby.client.with_own_connections());
     let checked = admin.check(MIRROR, Duration::ZERO).await.unwrap();
     let status = checked.protection.automatic_failover.as_ref().unwrap();
-    assert_eq!(status.state, State::Armed, "{checked:?}");
+    assert_eq!(status.state, AutomaticFailoverState::Armed, "{checked:?}");
 }
 
 /// The source dies at a random moment of the day after the last.

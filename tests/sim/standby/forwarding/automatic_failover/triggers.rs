@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::admin::topics::new_topic;
 use mirror::problem::{List, Problem};
-use mirror::standby::automatic_failover::State;
+use mirror::standby::automatic_failover::AutomaticFailoverState;
 use mirror::standby::protection::Verdict;
 use operations::admin::MirrorAdmin;
 use protocol::ids::{NodeId, TopicPartition};
@@ -80,7 +80,7 @@ fn transaction_that_cannot_end_counts_as_a_failed_write() {
         let partition = TopicPartition::new(TOPIC, 0);
         let (_, leader) = SiteClient::of(&pair.source).leader_of(&partition).unwrap();
         pair.source.cluster.crash(&[leader, NodeId(leader.0 % 3 + 1)], Crash::Kill).await;
-        await_state(&pair.standby, State::FailedOver, None).await;
+        await_state(&pair.standby, AutomaticFailoverState::FailedOver, None).await;
     });
 }
 
@@ -113,7 +113,12 @@ fn source_that_returns_empty_causes_a_failover_with_its_old_cluster_id_or_a_new_
 fn lost_tail_waits_for_a_person_if_a_producer_uses_the_source() {
     run_with_producers(0, [1, 1], async |pair, producers| {
         pair.write(1).await;
-        await_state(&pair.standby, State::NotArmed, Some(Problem::RecentDirectWriters)).await;
+        await_state(
+            &pair.standby,
+            AutomaticFailoverState::NotArmed,
+            Some(Problem::RecentDirectWriters),
+        )
+        .await;
         lose_tail(pair, producers).await;
         assert_refused(&pair.standby, Problem::RecentDirectWriters).await;
     });

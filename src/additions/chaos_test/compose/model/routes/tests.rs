@@ -12,7 +12,7 @@ const REGISTRY: Option<Target> = Some(Target::Listener(Listener::Registry));
 struct Network {
     model: Model,
     sites: Vec<Site>,
-    plan: Plan,
+    plan: TestPlan,
 }
 
 impl Network {
@@ -26,7 +26,7 @@ impl Network {
             name: "db".to_owned(),
             kind: DependencyKind::Tcp(address.to_owned()),
         });
-        let mut plan = Plan { services: vec!["shop".to_owned()], ..Plan::default() };
+        let mut plan = TestPlan { services: vec!["shop".to_owned()], ..TestPlan::default() };
         plan.dependencies.extend(dependency);
         let directory = tempfile::tempdir().unwrap();
         let file = json!({"services": services});

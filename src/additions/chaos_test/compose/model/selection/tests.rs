@@ -6,13 +6,13 @@ use super::super::Model;
 use super::*;
 use crate::plan::{InputTopic, PlannedDependency, Sink};
 
-fn plan() -> Plan {
+fn plan() -> TestPlan {
     let inputs = vec![InputTopic { topic: "orders".to_owned(), samples: None }];
-    Plan { services: vec!["app".to_owned()], inputs, instances: 1, ..Plan::default() }
+    TestPlan { services: vec!["app".to_owned()], inputs, instances: 1, ..TestPlan::default() }
 }
 
 /// The file has `services`, and some that nothing needs unless those name them.
-fn model(services: &Value, plan: &Plan) -> Result<Model> {
+fn model(services: &Value, plan: &TestPlan) -> Result<Model> {
     let socket = json!([{"type": "bind", "source": "/var/run/docker.sock", "target": "/a"}]);
     let mut root = json!({"secrets": {"key": {"external": true}}, "services": {
         "app": {"image": "app"},
@@ -30,7 +30,7 @@ fn model(services: &Value, plan: &Plan) -> Result<Model> {
     Model::isolate(root, "own", plan, tempfile::tempdir()?.path())
 }
 
-fn started(services: &Value, plan: &Plan) -> String {
+fn started(services: &Value, plan: &TestPlan) -> String {
     let mut others = model(services, plan).unwrap().others;
     others.sort();
     others.join(" ")
@@ -111,16 +111,19 @@ fn files_of_settings_count_unless_they_belong_to_another_service() {
 fn options_add_the_services_that_they_name() {
     let dependency = |address: &str| {
         let kind = DependencyKind::Tcp(address.to_owned());
-        Plan { dependencies: vec![PlannedDependency { name: "db".to_owned(), kind }], ..plan() }
+        TestPlan {
+            dependencies: vec![PlannedDependency { name: "db".to_owned(), kind }],
+            ..plan()
+        }
     };
     let results = Sink::Command("docker compose exec -u postgres store ls".to_owned());
     let environment = vec![("FILES".to_owned(), "http://store".to_owned())];
     for (plan, expected) in [
-        (Plan { added_services: vec!["orders".to_owned()], ..plan() }, "orders"),
+        (TestPlan { added_services: vec!["orders".to_owned()], ..plan() }, "orders"),
         (dependency("store:9000"), "store"),
         (dependency("localhost:15432"), "postgres"),
-        (Plan { sinks: vec![results], ..plan() }, "store"),
-        (Plan { environment, ..plan() }, "store"),
+        (TestPlan { sinks: vec![results], ..plan() }, "store"),
+        (TestPlan { environment, ..plan() }, "store"),
     ] {
         assert_eq!(started(&json!({}), &plan), expected, "{plan:?}");
     }
@@ -129,7 +132,7 @@ fn options_add_the_services_that_they_name() {
 #[test]
 fn with_refuses_an_unknown_or_replaced_service_with_advice() {
     for (name, advice) in [("nothing", "choose one of"), ("kafka", "remove --with kafka")] {
-        let plan = Plan { added_services: vec![name.to_owned()], ..plan() };
+        let plan = TestPlan { added_services: vec![name.to_owned()], ..plan() };
         assert!(model(&json!({}), &plan).unwrap_err().to_string().contains(advice));
     }
 }
@@ -181,9 +184,9 @@ fn image_is_built_even_if_its_builder_is_left_out() {
 fn job_with_the_image_of_kafka_gets_a_warning_unless_it_is_added() {
     let job = json!({"image": "apache/kafka", "command": ["/a.sh"], "depends_on": {"kafka": {}}});
     let services = json!({"topics": job, "app": {"depends_on": {"topics": {}}}});
-    let with_file = Plan { file: Some("kafka.yaml".into()), ..plan() };
+    let with_file = TestPlan { file: Some("kafka.yaml".into()), ..plan() };
     let warnings = model(&services, &with_file).unwrap().warnings;
     assert!(warnings[0].starts_with("The service topics was not run. If it creates topics"));
-    let added = Plan { added_services: vec!["topics".to_owned()], ..plan() };
+    let added = TestPlan { added_services: vec!["topics".to_owned()], ..plan() };
     assert_eq!(started(&services, &added), "topics");
 }

@@ -1,6 +1,6 @@
 //! Plans a failback: the topics have failed over, and their applications must move to the source.
 
-use operations::standby::check::Cause;
+use operations::standby::check::UnprotectedCause;
 use operations::start::needs_consent;
 
 use super::AfterPlanning;
@@ -82,5 +82,5 @@ async fn is_source_in_use<O>(
         return Ok(preview.partitions.iter().any(|partition| partition.totals.is_source_in_use));
     }
     let states = run.admin.protection(Some(&run.options.mirror)).await?;
-    Ok(states.values().any(|state| state.cause == Some(Cause::SourceInUse)))
+    Ok(states.values().any(|state| state.cause == Some(UnprotectedCause::SourceInUse)))
 }

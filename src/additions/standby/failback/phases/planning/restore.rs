@@ -10,7 +10,7 @@ use super::steps::{self, FoundSource};
 use crate::failback::blocker::Blocker;
 use crate::failback::error::refuse_if_any;
 use crate::failback::operator::{FailbackEvent, Operator};
-use crate::failback::options::Options;
+use crate::failback::options::FailbackOptions;
 use crate::failback::phases::binding::{Binding, groups_with_members};
 use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::rebinding;
@@ -21,7 +21,7 @@ use crate::{backfill, stuck_commits};
 /// Only the source shows which topics it has lost.
 pub(super) async fn find_scope<O: Operator>(
     admin: &MirrorAdmin,
-    options: &Options,
+    options: &FailbackOptions,
     operator: &O,
 ) -> RunResult<O, FailbackScope> {
     let source = Box::pin(steps::connect_to_source(operator)).await?;
@@ -43,7 +43,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
 
     let source = Box::pin(FoundSource::examine(run)).await?;
     let backfill_options =
-        backfill::Options { are_frozen: true, ..scope.backfill_options(options) };
+        backfill::BackfillOptions { are_frozen: true, ..scope.backfill_options(options) };
     let mut plan = Box::pin(steps::compare(run, source, backfill_options)).await?;
     plan.topics_to_freeze.clone_from(&scope.selected_topics);
     let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;

@@ -64,7 +64,7 @@ impl FoundSource {
 pub(super) async fn compare<O: Operator>(
     run: &FailbackRun<'_, O>,
     source: FoundSource,
-    backfill_options: backfill::Options,
+    backfill_options: backfill::BackfillOptions,
 ) -> RunResult<O, Box<FailbackPlan>> {
     let creation = Box::pin(plan_creation(run, &source.admin, &source.lost_topics)).await?;
     if creation.missing.len() + creation.existing.len() < source.lost_topics.len() {
@@ -105,10 +105,10 @@ pub(super) async fn compare<O: Operator>(
 async fn preview_backfill<O: Operator>(
     run: &FailbackRun<'_, O>,
     source: &FoundSource,
-    options: &backfill::Options,
+    options: &backfill::BackfillOptions,
 ) -> backfill::Result<BackfillReport> {
     let FailbackScope { selected_topics, new_topics, left_behind, .. } = run.scope;
-    let options = backfill::Options {
+    let options = backfill::BackfillOptions {
         // The new topics cannot be opened, because they are not in the mirror yet.
         topics: Some(TopicSelector::names(selected_topics.clone())),
         left_behind: [left_behind.clone(), new_topics.names()].concat(),

@@ -29,7 +29,7 @@ use crate::machine::{
 use crate::standby::offset_call::{
     GroupPosition, OffsetFailure, OffsetReport, OffsetResult, OffsetStep, Positions,
 };
-use crate::standby::{Call, CallResult};
+use crate::standby::{CallResult, StandbyCall};
 
 const NOW: TimestampMs = TimestampMs(1);
 const PRODUCER: ProducerId = ProducerId(7);
@@ -118,7 +118,9 @@ impl Standby {
                 self.syncs += usize::from(self.machine.needs_sync(token));
                 effects.extend(self.machine.on_appended(NOW, token, Ok(())));
             } else if let CoordinatorEffect::Standby { call, token } = effect {
-                let Call::Offsets(call) = *call else { panic!("groups forward only offsets") };
+                let StandbyCall::Offsets(call) = *call else {
+                    panic!("groups forward only offsets")
+                };
                 assert_eq!(self.call.replace((token, call.step)), None, "a second call");
             } else if let CoordinatorEffect::Reply { to, response } = effect {
                 assert_eq!(self.replies.insert(to, response), None, "a second reply");
