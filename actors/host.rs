@@ -492,7 +492,7 @@ impl Host {
     /// Whether this controller is in contact with a leader of the quorum, or is that itself.
     pub fn has_quorum_leader(&self) -> bool {
         self.consensus().is_some_and(|own| own.has_leader())
-            || self.quorum_role() != QuorumRole::Voter && self.quorum_leader().is_some()
+            || (self.quorum_role() != QuorumRole::Voter && self.quorum_leader().is_some())
     }
 
     /// The node that leads the quorum, as far as this one knows.

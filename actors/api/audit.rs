@@ -59,7 +59,7 @@ pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<A
     let rule = super::rule(key);
     if !rule.administers()
         || session.internal
-        || matches!(rule, AccessRule::ClusterOrNode(_)) && context.is_from_node()
+        || (matches!(rule, AccessRule::ClusterOrNode(_)) && context.is_from_node())
         || !audit_log::is_enabled()
     {
         return None;

@@ -43,7 +43,7 @@ pub(super) fn bind_grant(frame: Frame) -> (Bytes, FrameGrant) {
 
 fn is_between_nodes(context: &RequestContext) -> bool {
     context.is_from_node()
-        || context.listener == ListenerPurpose::Controller && context.access().is_node()
+        || (context.listener == ListenerPurpose::Controller && context.access().is_node())
 }
 
 /// The account that pays for the memory of a connection's requests. Callers that have not logged
@@ -88,8 +88,8 @@ pub(super) fn admit_connection(
     let session = &context.session;
     pacing.set_owner(queues_for_threads(context).then(|| session.owner()));
     let is_for_nodes = context.listener == ListenerPurpose::Controller
-        || context.is_broker() && !host.config.clients_share_inter_broker();
-    if awaits_login(context) || is_for_nodes && context.access().is_node() {
+        || (context.is_broker() && !host.config.clients_share_inter_broker());
+    if awaits_login(context) || (is_for_nodes && context.access().is_node()) {
         return Ok(None);
     }
     let grant = context.broker.budgets.client_connections.account(session.owner()).try_take(1);
@@ -108,7 +108,7 @@ pub(super) fn admit_connection(
 /// Charges a connection to the reserve for nodes, if its caller may be a node.
 fn take_node_reserve(context: &RequestContext, identity: Identity) -> Option<Grant> {
     let may_be_node =
-        context.claimed_node.is_some() || identity == Identity::Unknown && context.is_broker();
+        context.claimed_node.is_some() || (identity == Identity::Unknown && context.is_broker());
     if !may_be_node || !context.access().is_node() {
         return None;
     }

@@ -29,8 +29,9 @@ pub(super) fn apply(
         let spec = &rule.spec;
         let claim = || rules.claim(rule, &host.entropy);
         let FaultAction::Edit(edit) = rule.action else { return false };
-        if spec.group.is_some() && spec.group != request.group
-            || spec.transactional_id.is_some() && spec.transactional_id != request.transactional_id
+        if (spec.group.is_some() && spec.group != request.group)
+            || (spec.transactional_id.is_some()
+                && spec.transactional_id != request.transactional_id)
         {
             return false;
         }
@@ -38,7 +39,7 @@ pub(super) fn apply(
             Edit::Throttle(millis) => {
                 let is_named =
                     |entry: &PartitionEntry| admits(spec, &entry.topic, entry.partition);
-                let is_hit = spec.topic.is_none() && spec.partition.is_none()
+                let is_hit = (spec.topic.is_none() && spec.partition.is_none())
                     || request.partitions.iter().any(is_named);
                 let field = response.throttle_time_ms(request.version);
                 field.filter(|_| is_hit && claim()).map(|field| *field = millis)

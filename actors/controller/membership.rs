@@ -101,7 +101,7 @@ impl Membership {
     fn is_voting(&self) -> bool {
         let own = &self.consensus;
         let leads = own.leadership().borrow().ready;
-        leads || own.has_leader() && own.metrics().voters.contains(&own.raft_id())
+        leads || (own.has_leader() && own.metrics().voters.contains(&own.raft_id()))
     }
 
     async fn until_voting(&self) {
@@ -161,7 +161,7 @@ impl Membership {
         let host = &*self.host;
         let node = self.host.node_id();
         let predecessor = leader.voters.iter().find(|voter| voter.node_id == node.0);
-        let joins = may_add || predecessor.is_some() && host.is_static_voter(node);
+        let joins = may_add || (predecessor.is_some() && host.is_static_voter(node));
         let role = match predecessor {
             _ if joins => QuorumRole::Joining,
             Some(voter) => QuorumRole::Displaced(DirectoryId(voter.directory_id)),
@@ -231,7 +231,7 @@ impl Membership {
 /// places for the static voters to take over.
 fn may_add_itself(host: &Host, leader: &QuorumHelloResponse) -> bool {
     host.config.discovery.auto_join
-        || host.is_static_voter(host.node_id()) && generation::of(leader.instance_id) > 0
+        || (host.is_static_voter(host.node_id()) && generation::of(leader.instance_id) > 0)
 }
 
 /// Warns if the settings would mislead this node after the loss of its disk.

@@ -56,5 +56,5 @@ pub async fn watch(
 /// Whether a voter may have left for a rebuilt quorum. A follower leaves the check to its leader.
 fn lacks_a_voter(host: &Host, consensus: &Consensus) -> bool {
     let leads = consensus.leadership().borrow().ready;
-    !host.has_quorum_leader() || leads && consensus.live_voters().len() < host.voters().len()
+    !host.has_quorum_leader() || (leads && consensus.live_voters().len() < host.voters().len())
 }

@@ -123,7 +123,7 @@ async fn query(
     // The leader of another cluster ends this node, but only if nothing is left of this node's
     // cluster.
     if has_our_node_id
-        || is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await)
+        || (is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await))
     {
         return (route, None);
     }

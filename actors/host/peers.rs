@@ -318,7 +318,7 @@ impl Peers {
     fn connect(&self, to: NodeId, plane: Plane) -> Arc<dyn PeerLink> {
         let neighbours = Arc::clone(&self.neighbours);
         let is_hosted = neighbours.hosted.lock().contains(&to);
-        let is_local = to == self.from || is_hosted && self.mode == LinkMode::Local;
+        let is_local = to == self.from || (is_hosted && self.mode == LinkMode::Local);
         let dial = self.injected().dial_route(self.from, to);
         let link: Arc<dyn PeerLink> = if is_local {
             let last_fetch = Mutex::default();

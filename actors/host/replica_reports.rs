@@ -68,7 +68,7 @@ impl ReplicaReports {
         // A replica that leads as soon as its broker is active needs no comparison.
         let compared = image.topics.partition(id).filter(|partition| {
             let is_next = partition.is_in_sync(self.me)
-                || partition.isr.is_empty() && partition.eligibility.elr.contains(&self.me);
+                || (partition.isr.is_empty() && partition.eligibility.elr.contains(&self.me));
             partition.leader.is_none() && !is_next
         });
         let log_end = compared.map(|partition| partition.leader_epoch).zip(log_end);

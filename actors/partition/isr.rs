@@ -110,8 +110,8 @@ impl ReplicaSet {
         let Some(progress) = self.followers.get_mut(&follower) else {
             return false;
         };
-        if BrokerEpoch(0) <= broker_epoch && broker_epoch < progress.broker_epoch
-            || session.stream.is_some() && Some(log_end) < progress.log_end
+        if (BrokerEpoch(0) <= broker_epoch && broker_epoch < progress.broker_epoch)
+            || (session.stream.is_some() && Some(log_end) < progress.log_end)
         {
             return false;
         }

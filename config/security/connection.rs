@@ -237,13 +237,13 @@ impl SourceSecurity {
         let has_sasl = protocol.starts_with("SASL");
         let has_oauth = has_sasl && mechanism == "OAUTHBEARER";
         given.refuse_idle(&format!("security.protocol={protocol}"), |name| {
-            let has_use = has_tls || has_oauth && name.starts_with("ssl.truststore.");
-            name.starts_with("ssl.") && !has_use || name.starts_with("sasl.") && !has_sasl
+            let has_use = has_tls || (has_oauth && name.starts_with("ssl.truststore."));
+            (name.starts_with("ssl.") && !has_use) || (name.starts_with("sasl.") && !has_sasl)
         })?;
         given.refuse_idle(&format!("sasl.mechanism={mechanism}"), |name| {
             let for_oauth = name.starts_with("sasl.oauthbearer.")
                 || name == "sasl.login.callback.handler.class";
-            for_oauth && !has_oauth || name == CLIENT_HANDLER && !given.selects_aws()
+            (for_oauth && !has_oauth) || (name == CLIENT_HANDLER && !given.selects_aws())
         })?;
         let token_url = given.text(TOKEN_URL).and_then(|url| endpoint(url).ok());
         let is_plain = token_url.is_some_and(|url| url.scheme_str() == Some("http"));

@@ -238,7 +238,7 @@ impl State {
         }
         // A deposed leader may not have noticed yet.
         let is_ahead = from.index > self.last.index;
-        if from.term > self.last.term || is_ahead && from.term == UNKNOWN_TERM {
+        if from.term > self.last.term || (is_ahead && from.term == UNKNOWN_TERM) {
             return Err(FetchError::NotLeader);
         }
         // A leader has every entry that was committed up to its term.

@@ -114,7 +114,7 @@ impl QuorumTracker {
         let silent = quorum_is_silent(metrics, election_max);
         let applied = metrics.last_applied.map(|applied| applied.index);
         self.recovering = leadership.am_leader
-            && (silent || self.recovering && applied < metrics.last_log_index);
+            && (silent || (self.recovering && applied < metrics.last_log_index));
         if silent {
             leadership.am_leader = false;
             leadership.leader = None;

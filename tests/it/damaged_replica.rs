@@ -330,7 +330,7 @@ async fn any_damaged_file_is_made_good_or_named() {
         let node = fixture.dir.path().join("node-3");
         let of_interest = |path: &PathBuf| {
             let shown = path.to_string_lossy();
-            shown.contains("/t-0/") || !shown.contains("__") && !shown.ends_with(".lock")
+            shown.contains("/t-0/") || (!shown.contains("__") && !shown.ends_with(".lock"))
         };
         fixture.cluster.stop().await;
         let files: Vec<PathBuf> = files_of(&node).into_iter().filter(of_interest).collect();

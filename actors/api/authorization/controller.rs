@@ -27,7 +27,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn load_acls(broker: &Broker) {
     let host = &broker.host;
     let applied = tokio::time::timeout(LOAD_TIMEOUT, describe_quorum::wait_until_applied(host));
-    if leads(host) || host.quorum_leader().is_some() && applied.await == Ok(true) {
+    if leads(host) || (host.quorum_leader().is_some() && applied.await == Ok(true)) {
         broker.has_loaded_acls.store(true, Ordering::Release);
     }
 }

@@ -87,7 +87,7 @@ impl Reads {
         self.records_len >= min_bytes
             || self.lacks_room
             || self.urgent > 0
-            || self.records_len > 0 && is_short_of_memory(&response_account(context))
+            || (self.records_len > 0 && is_short_of_memory(&response_account(context)))
     }
 }
 

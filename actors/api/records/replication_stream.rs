@@ -201,8 +201,8 @@ impl LeaderStream {
         let StreamContext { context, hello, .. } = &self.follower;
         let version = Some(context.broker.host.image_version());
         let is_allowed = std::mem::replace(&mut self.checked_in, version) == version
-            || may_replicate(context)
-                && is_registered(context, hello.follower, hello.broker_epoch);
+            || (may_replicate(context)
+                && is_registered(context, hello.follower, hello.broker_epoch));
         if is_allowed { Ok(()) } else { Err(Ended::NotAllowed) }
     }
 

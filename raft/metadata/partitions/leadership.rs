@@ -112,7 +112,7 @@ impl MetadataImage {
         draft.electable(|id| is_survivor(id) && is_candidate(id)).next()?;
         // A replica on a new disk may have copied more than the survivors have.
         let leader = draft.most_complete(|id| {
-            is_candidate(id) && (is_survivor(id) || draft.has_lost_disk(id) && !draft.is_new(id))
+            is_candidate(id) && (is_survivor(id) || (draft.has_lost_disk(id) && !draft.is_new(id)))
         })?;
         debug_assert!(
             self.is_only_a_copy(draft.topic, draft.before),

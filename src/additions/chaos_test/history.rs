@@ -526,7 +526,8 @@ impl History {
     pub fn valid_from(&self, first: Number) -> impl Iterator<Item = Number> {
         (first..self.inputs.len()).filter(|number| {
             let input = &self.inputs[*number];
-            let is_taken = input.offset.is_some() || input.is_request() && self.is_begun(*number);
+            let is_taken =
+                input.offset.is_some() || (input.is_request() && self.is_begun(*number));
             input.kind.sample().is_some() && is_taken && !input.is_excused
         })
     }

@@ -222,7 +222,8 @@ impl TestPlan {
     }
 
     pub fn applies(&self, fan_out: &FanOut, sink: &Sink) -> bool {
-        fan_out.topic.as_deref() == sink.name() || fan_out.topic.is_none() && self.sinks.len() == 1
+        fan_out.topic.as_deref() == sink.name()
+            || (fan_out.topic.is_none() && self.sinks.len() == 1)
     }
 
     /// The numbers of results that are declared for a sink.

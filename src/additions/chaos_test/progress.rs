@@ -100,7 +100,7 @@ impl History {
             entries_for(request, partition).any(|entry| {
                 let error = entry.error.as_deref().or(request.error.as_deref());
                 error == Some(out_of_range)
-                    || is_api(request, ApiKey::ListOffsets) && entry.offset == Some(end)
+                    || (is_api(request, ApiKey::ListOffsets) && entry.offset == Some(end))
             })
         })
     }

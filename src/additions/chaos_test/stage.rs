@@ -297,12 +297,12 @@ impl<'a> Stage<'a> {
             let works = request.group.is_some() || is_api(request, ApiKey::Produce);
             request.time_ms > since_ms
                 && (works
-                    || is_api(request, ApiKey::Fetch) && request.partitions.iter().any(is_input))
+                    || (is_api(request, ApiKey::Fetch) && request.partitions.iter().any(is_input)))
         };
         let is_served = matches!(self.plan.requests, Some(Requests::Post { .. }));
         let has_survived = |history: &History| {
             history.requests_since(since_ms).any(is_alive)
-                || is_served && history.has_delivery_since(since_ms)
+                || (is_served && history.has_delivery_since(since_ms))
         };
         ensure!(
             !self.until_history(SILENCE, has_survived).await,

@@ -118,7 +118,7 @@ pub fn exact_pattern(name: &str) -> String {
 
 fn is_equivalent(key: &str, old: &str, new: &str) -> bool {
     let ignores_case = key == "security.protocol";
-    split_list(old) == split_list(new) || ignores_case && old.eq_ignore_ascii_case(new)
+    split_list(old) == split_list(new) || (ignores_case && old.eq_ignore_ascii_case(new))
 }
 
 fn escape_for_pattern(letter: char) -> String {

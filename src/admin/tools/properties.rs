@@ -85,9 +85,9 @@ impl Properties {
             self.0.get("security.protocol").map(|protocol| protocol.trim().to_uppercase());
         let protocol = protocol.unwrap_or_default();
         self.0.retain(|key, _| {
-            let is_used = key.starts_with("ssl.") && protocol.ends_with("SSL")
-                || key.starts_with("sasl.") && protocol.starts_with("SASL");
-            is_used && config::mirror_keys().iter().any(|known| known.name == key)
+            let is_used = (key.starts_with("ssl.") && protocol.ends_with("SSL"))
+                || (key.starts_with("sasl.") && protocol.starts_with("SASL"));
+            (is_used && config::mirror_keys().iter().any(|known| known.name == key))
                 || ["security.protocol", "client.id", "default.api.timeout.ms"].contains(&&**key)
         });
     }

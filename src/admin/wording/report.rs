@@ -202,7 +202,7 @@ pub fn warnings(report: &StopSummary) -> Vec<Notice> {
         let is = |step: SyncStep| step.name() == sync.name;
         let needs_source = is(SyncStep::Acls) || is(SyncStep::Quotas) || is(SyncStep::Settings);
         if let Some(error) = &sync.last_error
-            && (is(SyncStep::Groups) || is_alive && needs_source)
+            && (is(SyncStep::Groups) || (is_alive && needs_source))
         {
             let step = sync.name.clone();
             let cause = error.clone().into();

@@ -101,7 +101,7 @@ impl ItemRefusal<'_> {
     /// Whether clients expect the code in a group's partitions, and not in the group.
     fn is_for_topics(self) -> bool {
         let code = ErrorCode::from_code(self.code);
-        self.by_item && code != ErrorCode::GroupAuthorizationFailed
+        (self.by_item && code != ErrorCode::GroupAuthorizationFailed)
             || matches!(
                 code,
                 ErrorCode::UnstableOffsetCommit

@@ -385,7 +385,7 @@ impl DamageScan {
         let limit = size.min(self.position + SEARCHED_BYTES_MAX);
         for end in [self.file.end_by_checksum(self.position, limit)?, stated].into_iter().flatten()
         {
-            if end >= first && (end == size || end < size && self.intact_at(end)?.is_some()) {
+            if end >= first && (end == size || (end < size && self.intact_at(end)?.is_some())) {
                 return Ok(end);
             }
         }

@@ -98,7 +98,7 @@ impl Model {
         }
         for (offset, value) in history.range(self.floor(site)..) {
             let is_explained = held.contains_key(offset)
-                || self.copy == Some(site) && *offset >= end
+                || (self.copy == Some(site) && *offset >= end)
                 || self.never_copied.contains(value)
                 || self.is_shadowed(site, *offset, *value);
             if !is_explained {

@@ -189,7 +189,8 @@ fn must_consumer_wait(
 ) -> bool {
     let shared = handle.shared();
     shared.is_truncating()
-        || position > view.log_end() && shared.awaits_lost_tail(&context.broker.host.image(), view)
+        || (position > view.log_end()
+            && shared.awaits_lost_tail(&context.broker.host.image(), view))
 }
 
 /// If the fetcher cannot continue at its position, says why in `data` and returns true.

@@ -154,7 +154,7 @@ impl SentPartition {
         let knows = self.sent_high_watermark;
         if view.log_end() > self.bounds.end
             || view.log_start() > self.sent_log_start
-            || follower.serves_consumers() && view.high_watermark() > knows
+            || (follower.serves_consumers() && view.high_watermark() > knows)
         {
             self.stage = Stage::Ready;
             return Due::Append;

@@ -206,7 +206,7 @@ impl Model {
             || ["advertise", "server-start", "redpanda start"]
                 .iter()
                 .any(|part| words.contains(part));
-        let is_client = words.contains("topic") || needs_broker && !words.is_empty();
+        let is_client = words.contains("topic") || (needs_broker && !words.is_empty());
         has_kafka(service) && is_client && !is_server
     }
 

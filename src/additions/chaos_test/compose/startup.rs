@@ -111,7 +111,7 @@ impl Project {
         let is_server = chosen.called_ports.is_some() || chosen.has_ports || !expected.is_empty();
         // A worker can inherit exposed ports from the image that it shares with a server.
         let is_built = self.model.is_built(name);
-        let is_known = is_job || is_server || service.state.exposes_ports && !is_built;
+        let is_known = is_job || is_server || (service.state.exposes_ports && !is_built);
         let is_awaited = !chosen.needs_application || !chosen.relayed_ports.is_empty();
         let limit = if is_known && is_awaited { plan.stuck_after } else { UNKNOWN_SERVICE_TIME };
         let limit = limit.min(plan.stuck_after);
@@ -120,7 +120,7 @@ impl Project {
             // It may just have ended, or have a health check that shows more.
             service.is_open = is_late
                 || service.state.is_healthy()
-                || service.since.elapsed() >= UNKNOWN_SERVICE_TIME && !is_job;
+                || (service.since.elapsed() >= UNKNOWN_SERVICE_TIME && !is_job);
             return Ok(());
         };
         service.is_open = !open.is_empty() && expected.is_subset(&open);

@@ -172,7 +172,7 @@ impl State {
     /// Whether a call is for a record. If no HTTP request shows an id, any of them can be.
     fn is_for_record(&self, exchange: &CallExchange) -> bool {
         !exchange.records.is_empty()
-            || exchange.route.is_some() && !self.kinds.iter().any(|kind| kind.is_work)
+            || (exchange.route.is_some() && !self.kinds.iter().any(|kind| kind.is_work))
     }
 
     /// Whether the trap catches this request or response, which uses the trap up.
@@ -206,7 +206,7 @@ impl State {
         }
         let is_held = self.springs_trap(exchange, side)
             || self.is_holding_all
-            || is_request && !self.held_records.is_disjoint(&exchange.records);
+            || (is_request && !self.held_records.is_disjoint(&exchange.records));
         if !is_held {
             return None;
         }

@@ -132,7 +132,7 @@ fn route_of(method: &Method, path: &str) -> String {
     let shown = path.split('/').take(SEGMENTS_MAX).map(|segment| {
         let has_digit = segment.contains(|letter: char| letter.is_ascii_digit());
         let is_version = segment.starts_with('v') && segment.len() <= 3;
-        if has_digit && !is_version || segment.len() > SEGMENT_BYTES_MAX { "*" } else { segment }
+        if (has_digit && !is_version) || segment.len() > SEGMENT_BYTES_MAX { "*" } else { segment }
     });
     format!("{method} {}", shown.collect::<Vec<_>>().join("/"))
 }

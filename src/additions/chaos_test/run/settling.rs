@@ -87,7 +87,7 @@ async fn await_results(stage: &Stage<'_>) -> Result<()> {
     stage
         .watch_progress(|history, quiet| {
             let quiet = if history.steps() == steps { quiet + waited } else { quiet };
-            is_over(history, quiet) || quiet >= wait && needs_probes(history)
+            is_over(history, quiet) || (quiet >= wait && needs_probes(history))
         })
         .await;
     let has_probes = stage.history(needs_probes);
@@ -117,7 +117,7 @@ fn is_over(history: &History, quiet: Duration) -> bool {
         _ if history.round.open_transaction.is_some() => true,
         RoundProgress::Missing { is_overtaken: true } => quiet >= wait,
         RoundProgress::Missing { is_overtaken: false } => quiet >= wait.max(stuck_timeout),
-        RoundProgress::Behind => quiet >= stuck_timeout || quiet >= wait && keeps_crashing(),
+        RoundProgress::Behind => quiet >= stuck_timeout || (quiet >= wait && keeps_crashing()),
     }
 }
 
@@ -191,7 +191,7 @@ async fn skip_repeated_wait(stage: &Stage<'_>) -> Result<bool> {
         .watch_progress(|history, quiet| {
             history.is_caught_up()
                 || quiet >= wait
-                || quiet >= short_wait && history.works_despite_loss()
+                || (quiet >= short_wait && history.works_despite_loss())
         })
         .await;
     skip_if_repeated(stage).await

@@ -81,9 +81,9 @@ pub async fn backlog(stage: &Stage<'_>) -> Result<()> {
         let due_ms = delivered_ms + wait.as_secs_f64() * 1000.0;
         let batch_ms = commit_ms.max(delivered_ms);
         commit_ms > due_ms.max(history.rebalanced_ms)
-            || now_ms() - batch_ms >= trial.as_secs_f64() * 1000.0
+            || (now_ms() - batch_ms >= trial.as_secs_f64() * 1000.0
                 && history.is_calm_since(delivered_ms)
-                && history.steps() > 0
+                && history.steps() > 0)
     };
     let is_done = |history: &History| history.progress() != RoundProgress::Behind;
     stage

@@ -175,7 +175,7 @@ fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<
     let stopped = stopped_topics(rows);
     let below = status.partitions.iter().filter(|partition| {
         partition.is_min_isr_denied
-            || partition.is_below_min_isr && !stopped.contains(partition.topic_name.as_str())
+            || (partition.is_below_min_isr && !stopped.contains(partition.topic_name.as_str()))
     });
     let below: Vec<SourcePartitionStatus> = below.cloned().collect();
     (!below.is_empty()).then_some(OperationError::BelowMinIsr(below))

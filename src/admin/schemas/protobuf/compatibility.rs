@@ -74,7 +74,7 @@ impl Check {
         let is_compatible = match (read.kind(), written.kind()) {
             (Kind::Message(reader), Kind::Message(writer)) => {
                 let is_same = local_name(&reader) == local_name(&writer)
-                    || read.is_map() && written.is_map();
+                    || (read.is_map() && written.is_map());
                 if is_same {
                     self.pending.push_back((reader, writer));
                 }

@@ -279,7 +279,7 @@ impl<R: ClientRequest> WriteForwarding<R> {
         self.route = self.route_for(&context.facts);
         self.unheld_route = self.route_for(&LeaderFacts { holds_writes: false, ..context.facts });
         let was_truncated = high_watermark < self.committed;
-        if was_truncated || self.is_active && isr.is_sufficient() {
+        if was_truncated || (self.is_active && isr.is_sufficient()) {
             self.committed = high_watermark;
         }
         if let Some(overdue) = &mut self.overdue {

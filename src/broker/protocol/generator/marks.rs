@@ -210,6 +210,6 @@ fn has_code(response: &Message, fields: &[Field], version: i16) -> bool {
         |field: &&Field| (field.versions.first..=field.versions.last).contains(&version);
     fields.iter().filter(is_present).any(|field| {
         field.is_error_code()
-            || !field.per.is_empty() && has_code(response, response.fields_of(field), version)
+            || (!field.per.is_empty() && has_code(response, response.fields_of(field), version))
     })
 }

@@ -57,7 +57,8 @@ impl Contents {
                     }
                 } else if kind.is_socket() {
                     contents.sockets.push(path);
-                } else if kind.is_symlink() || kind.is_file() && File::open(entry.path()).is_ok() {
+                } else if kind.is_symlink() || (kind.is_file() && File::open(entry.path()).is_ok())
+                {
                     contents.ordinary.push(path);
                 } else {
                     contents.skipped_files.push(path);

@@ -87,7 +87,7 @@ pub fn of_service(name: &str, services: &Map<String, Value>, root: &Value) -> BT
     // In a repository with several services, a directory often has the name of its service.
     let is_of_other = |path: &Path| {
         let last = path.file_name().unwrap_or_default().to_string_lossy();
-        of_others.contains(path) || last != name && services.contains_key(&*last)
+        of_others.contains(path) || (last != name && services.contains_key(&*last))
     };
     for file in paths.iter().flat_map(|path| settings_files(path, &is_of_other)) {
         found.extend(in_text(&beginning_of(&file).unwrap_or_default(), Source::File));
@@ -124,7 +124,7 @@ pub fn in_text(text: &str, source: Source<'_>) -> Vec<Mention> {
 fn mention(word: &str, around: (&str, &str), key: &str, source: Source<'_>) -> Option<Mention> {
     let (before, after) = around;
     let is_in_url = before.ends_with("//") || before.ends_with('@');
-    if NO_HOST.is_match(after) || before.ends_with('/') && !is_in_url {
+    if NO_HOST.is_match(after) || (before.ends_with('/') && !is_in_url) {
         return None;
     }
     let variable = match source {
@@ -138,8 +138,8 @@ fn mention(word: &str, around: (&str, &str), key: &str, source: Source<'_>) -> O
     };
     let port = port.and_then(leading_port);
     let is_address = is_in_url || port.is_some() || after.starts_with(":$");
-    if !is_in_url && is_other_key(key) && !(is_address && key == "database")
-        || !is_address && !is_host_key(key) && is_other_key(&variable)
+    if (!is_in_url && is_other_key(key) && !(is_address && key == "database"))
+        || (!is_address && !is_host_key(key) && is_other_key(&variable))
     {
         return None;
     }

@@ -192,7 +192,7 @@ impl Chooser<'_> {
         let reason = format!("{name} depends on it");
         for (needed, need) in services[name]["depends_on"].as_object().into_iter().flatten() {
             let is_optional = need["required"] == false;
-            if is_optional && !self.is_enabled(needed) || self.add(needed, &reason).is_none() {
+            if (is_optional && !self.is_enabled(needed)) || self.add(needed, &reason).is_none() {
                 continue;
             }
             let condition = match need["condition"].as_str().filter(|_| !is_optional) {

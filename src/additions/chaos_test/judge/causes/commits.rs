@@ -159,5 +159,5 @@ fn may_be_in_outbox(case: &Case<'_>) -> bool {
         .results
         .iter()
         .any(|results| !results.sink.shows_writes() && results.count(case.number) == 0);
-    lacks_write && (has_row || has_working_database && !lacks_row)
+    lacks_write && (has_row || (has_working_database && !lacks_row))
 }

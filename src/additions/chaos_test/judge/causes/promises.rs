@@ -19,7 +19,9 @@ pub fn responds_before_write(case: &Case<'_>) -> Option<Advice> {
                 .writes_since(sent_ms)
                 .any(|write| is_acknowledged(write) && ended_ms(write) <= promised_ms);
             let has_failed = case.has_failed_write_since(sent_ms);
-            require(has_failed || !has_waited && history.first_end_since(promised_ms).is_some())?;
+            require(
+                has_failed || (!has_waited && history.first_end_since(promised_ms).is_some()),
+            )?;
             format!("The request was confirmed, but Kafka never stored its write to {topic}.")
         }
         None => {

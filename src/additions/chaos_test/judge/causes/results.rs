@@ -108,7 +108,7 @@ fn has_lost_membership(request: &RequestEntry) -> bool {
         .any(|code| has_error(request, code));
     let has_failed =
         !is_acknowledged(request) && !has_error(request, ErrorCode::RebalanceInProgress);
-    is_out || is_commit(request) && has_failed
+    is_out || (is_commit(request) && has_failed)
 }
 
 pub fn not_idempotent(case: &Case<'_>) -> Option<Advice> {

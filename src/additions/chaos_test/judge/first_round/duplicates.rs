@@ -183,7 +183,7 @@ fn follows_refetch(
     }
     let had_result = between == Between::Result;
     if is_finished(history, number) {
-        had_result || processed_once.is_empty() && count.is_multiple_of(deliveries)
+        had_result || (processed_once.is_empty() && count.is_multiple_of(deliveries))
     } else {
         had_result && keeps_repeating
     }

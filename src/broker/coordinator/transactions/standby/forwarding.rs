@@ -144,7 +144,7 @@ impl Transaction {
     ) -> RequestAction {
         // An epoch that was counted here could be that of a live producer at the source.
         let is_from_source = self.standby.issuer == Issuer::Source;
-        if current.is_none() || is_from_source && current == Some(self.producer) {
+        if current.is_none() || (is_from_source && current == Some(self.producer)) {
             forward(mirror, ForwardingStep::Init { timeout_ms, current })
         } else if is_from_source && current == self.predecessor {
             RequestAction::Reply(self.response())

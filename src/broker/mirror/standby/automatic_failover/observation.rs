@@ -139,7 +139,7 @@ impl<'a> SourceObservation<'a> {
         let watched: Vec<_> = self
             .existing()
             .filter(|partition| {
-                !(partition.has_never_begun() || is_armed && partition.is_in_first_copy())
+                !(partition.has_never_begun() || (is_armed && partition.is_in_first_copy()))
             })
             .collect();
         if watched.is_empty() || watched.iter().any(|partition| partition.is_in_first_copy()) {
@@ -177,7 +177,7 @@ impl Partition<'_> {
     fn blocking_fault(&self) -> Option<ObservedFault> {
         let ForwardingStatus { has_failed_write, awaits_marker, .. } = self.row.forwarding;
         self.fault.filter(|fault| {
-            has_failed_write || awaits_marker && *fault == ObservedFault::Unavailable
+            has_failed_write || (awaits_marker && *fault == ObservedFault::Unavailable)
         })
     }
 
@@ -195,7 +195,7 @@ impl Partition<'_> {
     }
 
     fn is_in_first_copy(&self) -> bool {
-        self.row.copy_incomplete || self.row.destination_offset == 0 && !self.is_current()
+        self.row.copy_incomplete || (self.row.destination_offset == 0 && !self.is_current())
     }
 
     /// Whether it has failed before its first record, like a new topic that may not be read.
@@ -212,7 +212,7 @@ fn fault_of(row: &DescribedMirrorPartition, is_source_replaced: bool) -> Option<
     // Without topic ids, a topic that was deleted and created again looks like a lost tail.
     let lacks_id = row.has_own_topic_id && row.source_topic_id.is_nil();
     let is_gone = loss.is_some_and(TopicLoss::is_gone)
-        || has_diverged && lacks_id
+        || (has_diverged && lacks_id)
         || matches!(
             reason,
             Some(

@@ -133,7 +133,7 @@ impl<R> QueuedWrite<R> {
         let logged = log(self.header());
         let continues_log = logged.next == Some(self.header().base_sequence);
         let source_knows_producer = refusal.code != ErrorCode::UnknownProducerId;
-        if logged.duplicate_at.is_some() || continues_log && source_knows_producer {
+        if logged.duplicate_at.is_some() || (continues_log && source_knows_producer) {
             return self.retry(Problem::WriteOutOfSequence);
         }
         WriteVerdict::Fail(WriteFailure::Refused(refusal.clone()))

@@ -201,7 +201,8 @@ impl<R: ClientRequest> WriteForwarding<R> {
         let pending = queue.writes.front()?;
         let needs_copy = pending.write.acks == Acks::All;
         let is_late = now.0 >= pending.sent_at.0 + ATTEMPT_MS
-            || queue.failed_attempts.is_some() && now.0 >= pending.held_until.0 + LAST_ATTEMPT_MS;
+            || (queue.failed_attempts.is_some()
+                && now.0 >= pending.held_until.0 + LAST_ATTEMPT_MS);
         let verdict = match (&pending.stage, self.route_of(pending)) {
             (WriteStage::Responded(Ok(appended)), _) if !needs_copy => {
                 WriteVerdict::Acknowledge(*appended)
@@ -268,7 +269,7 @@ impl<R: ClientRequest> WriteForwarding<R> {
             let acks = pending.write.acks;
             let awaits_predecessor = index > 0 && !may_pipeline(pending.header(), context);
             let is_held = self.route_of(pending) != Route::Source;
-            if is_held || awaits_predecessor || acks == Acks::All && !self.can_commit(context) {
+            if is_held || awaits_predecessor || (acks == Acks::All && !self.can_commit(context)) {
                 return;
             }
             assert!(self.is_active, "no write is forwarded once a stop is requested");
@@ -286,5 +287,6 @@ impl<R: ClientRequest> WriteForwarding<R> {
 /// the producer, or has expired it, would let the batch overtake a failed one.
 fn may_pipeline(batch: &BatchHeader, context: &ForwardingContext<'_>) -> bool {
     !batch.has_producer_id()
-        || !context.order.is_idle(batch.producer_id, context.now) && (context.log)(batch).is_known
+        || (!context.order.is_idle(batch.producer_id, context.now)
+            && (context.log)(batch).is_known)
 }
