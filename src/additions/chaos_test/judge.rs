@@ -167,7 +167,8 @@ impl Judge {
             if let Some(topic) = lost.flat_map(Case::unusual_topics).next() {
                 story.ending = format!("{} Its id is in the topic {topic}.", story.ending);
             }
-            if finding.kind.lacks_results() && cause.is_none() {
+            // Whatever the cause, the application may be keeping the record for a later retry.
+            if finding.kind.lacks_results() && is_awaited {
                 story.ending += " If it may still come, raise --wait.";
             }
             if !is_awaited {

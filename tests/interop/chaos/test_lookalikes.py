@@ -79,10 +79,10 @@ def test_service_that_gets_past_a_sample_after_some_exits_is_not_stuck(run):
     assert (done.code, done.findings) == (1, []), str(done)
 
 
-def run_with_lookups(directory, variant, *options):
+def run_with_lookups(directory, variant, *options, cured=False):
     sample = '{"id": "{id}", "customer": "c", "product": "p", "store": "s"}'
     (directory / "samples").write_text(sample)
-    command = [sys.executable, "-B", SERVICES / "lookalikes.py", variant]
+    command = [sys.executable, "-B", SERVICES / "lookalikes.py", variant, *["cured"] * cured]
     return chaos_test.run(*SAMPLES, *options, command=command, cwd=directory)
 
 
@@ -99,6 +99,27 @@ def test_circuit_breaker_that_odd_records_open_is_a_warning_in_their_scenario_on
     warnings = [warning for warning in done.verdict["warnings"] if "dead letters" in warning]
     assert done.code == 0, str(done)
     assert warnings == ["In bad-record, valid records became dead letters."], str(done)
+
+
+def test_odd_records_spoil_no_key_of_a_valid_record(tmp_path):
+    done = run_with_lookups(tmp_path, "parks_keys", "--only", "bad-record,retention",
+                            "--dead-letters", "rejected", "--wait", "3s")
+    assert done.code == 0 and "dead letters" not in str(done.verdict["warnings"]), str(done)
+
+
+@pytest.mark.parametrize("cured", [False, True])
+def test_odd_value_that_stops_the_next_start_is_charged_to_bad_record(tmp_path, cured):
+    done = run_with_lookups(tmp_path, "loads_its_customers", "--only", "bad-record",
+                            "--wait", "3s", cured=cured)
+    expected = (0, []) if cured else (2, ["bad-record:stuck"])
+    assert (done.code, done.findings) == expected, str(done)
+
+
+def test_second_outage_spares_the_retries_of_the_first(tmp_path):
+    command = [sys.executable, "-B", SERVICES / "lookalikes.py", "retries_in_tiers"]
+    done = chaos_test.run(*MAILER, "--only", "dependency-down", "--wait", "20s", command=command,
+                          cwd=tmp_path)
+    assert done.code == 0 and "--break" not in done.verdict["summary"], str(done)
 
 
 def test_calls_are_made_to_fail_after_a_long_back_off(tmp_path):

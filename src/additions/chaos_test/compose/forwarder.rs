@@ -35,7 +35,11 @@ pub const READY: &str = "ready\n";
 
 /// A forwarder receives the reports of its watcher at this port, which no real service uses.
 const REPORT_PORT: u16 = 1;
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Reading the kernel's tables of sockets is expensive, so a watcher slows down while nothing
+/// changes.
+const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(1);
 const WATCHED_PORTS_MAX: usize = 1024;
 
 const DATAGRAM_BYTES_MAX: usize = 65_535;
@@ -140,9 +144,14 @@ async fn watch(forwarder: &str) -> Result<()> {
     let mut reported = BTreeSet::new();
     report_new_ports(&mut stream, &mut reported).await?;
     tools::say(READY);
+    let mut interval = WATCH_INTERVAL_MIN;
     loop {
-        sleep(WATCH_INTERVAL).await;
+        sleep(interval).await;
+        let known = reported.len();
         report_new_ports(&mut stream, &mut reported).await?;
+        let has_changed = reported.len() > known;
+        interval = if has_changed { WATCH_INTERVAL_MIN } else { interval.mul_f32(1.05) };
+        interval = interval.min(WATCH_INTERVAL_MAX);
     }
 }
 

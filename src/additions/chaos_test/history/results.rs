@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::ids::TopicPartition;
+
 use super::event::ResultPlace;
+use super::requests::{entries_for, is_write};
 use super::{History, Round};
 use crate::ids::Number;
 use crate::plan::Sink;
@@ -97,6 +100,20 @@ impl History {
     pub fn repeating_sink(&self, number: Number) -> Option<&Results> {
         let repeating = self.counts(number).find(|(_, found, expected)| found > expected);
         repeating.map(|(results, ..)| results)
+    }
+
+    /// When the first result of a record that has one was written to its topic, or else when the
+    /// test saw it.
+    pub fn first_result_ms(&self, results: &Results, number: Number) -> f64 {
+        let found = &results.by_record[&number];
+        let Some(topic) = results.sink.topic() else { return found.seen_ms };
+        let (index, offset) = found.first;
+        let partition = TopicPartition::new(topic, index);
+        let write = self.requests_since(self.inputs[number].offered_ms).find(|request| {
+            is_write(request)
+                && entries_for(request, &partition).any(|entry| entry.offsets().contains(&offset))
+        });
+        write.map_or(found.seen_ms, |write| write.time_ms)
     }
 
     /// Whether the record has become a dead letter instead of getting its results.

@@ -39,6 +39,9 @@ const RETRIES_MAX: usize = 12;
 /// How many different keys each partition gets.
 const KEYS: usize = 4;
 
+/// The keys of each odd record are numbered from a multiple of this, beyond those of valid ones.
+const ODD_KEY_SPACING: usize = 100_000;
+
 /// Neither text nor JSON, Avro or Protobuf. An id follows, by which its dead letter is found.
 const UNPARSABLE: &[u8] = b"\xff\xfe{\"unparsable ";
 
@@ -172,7 +175,7 @@ impl<'a> InputWriter<'a> {
     }
 
     /// Writes an odd record for each variation, and valid records behind it in its partition.
-    /// The first is the unchanged sample, which restores any state that is kept by its key.
+    /// The first is the unchanged sample, which restores the state of a sample's fixed key.
     pub async fn write_odd(&mut self, variations: &[Variation]) -> Result<()> {
         let TestSubject { samples, ids, .. } = self.stage.subject;
         let mut orders = Vec::new();
@@ -412,7 +415,9 @@ impl<'a> InputWriter<'a> {
         let mut key = sample.key(&id).unwrap_or_else(|| {
             let wanted =
                 given.or_else(|| i32::try_from(turn).ok()).unwrap_or(0) % sample.partitions;
-            let keys = (0..).map(generated_key);
+            // An application may hold back all later records with the key of one that it rejects.
+            let first = if order.kind.is_odd() { (number + 1) * ODD_KEY_SPACING } else { 0 };
+            let keys = (first..).map(generated_key);
             let mut keys = keys.filter(|key| sample.partition_of(key) == wanted);
             let count = usize::try_from(sample.partitions).unwrap_or(1);
             keys.nth(turn / count % KEYS).expect("there is no end to the keys")

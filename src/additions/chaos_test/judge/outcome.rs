@@ -248,8 +248,8 @@ impl ScenarioOutcome {
         } else if self.count(ScenarioStatus::NotExercised) == self.scenarios.len() {
             Some("no scenario was exercised".to_owned())
         } else if history.is_blocked && !self.scenarios.iter().any(|ran| ran.has_stopped_at_gap) {
-            let reason = "the application has not got past an accepted finding, so the later \
-                          scenarios could not run: use --skip for its scenario instead";
+            let reason = "the application has not recovered from a scenario, even after a \
+                          restart, so the later ones could not run: leave it out with --skip";
             Some(reason.to_owned())
         } else {
             shared_line(history).or_else(|| order::gap(history))
@@ -303,7 +303,7 @@ impl ScenarioOutcome {
             let why = match reason {
                 SparingReason::IdsUnseen => "it saw no ids in them, as happens over TLS",
                 SparingReason::SlowRecovery => {
-                    "the application did not work again within --stuck-after"
+                    "the application had not recovered from the outage in time"
                 }
                 SparingReason::NoCall => "none came in time after the outage",
             };

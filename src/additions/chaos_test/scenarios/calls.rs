@@ -178,8 +178,8 @@ pub async fn go_down(stage: &Stage<'_>, dependency: &Dependency) -> Result<()> {
     Ok(())
 }
 
-/// Holds a call for a record. The application must work again first, because two outages in a row
-/// would be longer than `--outage`.
+/// Holds a call for a record. The application must first finish the records of the outage, because
+/// a record whose retry meets the second outage would have failed for longer than `--outage`.
 async fn catch_after_outage(
     stage: &Stage<'_>,
     dependency: &Dependency,
@@ -187,7 +187,9 @@ async fn catch_after_outage(
     let kind = dependency.gate.kinds().into_iter().next();
     let kind = kind.filter(|kind| kind.is_work || kind.route.is_some());
     let kind = kind.ok_or(SparingReason::IdsUnseen)?;
-    if !await_work(stage).await {
+    let end = stage.history(|history| history.inputs.len());
+    let has_recovered = |history: &History| history.missing().all(|number| number >= end);
+    if !await_work(stage).await || !stage.until_history(stage.plan.wait, has_recovered).await {
         return Err(SparingReason::SlowRecovery);
     }
     let timeout = CALL_AFTER_OUTAGE + stage.history(History::usual_latency);

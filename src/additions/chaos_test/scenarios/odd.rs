@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use client::wait::Wait;
 
-use super::Miss;
-use crate::history::event::Event;
+use super::{Miss, await_commit};
+use crate::history::event::{Event, FaultKind};
 use crate::history::{History, now_ms};
 use crate::inputs::odd::{self, Variation};
 use crate::inputs::requests::InputCaller;
@@ -67,7 +67,20 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
         }
         writer.repeat_odd_records(JoinSide::Own).await?;
     }
+    if is_working && await_followers(stage).await {
+        restart(stage).await?;
+    }
     Ok(())
+}
+
+/// An odd value that the application has stored may stop it only at its next start. Without this
+/// restart, a later scenario would be blamed for that.
+async fn restart(stage: &Stage<'_>) -> Result<()> {
+    if stage.history(|history| history.habits.commits_everything) {
+        await_commit(stage, stage.history(|history| history.round.first)).await;
+    }
+    stage.note_fault(FaultKind::Process, "The application was restarted after those records.");
+    stage.kill(&[]).await
 }
 
 /// Each odd record may take `--stuck-after`, and a batch must end within `max.poll.interval.ms`.

@@ -215,6 +215,68 @@ def opens_a_circuit_breaker():
         commit(consumer)
 
 
+def open_state():
+    database = sqlite3.connect("state.db", timeout=30, isolation_level=None)
+    database.execute("pragma synchronous = off")
+    database.execute("create table if not exists entries (key primary key, value)")
+    return database
+
+
+def parks_keys():
+    """After an incomplete order, all later ones with its key become dead letters too."""
+    consumer, invoices, state = subscribe(), Invoices(), open_state()
+    for orders in batches(consumer):
+        for order in filter(parse, orders):
+            if not is_complete(order):
+                state.execute("insert or ignore into entries values (?, 0)", [order.key()])
+            if state.execute("select 1 from entries where key = ?", [order.key()]).fetchall():
+                invoices.producer.produce("rejected", order.value())
+            else:
+                invoices.write([order])
+        invoices.store([])
+        commit(consumer)
+
+
+def loads_its_customers():
+    """It stores a customer that is null, and then fails at each start."""
+    state = open_state()
+    for (customer,) in state.execute("select value from entries"):
+        if not IS_CURED or customer is not None:
+            customer.upper()
+    consumer, invoices = subscribe(), Invoices()
+    for orders in batches(consumer):
+        for order in filter(parse, orders):
+            row = [parse(order), json.loads(order.value()).get("customer")]
+            state.execute("insert or ignore into entries values (?, ?)", row)
+        invoices.store(orders)
+        commit(consumer)
+
+
+def retries_in_tiers():
+    """It tries a failed call again after 8 seconds, and from then on once in five minutes."""
+    def send(state, order_id, delay):
+        try:
+            urllib.request.urlopen(os.environ["MAILER"], order_id.encode(), timeout=3).close()
+            state.execute("delete from entries where key = ?", [order_id])
+        except OSError:
+            state.execute("replace into entries values (?, ?)", [order_id, time.time() + delay])
+
+    def retry():
+        state = open_state()
+        while True:
+            due = state.execute("select key from entries where value < ?", [time.time()])
+            for (order_id,) in due.fetchall():
+                send(state, order_id, 300)
+            time.sleep(0.1)
+
+    consumer, state = subscribe(), open_state()
+    threading.Thread(target=retry, daemon=True).start()
+    for orders in batches(consumer):
+        for order_id in filter(None, map(parse, orders)):
+            send(state, order_id, 8)
+        commit(consumer)
+
+
 def backs_off_for_long():
     consumer, has_failed = subscribe(), False
     for [order] in batches(consumer, size=1):

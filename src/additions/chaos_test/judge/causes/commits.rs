@@ -79,10 +79,9 @@ pub fn commit_before_result(case: &Case<'_>) -> Option<Advice> {
         evidence += " A later record had its result first.";
         cure += " A commit also covers all earlier records, so acknowledge them in order.";
     }
-    // An outbox in a store that the test does not see looks the same.
-    if case.results.is_some_and(|results| results.sink.shows_writes()) {
-        cure += " If you commit once the record is in an outbox, fix its relay instead.";
-    }
+    // A table that the test does not see looks the same.
+    cure += " If you commit once the record is in an outbox or a queue of jobs, check the worker \
+             that reads it instead.";
     Some(Advice { evidence, cure })
 }
 

@@ -151,10 +151,18 @@ pub fn ignored_write_error(case: &Case<'_>) -> Option<Advice> {
 }
 
 pub fn skipped_batch(case: &Case<'_>) -> Option<Advice> {
+    let history = case.history;
     let fetch = case.deliveries.last()?;
-    let bad_record = case.history.bad_records().find(|input| input.is_in(fetch))?;
+    let bad_record = history.bad_records().find(|input| input.is_in(fetch))?;
     require(case.is_undisturbed_since(ended_ms(fetch)))?;
-    let cure = "Catch errors for each record, and not for the whole batch.";
+    // An application that also loses the records of other batches has stopped somewhere.
+    let came_with_bad_record = |number| {
+        let mut fetches = history.deliveries(&history.inputs[number]);
+        fetches.any(|fetch| history.bad_records().any(|input| input.is_in(fetch)))
+    };
+    require(history.missing().all(came_with_bad_record))?;
+    let cure = "Catch errors for each record, and not for the whole batch. If the batch is one \
+                database transaction, give each record a savepoint.";
     Some(Advice {
         evidence: format!(
             "The record came in one batch with {bad_record}, and nothing else went wrong."

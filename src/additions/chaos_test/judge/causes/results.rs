@@ -7,7 +7,7 @@ use protocol::error_code::ErrorCode;
 use super::{Advice, calls, require};
 use crate::history::event::{Event, InstanceChange};
 use crate::history::requests::{
-    ended_ms, has_error, is_acknowledged, is_api, is_commit, offset_in,
+    ended_ms, entries_for, has_error, is_acknowledged, is_api, is_commit, offset_in,
 };
 use crate::judge::case::Case;
 use crate::judge::libraries::spelling;
@@ -90,6 +90,13 @@ pub fn no_commit_on_revoke(case: &Case<'_>) -> Option<Advice> {
     let mut requests = history.requests_since(first_ms);
     require(!requests.any(|request| request.time_ms < last_ms && has_lost_membership(request)))?;
     require(case.committed_ms.is_none_or(|committed_ms| committed_ms > last_ms))?;
+    // One that has committed, but not far enough, has another bug.
+    let finished_ms = history.first_result_ms(case.results?, case.number);
+    require(!history.requests_since(first_ms).any(|request| {
+        is_commit(request)
+            && (finished_ms..last_ms).contains(&request.time_ms)
+            && entries_for(request, &case.input.topic_partition).any(|entry| entry.stored)
+    }))?;
     let evidence = "In an orderly rebalance, the application gave up a partition without \
                     committing what it had finished, and then processed that again.";
     let cure = "When partitions are revoked, finish the records in work, and commit them before \

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::text::plural;
-use protocol::ids::TopicPartition;
 
 use crate::history::History;
 use crate::history::event::{Event, InstanceChange};
 use crate::history::readers::GroupFetches;
-use crate::history::requests::{ended_ms, entries_for, is_write};
+use crate::history::requests::ended_ms;
 use crate::history::results::Results;
 use crate::ids::Number;
 use crate::judge::case::Case;
@@ -119,7 +118,7 @@ fn refetch(history: &History, results: &Results, number: Number) -> Option<Refet
     let last_seen_ms = results.by_record[&number].last_seen_ms;
     let last_ms =
         repeats.map(|fetch| ended_ms(fetch)).rfind(|time_ms| *time_ms <= last_seen_ms)?;
-    let between = if first_result_ms(history, results, number) < last_ms {
+    let between = if history.first_result_ms(results, number) < last_ms {
         Between::Result
     } else if interruption(history, first_ms, last_ms).is_some() {
         Between::Interruption
@@ -129,19 +128,6 @@ fn refetch(history: &History, results: &Results, number: Number) -> Option<Refet
         return None;
     };
     Some(Refetch { deliveries: refetched.repeats() + 1, between })
-}
-
-/// When the record's first result was written to its topic, or else when the test saw it.
-fn first_result_ms(history: &History, results: &Results, number: Number) -> f64 {
-    let found = &results.by_record[&number];
-    let Some(topic) = results.sink.topic() else { return found.seen_ms };
-    let (index, offset) = found.first;
-    let partition = TopicPartition::new(topic, index);
-    let write = history.requests_since(history.inputs[number].offered_ms).find(|request| {
-        is_write(request)
-            && entries_for(request, &partition).any(|entry| entry.offsets().contains(&offset))
-    });
-    write.map_or(found.seen_ms, |write| write.time_ms)
 }
 
 /// Whether no further results of the record are to be expected.
@@ -162,24 +148,29 @@ fn follows_refetch(
 ) -> bool {
     let found = &results.by_record[&number];
     let Some(&Refetch { deliveries, between }) = refetched.get(&number) else { return false };
+    if history.plan.declared(&results.sink).contains(&found.count) {
+        return false;
+    }
+    let is_alike = |other: &&Number| history.inputs[**other].kind == history.inputs[number].kind;
     let count = found.count as usize;
     let keeps_repeating = count.min(deliveries) >= REPEATED_RESULTS_MIN;
     let processed_once: Vec<_> =
         results.by_record.keys().filter(|other| !refetched.contains_key(other)).collect();
     let usual: BTreeSet<_> = processed_once
         .iter()
-        .filter(|other| history.inputs[***other].kind == history.inputs[number].kind)
+        .filter(|other| is_alike(other))
         .filter(|other| is_finished(history, ***other))
         .map(|other| results.count(**other))
         .collect();
     if let Some(most) = usual.last() {
         let came_apart = found.seen_ms < found.last_seen_ms;
-        let is_evident = between != Between::Unknown || came_apart || keeps_repeating;
+        // A consumer that pauses discards what it has prefetched, and that adds no result.
+        let always_adds =
+            refetched.keys().filter(is_alike).all(|other| results.count(*other) > *most);
+        let is_evident =
+            between != Between::Unknown || (always_adds && (came_apart || keeps_repeating));
         // The numbers of an aggregate vary without any second fetch.
         return is_evident && usual.len() == 1 && found.count > *most;
-    }
-    if history.plan.declared(&results.sink).contains(&found.count) {
-        return false;
     }
     let had_result = between == Between::Result;
     if is_finished(history, number) {
