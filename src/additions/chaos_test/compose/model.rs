@@ -22,6 +22,7 @@ use crate::launcher::Addresses;
 use crate::plan::{Sink, TestPlan};
 pub use network::{Callers, ServiceEndpoint};
 use network::{addresses_in, alias_links, names_of};
+use ports::Protocol;
 pub use routes::{Listener, Site, Target};
 use selection::Selection;
 
@@ -37,11 +38,13 @@ const BROKERS: [&str; 7] = [
 ];
 /// A service with any other image is a broker if a variable that ends like this has the service's
 /// own address. The variable alone proves nothing, because services can share an `env_file`.
-const BROKER_SETTINGS: [&str; 2] = ["_ADVERTISED_LISTENERS", "_QUORUM_VOTERS"];
-/// Only the brokers need these.
-const ZOOKEEPERS: [&str; 2] = ["zookeeper", "cp-zookeeper"];
-/// The web pages that show a cluster. They run only if `--with` names them.
-const PAGES: [&str; 4] = ["kafka-ui", "kafdrop", "akhq", "cp-enterprise-control-center"];
+const BROKER_SETTINGS: [&str; 3] =
+    ["_ADVERTISED_LISTENERS", "_QUORUM_VOTERS", "KAFKA_ADVERTISED_HOST_NAME"];
+/// Parts of the commands with which an image of Kafka runs a client instead of a broker.
+const WORKERS: [&str; 3] = ["connect-distributed", "connect-standalone", "mirror-maker"];
+/// ZooKeeper, and the web pages that show a cluster. They run only if `--with` names them.
+const COMPANIONS: [&str; 6] =
+    ["zookeeper", "cp-zookeeper", "kafka-ui", "kafdrop", "akhq", "cp-enterprise-control-center"];
 const REGISTRY: &str = "cp-schema-registry";
 
 /// With any of these keys, a container can reach beyond its project.
@@ -57,8 +60,11 @@ const REFUSED: [&str; 9] = [
     "ipc",
 ];
 
-/// What the test decides instead.
-const REPLACED: [&str; 9] = [
+/// What the test decides instead. By its labels, the team's proxy would adopt a container.
+const REPLACED: [&str; 12] = [
+    "labels",
+    "label_file",
+    "network_mode",
     "restart",
     "ports",
     "profiles",
@@ -123,6 +129,9 @@ impl Model {
         model.choose_services(plan)?;
         for (name, chosen) in model.selection.chosen.clone() {
             let mut service = model.originals[&name].clone();
+            if plan.services.contains(&name) {
+                model.warnings.extend(mounts::emptied_warnings(&name, &service));
+            }
             let isolated = model.isolate_service(&name, &mut service, directory);
             isolated.with_context(|| {
                 format!(
@@ -147,7 +156,7 @@ impl Model {
             if plan.services.contains(&name) {
                 continue;
             }
-            if PAGES.contains(&image_name(&service)) {
+            if COMPANIONS.contains(&image_name(&service)) {
                 not_run.extend((!is_added).then_some(name));
             } else if self.is_kafka_job(&service) {
                 self.warnings.extend((!is_added).then(|| job_warning(&name, plan)));
@@ -167,12 +176,15 @@ impl Model {
                 self.others.push(name.clone());
             }
         }
-        for name in &self.selection.unsafe_monitors {
+        for name in
+            self.left_out.iter().filter(|name| self.selection.unsafe_services.contains(*name))
+        {
             self.warnings.push(format!(
                 "The service {name} was not run, because it would reach beyond the test's \
-                 containers. It only monitors, so the others should work without it."
+                 containers. If it only has to accept HTTP calls, add --stub {name}."
             ));
         }
+        self.add_called_brokers(plan);
         self.inherit_builds();
         Ok(())
     }
@@ -197,17 +209,17 @@ impl Model {
 
     /// Whether a service only runs Kafka's tools, as a job that creates topics does.
     fn is_kafka_job(&self, service: &Value) -> bool {
-        let has_kafka = |service: &Value| BROKERS.contains(&image_name(service));
         let words = mentions::command_line(service);
         let needs = service["depends_on"].as_object().into_iter().flat_map(Map::keys);
-        let needs_broker = needs.filter_map(|name| self.originals.get(name)).any(has_kafka);
+        let needs_broker =
+            needs.filter_map(|name| self.originals.get(name)).any(has_image_of_kafka);
         let is_server = service["ports"].is_array()
             || service.to_string().contains("LISTENERS")
             || ["advertise", "server-start", "redpanda start"]
                 .iter()
                 .any(|part| words.contains(part));
         let is_client = words.contains("topic") || (needs_broker && !words.is_empty());
-        has_kafka(service) && is_client && !is_server
+        has_image_of_kafka(service) && is_client && !is_server
     }
 
     /// Lets a service build its image itself if the service that would build it is left out.
@@ -267,11 +279,12 @@ impl Model {
             ports.extend(ports.is_empty().then_some(80));
             self.stubbed.insert(name.to_owned(), ServiceEndpoint { names, ports });
         } else if image == REGISTRY {
-            self.registries = Some(self.joined(self.registries.as_ref(), names, 8081));
-        } else if !BROKERS.contains(&image) && !has_broker_setting {
-            return ZOOKEEPERS.contains(&image);
+            self.registries =
+                Some(self.joined(self.registries.as_ref(), names, Protocol::Registry));
+        } else if has_image_of_kafka(service) || has_broker_setting {
+            self.brokers = Some(self.joined(self.brokers.as_ref(), names, Protocol::Kafka));
         } else {
-            self.brokers = Some(self.joined(self.brokers.as_ref(), names, 9092));
+            return false;
         }
         true
     }
@@ -288,6 +301,8 @@ impl Model {
         let container = format!("{}-{name}", self.project);
         service["networks"] = json!({"default": {"aliases": names_of(name, service)}});
         service["container_name"] = container.clone().into();
+        // Docker itself would send the logs to the team's collector.
+        service["logging"] = json!({"driver": "json-file"});
         self.isolate_hosts(service);
         self.check_shared_files(service)?;
         let mut covers = Vec::new();
@@ -301,7 +316,7 @@ impl Model {
         let fields = service.as_object_mut().context("it is no map")?;
         fields.retain(|key, value| !REPLACED.contains(&&**key) && !value.is_null());
         if let Some(build) = fields.get_mut("build").and_then(Value::as_object_mut) {
-            build.retain(|key, _| !["tags", "cache_to"].contains(&&**key));
+            build.retain(|key, _| !["tags", "labels", "cache_to"].contains(&&**key));
             fields.remove("image");
         }
         if let Some(builder) = shared {
@@ -362,6 +377,12 @@ fn image_name(service: &Value) -> &str {
     last.split([':', '@']).next().unwrap_or_default()
 }
 
+/// Kafka Connect and MirrorMaker come in the same images, but count as ordinary services.
+fn has_image_of_kafka(service: &Value) -> bool {
+    let words = mentions::command_line(service);
+    BROKERS.contains(&image_name(service)) && !WORKERS.iter().any(|part| words.contains(part))
+}
+
 fn declared_subnets(root: &Value) -> Vec<IpNet> {
     let networks = root["networks"].as_object().into_iter().flat_map(Map::values);
     let pools = networks.flat_map(|network| items(&network["ipam"]["config"]));
@@ -400,7 +421,9 @@ fn has_broker_setting(service: &Value, names: &[String]) -> bool {
     variables
         .filter(|(variable, _)| BROKER_SETTINGS.iter().any(|ending| variable.ends_with(ending)))
         .filter_map(|(_, value)| value.as_str())
-        .any(|value| names.iter().any(|name| addresses_in(value, name).next().is_some()))
+        .any(|value| {
+            names.iter().any(|name| value == name || addresses_in(value, name).next().is_some())
+        })
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -417,7 +440,8 @@ fn entries<'a>(parent: &'a mut Value, key: &str) -> &'a mut Map<String, Value> {
 
 /// Whether a key in [`REFUSED`] has a value that shares nothing with the host.
 fn is_harmless(value: &Value) -> bool {
-    [json!(null), json!(false), json!("private"), json!("shareable")].contains(value)
+    let is_own = |mode| ["private", "shareable", "bridge", "default"].contains(&mode);
+    value.is_null() || *value == false || value.as_str().is_some_and(is_own)
 }
 
 #[cfg(test)]

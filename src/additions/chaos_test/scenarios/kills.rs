@@ -262,7 +262,13 @@ pub async fn await_stop(stage: &Stage<'_>) -> Result<()> {
         .until(GRACE_PERIOD, || stage.application(|application| application.live()) == 0)
         .await
     {
-        stage.warn("The application was still running 30 s after SIGTERM, and was killed.");
+        let mut warning =
+            "The application was still running 30 s after SIGTERM, and was killed.".to_owned();
+        if stage.plan.has_containers() {
+            warning += " A container's first process ignores that signal unless it has a handler, \
+                        or its service has init: true.";
+        }
+        stage.warn(warning);
     }
     stage.kill(&[]).await
 }

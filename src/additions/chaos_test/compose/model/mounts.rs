@@ -12,6 +12,9 @@ use super::{Model, entries, items};
 /// A directory that is mounted below these has a database's files, which the test does not want.
 const DATA_DIRECTORIES: [&str; 3] = ["/var/lib", "/data", "/bitnami"];
 
+/// The devices that have no state, so that a container may share them with the host.
+const HARMLESS_DEVICES: [&str; 4] = ["/dev/null", "/dev/zero", "/dev/random", "/dev/urandom"];
+
 pub(super) const ADVICE: &str =
     "Remove that mount in a copy of the file, and give the copy to --compose";
 
@@ -45,7 +48,7 @@ impl Model {
     ) -> Result<Vec<PathBuf>> {
         let [source, target] =
             ["source", "target"].map(|key| mount[key].as_str().unwrap_or_default().to_owned());
-        if mount["type"] != "bind" {
+        if mount["type"] != "bind" || HARMLESS_DEVICES.contains(&&*source) {
             return Ok(Vec::new());
         }
         let path = Path::new(&source);
@@ -144,6 +147,22 @@ pub(super) fn cover(service: &mut Value, targets: Vec<PathBuf>) {
             mounts.push(json!({"type": "tmpfs", "target": target}));
         }
     }
+}
+
+/// A warning for each directory with files that a service gets as an empty volume.
+pub(super) fn emptied_warnings(name: &str, service: &Value) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for mount in items(&service["volumes"]) {
+        let source = mount["source"].as_str().unwrap_or_default();
+        let is_emptied = mount["type"] == "bind" && mount["read_only"] != true && is_data(mount);
+        if is_emptied && std::fs::read_dir(source).is_ok_and(|mut files| files.next().is_some()) {
+            warnings.push(format!(
+                "The service {name} gets an empty directory in place of {source}. If it needs \
+                 those files, mount them with ro."
+            ));
+        }
+    }
+    warnings
 }
 
 fn is_data(mount: &Value) -> bool {

@@ -44,7 +44,7 @@ const NOWHERE: &str = "255.255.255.255";
 pub(super) const SETTINGS: [&str; 3] = ["environment", "command", "entrypoint"];
 
 /// How the other containers call a service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceEndpoint {
     pub names: Vec<String>,
     pub ports: Vec<u16>,
@@ -145,7 +145,7 @@ impl Model {
         aliases
     }
 
-    fn service_names(&self) -> Vec<String> {
+    pub(super) fn service_names(&self) -> Vec<String> {
         self.originals.iter().flat_map(|(name, service)| names_of(name, service)).collect()
     }
 

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::mentions::{self, Mention};
 use super::network::{ServiceEndpoint, addresses_in, number, settings_of};
 use super::{Model, items};
 use crate::compose::forwarder::Port;
+use crate::plan::TestPlan;
 
 /// The ports at which a broker's container usually has a schema registry.
 const REGISTRY_PORTS: [u16; 2] = [8081, 18_081];
@@ -15,23 +17,65 @@ const REGISTRY_PORTS: [u16; 2] = [8081, 18_081];
 /// the interfaces for administrators.
 const OTHER_PORTS: [u16; 8] = [2181, 3030, 8082, 8083, 8090, 9644, 18_082, 33_145];
 
+/// In a file without Kafka, a host with one of these ports is the broker of another file.
+const KAFKA_PORTS: [u16; 5] = [9092, 9093, 9094, 19_092, 29_092];
+
+/// What the test serves in the place of a service.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Protocol {
+    Kafka,
+    Registry,
+}
+
 impl Model {
     /// The nodes of a cluster become one endpoint, because they often have the same port.
     pub(super) fn joined(
         &self,
         known: Option<&ServiceEndpoint>,
         mut names: Vec<String>,
-        usual: u16,
+        protocol: Protocol,
     ) -> ServiceEndpoint {
         let mut ports = self.ports_of(&names);
         for service in self.services_named(&names) {
             let others = ports_of_other_protocols(service);
-            ports.retain(|port| !others.contains(port) && !OTHER_PORTS.contains(port));
+            ports.retain(|port| !others.contains(port));
         }
-        ports.insert(usual);
+        match protocol {
+            Protocol::Kafka => {
+                ports.retain(|port| !OTHER_PORTS.contains(port));
+                ports.insert(KAFKA_PORTS[0]);
+            }
+            Protocol::Registry => _ = ports.insert(REGISTRY_PORTS[0]),
+        }
         ports.extend(known.iter().flat_map(|known| &known.ports));
         names.splice(..0, known.iter().flat_map(|known| known.names.clone()));
         ServiceEndpoint { names, ports: ports.into_iter().collect() }
+    }
+
+    /// Adds the addresses of Kafka that only the application's settings show: a port that the
+    /// broker has in a file of its own, or a broker that is in another Compose file.
+    pub(super) fn add_called_brokers(&mut self, plan: &TestPlan) {
+        let has_brokers = self.brokers.is_some();
+        let taken = [self.host_aliases(), self.service_names()].concat();
+        let services = plan.services.iter();
+        let found =
+            services.flat_map(|name| mentions::of_service(name, &self.originals, &self.root));
+        for mention in found {
+            let Some(port) = mention.port else { continue };
+            if !has_brokers && is_outside_broker(&mention, &taken) {
+                let names = &mut self.brokers.get_or_insert_default().names;
+                if !names.contains(&mention.host) {
+                    names.push(mention.host.clone());
+                }
+            }
+            let Some(brokers) = &mut self.brokers else { continue };
+            let is_known = brokers.ports.contains(&port)
+                || OTHER_PORTS.contains(&port)
+                || REGISTRY_PORTS.contains(&port);
+            if !is_known && brokers.names.iter().any(|name| mention.is(name)) {
+                brokers.ports.push(port);
+            }
+        }
     }
 
     /// Redpanda serves a schema registry under the broker's name, and so can other brokers. Its
@@ -82,6 +126,15 @@ impl Model {
     fn services_named(&self, names: &[String]) -> impl Iterator<Item = &Value> {
         names.iter().filter_map(|name| self.originals.get(name))
     }
+}
+
+/// Whether an address looks like that of Kafka in a container that the file does not have.
+fn is_outside_broker(mention: &Mention, taken: &[String]) -> bool {
+    mention.port.is_some_and(|port| KAFKA_PORTS.contains(&port))
+        && mention.host.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && !mention.host.contains('.')
+        && !mention.is("localhost")
+        && !taken.iter().any(|name| mention.is(name))
 }
 
 /// Each port that a service publishes, with the container's port. Compose has split a range of

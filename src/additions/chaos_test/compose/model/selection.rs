@@ -1,6 +1,7 @@
 //! Chooses the services that the application needs, and what each of them waits for.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::Path;
 
 use anyhow::{Result, ensure};
 use serde_json::{Map, Value};
@@ -10,11 +11,11 @@ use super::network::{HOST_ALIASES, names_of, number};
 use super::{REFUSED, image_name, is_harmless, items};
 use crate::plan::{DependencyKind, Requests, TestPlan};
 
-/// Parts of the names of images that watch other services. Those work without them, and their
+/// Words in the names of images that watch other services. Those work without them, and their
 /// settings name what they watch.
 #[rustfmt::skip]
 const MONITORS: [&str; 13] = [
-    "prometheus", "grafana", "opentelemetry-collector", "otel", "alloy", "promtail", "cadvisor",
+    "prometheus", "grafana", "opentelemetry", "otel", "alloy", "promtail", "cadvisor",
     "exporter", "telegraf", "filebeat", "metricbeat", "datadog", "dozzle",
 ];
 
@@ -55,8 +56,9 @@ pub struct Chosen {
 pub struct Selection {
     /// Including the application.
     pub chosen: BTreeMap<String, Chosen>,
-    /// The monitors that are needed, but that would reach beyond the project.
-    pub unsafe_monitors: BTreeSet<String>,
+    /// The monitors, and the services that settings merely name, if they would reach beyond the
+    /// project. They are left out, unless something else requires them.
+    pub unsafe_services: BTreeSet<String>,
 }
 
 struct Chooser<'a> {
@@ -178,7 +180,7 @@ impl Chooser<'_> {
         if !self.selection.chosen.contains_key(name) {
             let mut named = self.plan.services.iter().chain(&self.plan.added_services);
             if is_monitor(service) && watches_host(service) && !named.any(|own| own == name) {
-                self.selection.unsafe_monitors.insert(name.to_owned());
+                self.selection.unsafe_services.insert(name.to_owned());
                 return None;
             }
             self.selection.chosen.insert(name.to_owned(), Chosen::new(service, reason));
@@ -228,6 +230,11 @@ impl Chooser<'_> {
                 continue;
             }
             for (callee, port) in self.resolve(mention, &aliases) {
+                let is_chosen = self.selection.chosen.contains_key(&callee);
+                if !is_chosen && cannot_be_isolated(&self.services[&callee]) {
+                    self.selection.unsafe_services.insert(callee);
+                    continue;
+                }
                 let reason = format!("the settings of {name} name it");
                 let Some(chosen) = self.add(&callee, &reason).filter(|_| callee != name) else {
                     continue;
@@ -326,17 +333,25 @@ fn host_aliases(service: &Value) -> Vec<&str> {
 }
 
 fn is_monitor(service: &Value) -> bool {
-    let image = image_name(service);
-    !service["build"].is_object() && MONITORS.iter().any(|part| image.contains(part))
+    let mut words = image_name(service).split(['-', '_']);
+    !service["build"].is_object() && words.any(|word| MONITORS.contains(&word))
+}
+
+fn cannot_be_isolated(service: &Value) -> bool {
+    REFUSED.iter().any(|key| !is_harmless(&service[*key]))
+        || mounted_paths(service).any(|path| path.ends_with("docker.sock"))
 }
 
 fn watches_host(service: &Value) -> bool {
-    let mut sources = items(&service["volumes"]).filter_map(|mount| mount["source"].as_str());
-    REFUSED.iter().any(|key| !is_harmless(&service[*key]))
-        || sources.any(|source| {
-            let path = std::path::Path::new(source);
-            source == "/" || HOST_DIRECTORIES.iter().any(|directory| path.starts_with(directory))
-        })
+    let is_of_host = |path: &Path| {
+        path == Path::new("/")
+            || HOST_DIRECTORIES.iter().any(|directory| path.starts_with(directory))
+    };
+    cannot_be_isolated(service) || mounted_paths(service).any(is_of_host)
+}
+
+fn mounted_paths(service: &Value) -> impl Iterator<Item = &Path> {
+    items(&service["volumes"]).filter_map(|mount| mount["source"].as_str()).map(Path::new)
 }
 
 #[cfg(test)]

@@ -27,7 +27,8 @@ fn file(team: &Path) -> Value {
             },
             "shop": {
                 "build": {"context": team}, "image": "team/shop", "restart": "always",
-                "links": ["db:rows"],
+                "links": ["db:rows"], "labels": {"traefik.enable": "true"},
+                "logging": {"driver": "syslog"}, "network_mode": "bridge",
                 "depends_on": {"kafka": {}, "db": {"condition": "service_healthy"}},
                 "environment": {"DATABASE": "postgres://u@team-db:5432/x", "OTHER": "my-db:5432"},
                 "volumes": [bind("data", "/app")],
@@ -53,6 +54,9 @@ fn project_keeps_no_name_port_volume_or_image_of_the_team() {
     let text = model.text();
     for shared in ["\"team\"", "shared", "team-rows", "15432", "team/shop", "kafka", "always"] {
         assert!(!text.contains(shared), "{shared} is in {text}");
+    }
+    for key in ["traefik", "syslog", "network_mode"] {
+        assert!(!text.contains(key), "{key} is in {text}");
     }
     assert_eq!(model.services["db"]["container_name"], "own-db");
     let names = &model.services["db"]["networks"]["default"]["aliases"];
@@ -86,7 +90,7 @@ fn brokers_with_the_same_port_become_one_endpoint() {
 #[test]
 fn what_cannot_be_isolated_is_refused() {
     let socket =
-        json!([{"type": "bind", "source": "/dev/null", "target": "/a", "read_only": true}]);
+        json!([{"type": "bind", "source": "/dev/full", "target": "/a", "read_only": true}]);
     for (key, value) in
         [("network_mode", json!("host")), ("privileged", json!(true)), ("volumes", socket)]
     {
@@ -105,4 +109,62 @@ fn broker_setting_makes_a_broker_only_of_the_service_that_it_names() {
     });
     let names = model.unwrap().brokers.unwrap().names;
     assert!(names.contains(&"built".to_owned()) && !names.contains(&"db".to_owned()), "{names:?}");
+}
+
+#[test]
+fn device_without_state_may_be_mounted() {
+    let random = json!({"type": "bind", "source": "/dev/urandom", "target": "/dev/random"});
+    let model = isolated(|file| file["services"]["db"]["volumes"] = json!([random])).unwrap();
+    assert_eq!(model.services["db"]["volumes"][0], random);
+}
+
+#[test]
+fn application_is_warned_if_its_files_become_an_empty_volume() {
+    let model = isolated(|file| {
+        let team = file["services"]["shop"]["build"]["context"].clone();
+        file["services"]["shop"]["volumes"] =
+            json!([{"type": "bind", "source": team, "target": "/data"}]);
+    });
+    let warnings = model.unwrap().warnings;
+    assert!(warnings.iter().any(|warning| warning.contains("shop gets an empty directory")));
+}
+
+#[test]
+fn registry_keeps_a_port_that_is_no_broker_port() {
+    let listeners = json!({"SCHEMA_REGISTRY_LISTENERS": "http://0.0.0.0:8082"});
+    let registry = json!({"image": "confluentinc/cp-schema-registry", "environment": listeners});
+    let model = isolated(|file| file["services"]["registry"] = registry).unwrap();
+    assert_eq!(model.registries.unwrap().ports, [8081, 8082]);
+}
+
+#[test]
+fn image_of_kafka_that_runs_connect_is_no_broker_but_an_advertised_host_is() {
+    let model = isolated(|file| {
+        let advertised = json!({"KAFKA_ADVERTISED_HOST_NAME": "old"});
+        file["services"]["old"] = json!({"image": "acme/broker", "environment": advertised});
+        file["services"]["connect"] =
+            json!({"image": "apache/kafka", "command": "connect-distributed.sh a.properties"});
+    });
+    let model = model.unwrap();
+    assert_eq!(model.brokers.unwrap().names, ["kafka", "old"]);
+    assert!(model.left_out.contains(&"connect".to_owned()));
+}
+
+#[test]
+fn address_of_kafka_may_be_only_in_the_settings_of_the_application() {
+    let settings = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&settings, "brokers=kafka:39092").unwrap();
+    let model = isolated(|file| {
+        file["services"]["shop"]["volumes"] =
+            json!([{"type": "bind", "source": settings.path(), "target": "/a"}]);
+    });
+    assert_eq!(model.unwrap().brokers.unwrap().ports, [9092, 29092, 39092]);
+
+    let model = isolated(|file| {
+        file["services"].as_object_mut().unwrap().remove("kafka");
+        file["services"]["shop"]["environment"] =
+            json!({"BROKERS": "broker:9092,localhost:9093,kafka.example.com:9094,db:9092"});
+    });
+    let broker = ServiceEndpoint { names: vec!["broker".to_owned()], ports: vec![9092] };
+    assert_eq!(model.unwrap().brokers, Some(broker));
 }

@@ -40,7 +40,10 @@ fn started(services: &Value, plan: &TestPlan) -> String {
 fn service_that_nothing_needs_is_left_out_and_cannot_get_the_file_refused() {
     let mut model = model(&json!({}), &plan()).unwrap();
     model.left_out.sort();
-    assert_eq!(model.left_out, ["collector", "orders", "postgres", "store", "traefik"]);
+    assert_eq!(
+        model.left_out,
+        ["collector", "orders", "postgres", "store", "traefik", "zookeeper"]
+    );
     assert!(model.others.is_empty() && model.root["secrets"] == json!({}));
 }
 
@@ -120,6 +123,7 @@ fn options_add_the_services_that_they_name() {
     let environment = vec![("FILES".to_owned(), "http://store".to_owned())];
     for (plan, expected) in [
         (TestPlan { added_services: vec!["orders".to_owned()], ..plan() }, "orders"),
+        (TestPlan { added_services: vec!["zookeeper".to_owned()], ..plan() }, "zookeeper"),
         (dependency("store:9000"), "store"),
         (dependency("localhost:15432"), "postgres"),
         (TestPlan { sinks: vec![results], ..plan() }, "store"),
@@ -159,6 +163,34 @@ fn monitor_adds_no_service_that_it_watches_and_is_left_out_if_it_watches_the_mac
     let model = model(&services, &plan()).unwrap();
     assert_eq!(model.others, ["metrics"]);
     assert!(model.warnings[0].starts_with("The service collector was not run"));
+}
+
+#[test]
+fn image_whose_name_merely_contains_that_of_a_monitor_gets_what_it_needs() {
+    let services = json!({
+        "app": {"depends_on": {"rates": {}}},
+        "rates": {"image": "acme/hotel-rates", "environment": {"DB": "postgres:5432"}},
+    });
+    assert_eq!(started(&services, &plan()), "postgres rates");
+}
+
+#[test]
+fn service_that_cannot_be_isolated_is_left_out_if_it_is_only_named() {
+    let services = json!({"app": {"environment": {"PROXY": "http://traefik:80"}}});
+    let model = model(&services, &plan()).unwrap();
+    assert!(model.others.is_empty());
+    assert!(model.warnings[0].ends_with("add --stub traefik."), "{:?}", model.warnings);
+}
+
+#[test]
+fn mounted_data_in_json_adds_no_service() {
+    let team = tempfile::tempdir().unwrap();
+    for (name, expected) in [("realm.json", ""), ("appsettings.json", "store")] {
+        let path = team.path().join(name);
+        std::fs::write(&path, r#"{"url": "http://store:9000"}"#).unwrap();
+        let mount = json!({"type": "bind", "source": path, "target": "/a"});
+        assert_eq!(started(&json!({"app": {"volumes": [mount]}}), &plan()), expected);
+    }
 }
 
 #[test]
