@@ -17,11 +17,7 @@ use crate::stage::Stage;
 /// How long an application is watched that finishes its records in order.
 const SHORT_WATCH: Duration = Duration::from_millis(2500);
 
-/// A slow application gets longer, until it has finished this many records.
-const RECORDS_WATCHED_MIN: usize = 150;
-
-/// One that finishes them out of order is watched for this many of its usual intervals between
-/// commits, within two limits.
+/// Any other is watched for this many of its usual intervals between commits, within two limits.
 const COMMITS_WATCHED: u32 = 5;
 const LONG_WATCH_MIN: Duration = Duration::from_secs(8);
 const LONG_WATCH_MAX: Duration = Duration::from_secs(30);
@@ -67,16 +63,7 @@ async fn await_committed_gap(stage: &Stage<'_>) -> Result<bool> {
     let began = Instant::now();
     let mut timeout = SHORT_WATCH;
     let mut respected = BTreeSet::new();
-    let first = stage.history(|history| history.inputs.len());
-    let has_seen_enough = |history: &History| {
-        let finished = history.valid_from(first).filter(|number| history.is_passed(*number));
-        finished.count() >= RECORDS_WATCHED_MIN || began.elapsed() >= LONG_WATCH_MAX
-    };
-    while respected.len() < RESPECTED_ENOUGH {
-        if began.elapsed() >= timeout && (can_hold_a_call(stage) || stage.history(has_seen_enough))
-        {
-            break;
-        }
+    while began.elapsed() < timeout && respected.len() < RESPECTED_ENOUGH {
         let read_ms = now_ms();
         stage.refresh().await?;
         let mut gaps = stage.history(|history| history.gaps(read_ms));

@@ -83,8 +83,12 @@ def thread_pool():
                 if not order.error():
                     offsets.begin(order)
                     pool.submit(handle, order).add_done_callback(finished.put)
+            # With a commit for each order, a busy machine would let the commits fall behind.
+            latest = {}
             while not finished.empty():
-                advance(consumer, offsets.finish(finished.get().result()), is_automatic=False)
+                for offset in offsets.finish(finished.get().result()):
+                    latest[offset.partition] = offset
+            advance(consumer, list(latest.values()), is_automatic=False)
 
 
 def advance(consumer, offsets, is_automatic):
@@ -92,7 +96,7 @@ def advance(consumer, offsets, is_automatic):
         if offsets and is_automatic:
             consumer.store_offsets(offsets=offsets)
         elif offsets:
-            consumer.commit(offsets=offsets)
+            consumer.commit(offsets=offsets, asynchronous=False)
     except KafkaException as error:
         print(f"the order will come again: {error}")
 
