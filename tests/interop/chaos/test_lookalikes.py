@@ -113,6 +113,7 @@ def test_odd_value_that_stops_the_next_start_is_charged_to_bad_record(tmp_path, 
                             "--wait", "3s", cured=cured)
     expected = (0, []) if cured else (2, ["bad-record:stuck"])
     assert (done.code, done.findings) == expected, str(done)
+    assert cured or "AttributeError" in str(done.verdict["failures"][0]["story"]), str(done)
 
 
 def test_second_outage_spares_the_retries_of_the_first(tmp_path):

@@ -257,7 +257,7 @@ pub enum FaultKind {
     Dependency,
     Input,
     Mirror,
-    /// Nothing: the sentence is about an earlier fault.
+    /// Nothing: the sentence is about an earlier fault, or about a step that follows from it.
     Remark,
 }
 

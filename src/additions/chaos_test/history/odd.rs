@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::event::InstanceChange;
 use super::{History, Input};
 use crate::ids::Number;
 
@@ -41,6 +42,15 @@ impl History {
     pub fn suspects(&self) -> Vec<&OddRecord> {
         let records = self.round.odd_records.iter();
         records.filter(|odd| !self.has_finished_followers(odd.number)).collect()
+    }
+
+    /// When the test has restarted an application that had got past the round's odd records.
+    pub fn restart_after_odd_records_ms(&self) -> Option<f64> {
+        let last = self.round.odd_records.last()?;
+        let mut changes = self.changes_since(self.inputs[last.number].offered_ms);
+        changes
+            .find(|(.., change)| **change == InstanceChange::Killed)
+            .map(|(time_ms, ..)| time_ms)
     }
 
     /// How long the application may show no progress. It may retry each odd record for a while,

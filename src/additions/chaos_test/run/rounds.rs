@@ -76,7 +76,12 @@ pub async fn conclude(stage: &Stage<'_>) -> Result<()> {
         // The errors before a suspect are about bad records that it has survived.
         let (subject, fault_ms) = stage.history(|history| match history.suspects().first() {
             Some(odd) => (odd.number, history.inputs[odd.number].offered_ms),
-            None => (record, history.first_fault_ms() - REACTION_MS),
+            None => (
+                record,
+                history
+                    .restart_after_odd_records_ms()
+                    .unwrap_or(history.first_fault_ms() - REACTION_MS),
+            ),
         });
         let id = stage.subject.ids.of(subject);
         let lines = stage.application(|application| application.logs.about(&id, fault_ms));

@@ -67,7 +67,7 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
         }
         writer.repeat_odd_records(JoinSide::Own).await?;
     }
-    if is_working && await_followers(stage).await {
+    if is_working {
         restart(stage).await?;
     }
     Ok(())
@@ -76,10 +76,19 @@ pub async fn try_odd_records(stage: &Stage<'_>) -> Result<()> {
 /// An odd value that the application has stored may stop it only at its next start. Without this
 /// restart, a later scenario would be blamed for that.
 async fn restart(stage: &Stage<'_>) -> Result<()> {
+    // A restart would hide that the handler of another sample or partition has died.
+    stage.write_probes().await?;
+    if !await_followers(stage).await {
+        return Ok(());
+    }
     if stage.history(|history| history.habits.commits_everything) {
         await_commit(stage, stage.history(|history| history.round.first)).await;
     }
-    stage.note_fault(FaultKind::Process, "The application was restarted after those records.");
+    // Otherwise it would get all odd records at once, and their retries could look like a hang.
+    if !stage.history(History::is_round_committed) {
+        return Ok(());
+    }
+    stage.note_fault(FaultKind::Remark, "The application was restarted after those records.");
     stage.kill(&[]).await
 }
 

@@ -245,6 +245,8 @@ def loads_its_customers():
             customer.upper()
     consumer, invoices = subscribe(), Invoices()
     for orders in batches(consumer):
+        if not all(map(parse, orders)):
+            print("ERROR: skipping an order that cannot be parsed", flush=True)
         for order in filter(parse, orders):
             row = [parse(order), json.loads(order.value()).get("customer")]
             state.execute("insert or ignore into entries values (?, ?)", row)

@@ -90,8 +90,8 @@ pub fn no_commit_on_revoke(case: &Case<'_>) -> Option<Advice> {
     let mut requests = history.requests_since(first_ms);
     require(!requests.any(|request| request.time_ms < last_ms && has_lost_membership(request)))?;
     require(case.committed_ms.is_none_or(|committed_ms| committed_ms > last_ms))?;
-    // One that has committed, but not far enough, has another bug.
-    let finished_ms = history.first_result_ms(case.results?, case.number);
+    // One that has committed, but not far enough, has another bug. The test can see a result late.
+    let finished_ms = history.first_result_ms(case.results?, case.number).min(revoked_ms);
     require(!history.requests_since(first_ms).any(|request| {
         is_commit(request)
             && (finished_ms..last_ms).contains(&request.time_ms)
