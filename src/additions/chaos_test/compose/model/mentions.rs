@@ -185,10 +185,9 @@ fn own_paths(service: &Value) -> Vec<PathBuf> {
 /// The file itself, or those below a directory that look like its own service's settings.
 fn settings_files(path: &Path, is_of_other: &dyn Fn(&Path) -> bool) -> Vec<PathBuf> {
     if path.is_file() {
-        // Other JSON is data, such as Keycloak's realm, which names all of its clients.
-        let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
-        let is_data = name.ends_with(".json") && !is_settings_file(&name);
-        return if is_data { Vec::new() } else { vec![path.to_owned()] };
+        // A realm of Keycloak has the addresses of all its clients, but needs none of them.
+        let is_realm = path.file_name().unwrap_or_default().to_string_lossy().contains("realm");
+        return if is_realm { Vec::new() } else { vec![path.to_owned()] };
     }
     let mut files = Vec::new();
     let mut directories = vec![path.to_owned()];

@@ -152,7 +152,8 @@ impl Model {
     /// Removes the entries of `extra_hosts` for the names that the test decides about. An entry
     /// that leads back into the container itself stays.
     pub(super) fn isolate_hosts(&self, service: &mut Value) {
-        let taken = [self.host_aliases(), self.service_names()].concat();
+        let mut taken = [self.host_aliases(), self.service_names()].concat();
+        taken.extend(self.brokers.iter().flat_map(|brokers| brokers.names.clone()));
         let mut hosts = extra_hosts(service);
         hosts.retain(|(name, address)| {
             !taken.contains(name) || address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

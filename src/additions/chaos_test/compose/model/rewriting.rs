@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Result, bail, ensure};
 use serde_json::{Map, Value};
 
-use super::network::{HOST_ALIASES, SETTINGS, addresses_in, number};
+use super::network::{SETTINGS, addresses_in, number};
 use super::routes::{Listener, Site, Target};
 use super::{HOST, Model, entries};
 use crate::compose::forwarder::Port;
@@ -16,10 +16,12 @@ impl Model {
     /// Whether a site's names may lead to this machine, where a call to any port that the file
     /// publishes would reach the team's own container.
     pub fn may_lead_to_host(&self, site: &Site) -> bool {
-        let is_host = site.names.iter().any(|name| name == HOST_ALIASES[0]);
         let mut ports = self.ports_of(&site.names);
         ports.extend(site.routes.keys().map(|port| port.number()));
-        !is_host && site.container.is_none() && ports.is_disjoint(&self.published_ports())
+        // Behind an alias of the host, or a broker in another file, any port can be published.
+        let services = self.service_names();
+        let is_known = site.names.iter().all(|name| name == HOST || services.contains(name));
+        is_known && site.container.is_none() && ports.is_disjoint(&self.published_ports())
     }
 
     /// Replaces each address of a site with that of its target. `ports` has the port of each

@@ -162,9 +162,13 @@ fn address_of_kafka_may_be_only_in_the_settings_of_the_application() {
 
     let model = isolated(|file| {
         file["services"].as_object_mut().unwrap().remove("kafka");
+        file["services"]["shop"]["extra_hosts"] = json!(["broker:203.0.113.1"]);
         file["services"]["shop"]["environment"] =
             json!({"BROKERS": "broker:9092,localhost:9093,kafka.example.com:9094,db:9092"});
     });
+    let model = model.unwrap();
     let broker = ServiceEndpoint { names: vec!["broker".to_owned()], ports: vec![9092] };
-    assert_eq!(model.unwrap().brokers, Some(broker));
+    assert_eq!(model.brokers, Some(broker));
+    assert!(!model.text().contains("203.0.113.1"));
+    assert!(!model.may_lead_to_host(&model.sites(&[], &plan())[0]));
 }

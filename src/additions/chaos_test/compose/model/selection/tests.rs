@@ -183,9 +183,9 @@ fn service_that_cannot_be_isolated_is_left_out_if_it_is_only_named() {
 }
 
 #[test]
-fn mounted_data_in_json_adds_no_service() {
+fn mounted_realm_adds_no_service() {
     let team = tempfile::tempdir().unwrap();
-    for (name, expected) in [("realm.json", ""), ("appsettings.json", "store")] {
+    for (name, expected) in [("realm.json", ""), ("production.json", "store")] {
         let path = team.path().join(name);
         std::fs::write(&path, r#"{"url": "http://store:9000"}"#).unwrap();
         let mount = json!({"type": "bind", "source": path, "target": "/a"});
