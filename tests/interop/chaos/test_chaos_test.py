@@ -94,6 +94,14 @@ def test_correct_service_passes_with_a_filter_a_fan_out_and_dead_letters(run, tm
     assert "duplicated" in passed.rounds[1]["summary"]
 
 
+@pytest.mark.long
+def test_kill_before_commit_lets_the_commits_of_filtered_records_pass(run, tmp_path):
+    (tmp_path / "samples").write_text('{"id": {id}, "items": 0}\n{"id": {id}, "items": 1}\n')
+    passed = run("correct_with_a_filter_and_a_commit_for_each_order", "--input", "orders=samples",
+                 "--output", "invoices", "--only", "kill-before-commit")
+    assert (passed.code, statuses(passed)) == (0, {"kill-before-commit": "passed"}), str(passed)
+
+
 @pytest.mark.parametrize("options, program, pattern", [
     (["--input", "orders"], "true", "nothing to judge.*--output"),
     (TOPICS, "echo no such table >&2; exit 3", "keeps exiting.*no such table"),

@@ -1,7 +1,7 @@
 //! The scenarios that end the application's processes. They end all instances of a service,
 //! because a request does not say which instance has sent it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use chaos_api::{Command, Effect, Rule};
@@ -116,28 +116,13 @@ async fn with_held_writes(stage: &Stage<'_>, holds: &[String], place: &str) -> R
 pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
     let is_visible =
         stage.history(|history| history.has_ids() && !history.habits.commits_in_transactions);
-    let holds = match commit_apis(stage) {
-        Ok((api, _)) if !is_visible => hit_commit(stage, api, Effect::Hold).await?,
-        Ok((api, _)) => stage.inject(api, Effect::Hold).await?,
-        Err(_) => Vec::new(),
+    let holds = if is_visible {
+        hold_commit_of_results(stage).await?
+    } else if let Ok((api, _)) = commit_apis(stage) {
+        hit_commit(stage, api, Effect::Hold).await?
+    } else {
+        Vec::new()
     };
-    if is_visible {
-        stage.refresh().await?;
-        let has_sent_commit = async {
-            stage.await_hit(&holds, request_timeout(stage)).await
-                && stage.refresh().await.is_ok()
-                && {
-                    tokio::time::sleep(RESULT_DELAY).await;
-                    true
-                }
-        };
-        tokio::select! {
-            _ = stage.until_history(request_timeout(stage), has_uncommitted_results) => {}
-            true = has_sent_commit => {}
-        }
-        let is_ahead = stage.history(has_uncommitted_results);
-        ensure!(is_ahead, Miss::NoMoment("no result came before its commit"));
-    }
     stage.note_fault(
         FaultKind::Process,
         "The application was killed, after its output and before its commit.",
@@ -150,6 +135,51 @@ pub async fn before_commit(stage: &Stage<'_>) -> Result<()> {
     };
     ensure!(has_hit, Miss::WrongMoment("it had committed everything"));
     Ok(())
+}
+
+/// Holds the application's commits until a record has its results, but no commit. Returns the
+/// holds.
+///
+/// An application that filters may be waiting for a commit of records that have no results. Then
+/// that commit is released, and the next one is held instead.
+async fn hold_commit_of_results(stage: &Stage<'_>) -> Result<Vec<String>> {
+    let deadline = Instant::now() + request_timeout(stage);
+    let mut holds = hold_next_commit(stage).await?;
+    loop {
+        stage.refresh().await?;
+        tokio::select! {
+            _ = stage.until_history(request_timeout(stage), has_uncommitted_results) => {}
+            true = await_held_commit(stage, &holds) => {}
+        }
+        if stage.history(has_uncommitted_results) {
+            return Ok(holds);
+        }
+        let can_retry = stage.history(has_uncommitted_filtered_input) && Instant::now() < deadline;
+        ensure!(can_retry, Miss::NoMoment("no result came before its commit"));
+        // The next hold comes first, so that no commit passes between the two.
+        let next_holds = hold_next_commit(stage).await?;
+        stage.release(&holds).await?;
+        holds = next_holds;
+    }
+}
+
+/// Returns the holds, or none for an application that does not commit.
+async fn hold_next_commit(stage: &Stage<'_>) -> Result<Vec<String>> {
+    match commit_apis(stage) {
+        Ok((api, _)) => stage.inject(api, Effect::Hold).await,
+        Err(_) => Ok(Vec::new()),
+    }
+}
+
+/// Waits until a commit is held, and the results before it have had the time to reach us. Returns
+/// whether a commit has come.
+async fn await_held_commit(stage: &Stage<'_>, holds: &[String]) -> bool {
+    let is_held = stage.await_hit(holds, request_timeout(stage)).await;
+    if !is_held || stage.refresh().await.is_err() {
+        return false;
+    }
+    tokio::time::sleep(RESULT_DELAY).await;
+    true
 }
 
 /// What the application has only queued by then is lost. Its writes and calls are held for a
@@ -277,6 +307,12 @@ fn has_uncommitted_results(history: &History) -> bool {
     history
         .round_inputs()
         .any(|number| history.has_results(number) && !history.is_committed(number))
+}
+
+fn has_uncommitted_filtered_input(history: &History) -> bool {
+    history
+        .round_inputs()
+        .any(|number| !history.needs_results(number) && !history.is_committed(number))
 }
 
 fn has_uncommitted_input(history: &History) -> bool {

@@ -156,15 +156,19 @@ def items_of(order):
     return items if isinstance(items, int) and items >= 0 else None
 
 
-def correct_with_a_filter():
+def correct_with_a_filter(batch_size=50):
     """Writes an invoice for each item of an order, and gives up on invalid orders."""
     consumer, invoices = subscribe(), Invoices()
-    for orders in batches(consumer):
+    for orders in batches(consumer, batch_size):
         for order in orders:
             if items_of(order) is None:
                 invoices.producer.produce("rejected", order.value())
         invoices.store([order for order in orders for _ in range(items_of(order) or 0)])
         commit(consumer)
+
+
+def correct_with_a_filter_and_a_commit_for_each_order():
+    correct_with_a_filter(batch_size=1)
 
 
 def counts(is_idempotent=True):
