@@ -52,6 +52,7 @@ pub struct Scenario {
 /// Causes a fault once, and fails with a [`Miss`] unless that has had its effect.
 enum ScenarioFault {
     /// With [`Aim::EachOutput`], it gets the topic whose writes it is to hit, if there is any.
+    /// With [`Aim::Commits`], it gets the group whose commit it is to hit, if there are several.
     Own(for<'a> fn(&'a Stage<'a>, &'a [String]) -> LocalBoxFuture<'a, Result<()>>),
     /// The plan has such a scenario once for each dependency.
     Dependency(for<'a> fn(&'a Stage<'a>, &'a Dependency) -> LocalBoxFuture<'a, Result<()>>),
@@ -97,7 +98,9 @@ enum Aim {
     /// Only writes to Kafka can be seen. An application with other results is kept busy instead,
     /// and hit this often.
     Busy { blind_times: usize },
-    /// Like `Busy`. After that, the application is watched for a commit that comes too early.
+    /// Like `Busy`, but for each group of a chain of services in turn, because a service whose
+    /// commit is held passes no records on. After that, the application is watched for a commit
+    /// that comes too early.
     Commits { blind_times: usize },
     /// The fault writes its own.
     OwnInput,
@@ -189,11 +192,15 @@ impl Choice<'_> {
     async fn aim(&self, stage: &Stage<'_>) -> Result<Option<Miss>> {
         match self.row.aim {
             Aim::OwnInput => self.hit(stage, &[]).await,
-            Aim::EachOutput => stage.feeding(Pace::Steady, self.hit_each_output(stage)).await,
+            Aim::EachOutput => {
+                let topics = stage.history(History::written_topics);
+                stage.feeding(Pace::Steady, self.hit_each(stage, &topics, 1)).await
+            }
             Aim::Stream => stage.feeding(Pace::Steady, self.hit(stage, &[])).await,
-            Aim::Busy { blind_times } => self.hit_busy(stage, blind_times).await,
+            Aim::Busy { blind_times } => self.hit_busy(stage, &[], blind_times).await,
             Aim::Commits { blind_times } => {
-                let miss = self.hit_busy(stage, blind_times).await?;
+                let groups = stage.history(groups_of_chain);
+                let miss = self.hit_busy(stage, &groups, blind_times).await?;
                 if miss.is_none() {
                     Box::pin(gaps::watch_and_kill(stage)).await?;
                 }
@@ -202,9 +209,14 @@ impl Choice<'_> {
         }
     }
 
-    async fn hit_busy(&self, stage: &Stage<'_>, blind_times: usize) -> Result<Option<Miss>> {
+    async fn hit_busy(
+        &self,
+        stage: &Stage<'_>,
+        groups: &[String],
+        blind_times: usize,
+    ) -> Result<Option<Miss>> {
         if !stage.plan.has_hidden_writes() {
-            return stage.feeding(Pace::Steady, self.hit(stage, &[])).await;
+            return stage.feeding(Pace::Steady, self.hit_each(stage, groups, 1)).await;
         }
         // Each time costs a restart, and a relay lets another scenario aim instead.
         let relays = || stage.subject.dependencies.iter().filter(|own| own.has_relayed());
@@ -213,50 +225,60 @@ impl Choice<'_> {
         if blind_times > 1 && relays().next().is_none() {
             stage.warn(BLIND_KILLS);
         }
-        stage.feeding(Pace::Saturating, self.hit_often(stage, blind_times)).await
+        stage.feeding(Pace::Saturating, self.hit_each(stage, groups, blind_times)).await
     }
 
     /// Causes its fault once, and leaves that in place.
-    pub async fn strike(&self, stage: &Stage<'_>, topics: &[String]) -> Result<()> {
+    pub async fn strike(&self, stage: &Stage<'_>, targets: &[String]) -> Result<()> {
         match self.row.fault {
-            ScenarioFault::Own(fault) => fault(stage, topics).await,
+            ScenarioFault::Own(fault) => fault(stage, targets).await,
             ScenarioFault::Dependency(fault) => {
                 fault(stage, self.dependency(stage).expect("it is planned with one")).await
             }
         }
     }
 
-    /// It has missed if it has missed any topic.
-    async fn hit_each_output(&self, stage: &Stage<'_>) -> Result<Option<Miss>> {
-        let outputs = stage.history(History::written_topics);
-        let mut topics = outputs.chunks(1);
-        let mut miss = self.hit(stage, topics.next().unwrap_or_default()).await?;
-        for topic in topics {
+    /// Hits each topic or group in turn, or the application as a whole if there is none. It has
+    /// missed if it has missed any of them.
+    async fn hit_each(
+        &self,
+        stage: &Stage<'_>,
+        targets: &[String],
+        times: usize,
+    ) -> Result<Option<Miss>> {
+        let mut targets = targets.chunks(1);
+        let mut miss = self.hit_often(stage, targets.next().unwrap_or_default(), times).await?;
+        for target in targets {
             // Otherwise it could hit a write that a restart merely repeats.
             await_work(stage).await;
             await_commit(stage, stage.history(|history| history.round.first)).await;
-            miss = miss.or(self.hit(stage, topic).await?);
+            miss = miss.or(self.hit_often(stage, target, times).await?);
         }
         Ok(miss)
     }
 
     /// It has missed only if it has missed every time.
-    async fn hit_often(&self, stage: &Stage<'_>, times: usize) -> Result<Option<Miss>> {
-        let mut miss = self.hit(stage, &[]).await?;
+    async fn hit_often(
+        &self,
+        stage: &Stage<'_>,
+        targets: &[String],
+        times: usize,
+    ) -> Result<Option<Miss>> {
+        let mut miss = self.hit(stage, targets).await?;
         for _ in 1..times {
-            miss = miss.and(self.hit(stage, &[]).await?);
+            miss = miss.and(self.hit(stage, targets).await?);
         }
         Ok(miss)
     }
 
-    async fn hit(&self, stage: &Stage<'_>, topics: &[String]) -> Result<Option<Miss>> {
+    async fn hit(&self, stage: &Stage<'_>, targets: &[String]) -> Result<Option<Miss>> {
         let mut miss = None;
         for _ in 0..ATTEMPTS {
             let attempt = async {
                 if self.row.aim != Aim::OwnInput {
                     await_delivery(stage, now_ms()).await?;
                 }
-                self.strike(stage, topics).await
+                self.strike(stage, targets).await
             };
             miss = attempt.await.err().map(anyhow::Error::downcast).transpose()?;
             stage.undo_all().await?;
@@ -268,6 +290,16 @@ impl Choice<'_> {
         }
         Ok(miss)
     }
+}
+
+/// The groups of a chain of services, or none if there is only one. The request that ends a
+/// transaction names no group, so groups that commit in transactions cannot be told apart.
+fn groups_of_chain(history: &History) -> Vec<String> {
+    let groups = history.committing_groups();
+    if groups.len() < 2 || history.habits.commits_in_transactions {
+        return Vec::new();
+    }
+    groups.into_iter().collect()
 }
 
 /// Waits until the input from a record up to now is committed. Until then, a restart would repair
@@ -380,9 +412,14 @@ async fn hit_writes(stage: &Stage<'_>, topics: &[String], rule: Rule) -> Result<
 /// Applies an effect to an API of commits, and waits until it has hit. Returns its rule.
 async fn hit_commit(stage: &Stage<'_>, api: ApiKey, effect: Effect) -> Result<Vec<String>> {
     let rules = stage.inject(api, effect).await?;
-    let is_hit = stage.await_hit(&rules, request_timeout(stage)).await;
-    ensure!(is_hit, Miss::NoMoment("it has sent no commit"));
+    await_commit_hit(stage, &rules).await?;
     Ok(rules)
+}
+
+async fn await_commit_hit(stage: &Stage<'_>, rules: &[String]) -> Result<()> {
+    let is_hit = stage.await_hit(rules, request_timeout(stage)).await;
+    ensure!(is_hit, Miss::NoMoment("it has sent no commit"));
+    Ok(())
 }
 
 /// The group that reads the input.

@@ -8,8 +8,8 @@ use chaos_api::{Command, Effect, Rule};
 use protocol::api::ApiKey;
 
 use super::{
-    Miss, brokers, catch_in_batch, commit_apis, hit_commit, hit_output, hit_writes, prove,
-    request_timeout,
+    Miss, await_commit_hit, brokers, catch_in_batch, commit_apis, hit_commit, hit_output,
+    hit_writes, prove, request_timeout,
 };
 use crate::application::Application;
 use crate::dependencies::gate::Fate;
@@ -38,16 +38,19 @@ const HELD_FOR_A_PROMISE: Duration = Duration::from_secs(1);
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The commit is held until the application is dead, so that this gets no further meanwhile.
-pub async fn at_commit(stage: &Stage<'_>) -> Result<()> {
+///
+/// In a chain of services, `groups` has the one whose turn it is: nothing shows which group is that
+/// of the service that is killed.
+pub async fn at_commit(stage: &Stage<'_>, groups: &[String]) -> Result<()> {
     let (api, _) = commit_apis(stage)?;
     let before = stage.history(sum_of_commits);
-    let holds = hit_commit(stage, api, Effect::Hold).await?;
-    // In a chain of services, nothing shows which group is that of the target.
-    if holds.len() > 1 {
-        for hold in holds.chunks(1) {
-            stage.await_hit(hold, commit_timeout(stage)).await;
-        }
-    }
+    let holds = if let [group] = groups {
+        let rule = Rule { group: Some(group.clone()), ..Rule::new(api.name(), Effect::Hold) };
+        stage.execute(Command::Inject(rule)).await?.hit
+    } else {
+        stage.inject(api, Effect::Hold).await?
+    };
+    await_commit_hit(stage, &holds).await?;
     stage.application(Application::kill)?;
     stage.note_fault(
         FaultKind::Process,

@@ -107,7 +107,7 @@ pub const ALL: &[Scenario] = &[
         kind: ScenarioKind::Kill,
         needs: &[Need::Commits],
         aim: Aim::Commits { blind_times: 3 },
-        fault: Own(|stage, _| Box::pin(kills::at_commit(stage))),
+        fault: Own(|stage, groups| Box::pin(kills::at_commit(stage, groups))),
     },
     Scenario {
         name: "kill-before-output",

@@ -49,11 +49,11 @@ def consume(topic, store):
                 commit()
 
 
-def publish(producer, topic, orders):
+def publish(producer, topic, orders, key=None):
     """Returns whether Kafka has them all."""
     errors = []
     for order in orders:
-        producer.produce(topic, order, on_delivery=lambda error, _: errors.append(error))
+        producer.produce(topic, order, key, on_delivery=lambda error, _: errors.append(error))
     while len(errors) < len(orders):
         producer.poll(0.01)
     return not any(errors)
@@ -80,8 +80,14 @@ def bill():
 
 
 def forward(source, target):
+    """Writes to one partition. A loss gets its cause only if its partition has a later record."""
     producer = Producer(CLUSTER)
-    consume(source, lambda orders: publish(producer, target, orders) or sys.exit("cannot write"))
+
+    def store(orders):
+        if not publish(producer, target, orders, key="all"):
+            sys.exit("cannot write")
+
+    consume(source, store)
 
 
 def notify():
