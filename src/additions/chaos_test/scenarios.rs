@@ -201,7 +201,8 @@ impl Choice<'_> {
             Aim::Commits { blind_times } => {
                 let groups = stage.history(groups_of_chain);
                 let miss = self.hit_busy(stage, &groups, blind_times).await?;
-                if miss.is_none() {
+                // In a chain, the miss may concern only one of the groups.
+                if miss.is_none() || !groups.is_empty() {
                     Box::pin(gaps::watch_and_kill(stage)).await?;
                 }
                 Ok(miss)

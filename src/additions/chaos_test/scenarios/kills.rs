@@ -1,6 +1,7 @@
 //! The scenarios that end the application's processes. They end all instances of a service,
 //! because a request does not say which instance has sent it.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -14,6 +15,7 @@ use super::{
 use crate::application::Application;
 use crate::dependencies::gate::Fate;
 use crate::history::event::FaultKind;
+use crate::history::requests::is_commit;
 use crate::history::{History, Input, now_ms};
 use crate::ids::Number;
 use crate::inputs::topic::InputWriter;
@@ -43,7 +45,9 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// of the service that is killed.
 pub async fn at_commit(stage: &Stage<'_>, groups: &[String]) -> Result<()> {
     let (api, _) = commit_apis(stage)?;
-    let before = stage.history(sum_of_commits);
+    let topics = stage.history(|history| committed_topics(history, groups));
+    let committed = || stage.history(|history| sum_of_commits(history, &topics));
+    let before = committed();
     let holds = if let [group] = groups {
         let rule = Rule { group: Some(group.clone()), ..Rule::new(api.name(), Effect::Hold) };
         stage.execute(Command::Inject(rule)).await?.hit
@@ -62,7 +66,7 @@ pub async fn at_commit(stage: &Stage<'_>, groups: &[String]) -> Result<()> {
     }
     stage.kill(&[]).await?;
     // The markers of a transaction follow its commit.
-    let has_advanced = stage.until(RESULT_DELAY, || stage.history(sum_of_commits) > before).await;
+    let has_advanced = stage.until(RESULT_DELAY, || committed() > before).await;
     ensure!(has_advanced, Miss::WrongMoment("its commit had no new offset"));
     Ok(())
 }
@@ -322,6 +326,24 @@ fn has_uncommitted_input(history: &History) -> bool {
     history.round_inputs().any(|input| !history.is_committed(input))
 }
 
-fn sum_of_commits(history: &History) -> i64 {
-    history.commits.values().sum()
+/// The topics in which one of some groups has committed.
+fn committed_topics(history: &History, groups: &[String]) -> BTreeSet<String> {
+    history
+        .requests
+        .iter()
+        .filter(|request| is_commit(request))
+        .filter(|commit| commit.group.as_ref().is_some_and(|group| groups.contains(group)))
+        .flat_map(|commit| &commit.partitions)
+        .map(|entry| entry.topic.clone())
+        .collect()
+}
+
+/// The sum of the committed offsets in some topics, or in all if none is given.
+fn sum_of_commits(history: &History, topics: &BTreeSet<String>) -> i64 {
+    history
+        .commits
+        .iter()
+        .filter(|(partition, _)| topics.is_empty() || topics.contains(partition.topic.as_str()))
+        .map(|(_, offset)| offset)
+        .sum()
 }
