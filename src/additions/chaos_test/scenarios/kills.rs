@@ -41,8 +41,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The commit is held until the application is dead, so that this gets no further meanwhile.
 ///
-/// In a chain of services, `groups` has the one whose turn it is: nothing shows which group is that
-/// of the service that is killed.
+/// In a chain of services, `groups` has the one whose turn it is: nothing shows which group is
+/// that of the service that is killed.
 pub async fn at_commit(stage: &Stage<'_>, groups: &[String]) -> Result<()> {
     let (api, _) = commit_apis(stage)?;
     let topics = stage.history(|history| committed_topics(history, groups));
