@@ -20,6 +20,7 @@ use protocol::frame::request_chunks;
 use protocol::ids::NodeId;
 use protocol::messages::OpenLinkRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,7 @@ use crate::response_limits::ResponseLimits;
 use crate::sasl::{self, Sasl};
 use crate::span::rounded;
 use crate::stream::BoxedStream;
+use crate::task;
 use crate::versions::PeerVersions;
 use crate::wake_gate::when_woken;
 use handshake::shake_hands;
@@ -211,8 +213,8 @@ impl Connection {
             closed: CancellationToken::new(),
             outstanding: Mutex::new(Outstanding::Open(VecDeque::new())),
         });
-        tokio::spawn(write_requests(link.clone(), writing, queue));
-        tokio::spawn(read_responses(link.clone(), reader, limits, options.hang_timeout));
+        link.spawn(write_requests(link.clone(), writing, queue));
+        link.spawn(read_responses(link.clone(), reader, limits, options.hang_timeout));
         let connection = Connection {
             inner: Arc::new(Inner {
                 link,
@@ -382,6 +384,13 @@ impl fmt::Debug for Connection {
 }
 
 impl Link {
+    /// Runs one direction of the connection, whose panic closes it.
+    #[track_caller]
+    fn spawn(self: &Arc<Self>, work: impl Future<Output = ()> + Send + 'static) {
+        let link = Arc::clone(self);
+        task::spawn_watched(&Handle::current(), work, move |why| link.close(why));
+    }
+
     /// Adds a request that awaits its response. Must be called in the order of the writes.
     fn expect(&self, pending: Pending) {
         let mut outstanding = self.outstanding.lock();

@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 
 use crate::secrets::SecretAccess;
 use crate::stream::{BoxedStream, Connector, TcpConnector};
+use crate::task;
 use crate::tls::TlsConnector;
 
 /// Enough for a list of several hundred thousand actors.
@@ -117,7 +118,7 @@ pub(crate) fn exchange(
         let opened = http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = opened.map_err(|error| with_cause(&error))?;
         // It ends with the sender.
-        tokio::spawn(connection);
+        task::spawn(connection);
         let response = sender.send_request(request).await.map_err(|error| with_cause(&error))?;
         let status = response.status();
         let body = Limited::new(response.into_body(), bytes_max).collect().await;

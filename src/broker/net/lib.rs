@@ -5,6 +5,8 @@
 //! Everything works over any `AsyncRead + AsyncWrite`, so that a simulation can provide its own
 //! streams.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test awaits its own tasks"))]
+
 pub mod budget;
 mod fair_semaphore;
 pub mod framing;
@@ -13,6 +15,7 @@ pub mod keepalive;
 pub mod listener;
 pub mod route;
 pub mod stream;
+pub mod task;
 
 mod batcher;
 mod chunks;

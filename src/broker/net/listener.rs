@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
+use crate::task;
 
 /// How long the loop waits after a failed accept, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -291,7 +292,7 @@ impl BoundListener {
         token: CancellationToken,
         on_accept: impl FnMut(Accepted) + Send + 'static,
     ) -> JoinHandle<()> {
-        tokio::spawn(async move {
+        task::spawn(async move {
             token.run_until_cancelled(self.accept(limits, |_| Room::Unavailable, on_accept)).await;
         })
     }

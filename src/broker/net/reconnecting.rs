@@ -20,6 +20,7 @@ use crate::error::Error;
 use crate::jitter::Jitter;
 use crate::span::rounded;
 use crate::stream::Connector;
+use crate::task;
 use crate::tcp_link::AddressBook;
 use crate::tls::{authentication_fault, is_peer_unverified};
 
@@ -219,7 +220,7 @@ impl Shared {
         let outcome = outcome.shared();
         state.attempts += 1;
         let attempt = Arc::clone(self).attempt(state.attempts, address.clone(), sender);
-        let task = tokio::spawn(attempt).abort_handle();
+        let task = task::spawn(attempt).abort_handle();
         state.attempt = Some(Attempt { address, outcome: outcome.clone(), task });
         Ok(ConnectStep::Await(outcome))
     }

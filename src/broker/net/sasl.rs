@@ -24,6 +24,7 @@ use crate::error::Error;
 use crate::peer_link::BoxFuture;
 use crate::secrets::SecretAccess;
 use crate::stream::Connector;
+use crate::task;
 use aws::AwsSigner;
 use oauth::TokenSource;
 use scram::Scram;
@@ -167,7 +168,7 @@ pub(crate) async fn log_in(
     if options.link_to.is_some() {
         connection.expire_after(lifetime.mul_f64(SESSION_SHARE));
     } else {
-        tokio::spawn(log_in_again(connection.downgrade(), sasl.clone(), timeout, lifetime));
+        task::spawn(log_in_again(connection.downgrade(), sasl.clone(), timeout, lifetime));
     }
     Ok(())
 }

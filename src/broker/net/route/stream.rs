@@ -17,6 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Cut, Direction, LinkCondition, LinkRoute};
 use crate::stream::BoxedStream;
+use crate::task;
 
 /// Maximum bytes in transit in one direction; Linux's send buffers grow to the same size.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -86,7 +87,7 @@ impl RoutedStream {
             let reset = self.slot.reset.clone();
             let dropped = CancellationToken::new();
             self.relay = Some(dropped.clone().drop_guard());
-            tokio::spawn(relay(Box::new(far), socket, route.clone(), reset, dropped));
+            task::spawn(relay(Box::new(far), socket, route.clone(), reset, dropped));
         }
         Pin::new(&mut self.inner)
     }

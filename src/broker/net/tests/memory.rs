@@ -32,7 +32,7 @@ async fn announced_but_unsent_frames_use_little_memory() {
             let mut reader = FrameReader::new(stream, LIMIT, budget.clone());
             liar.write_all(&100_000_000_i32.to_be_bytes()).await.unwrap();
             liar.write_all(&vec![1; sent]).await.unwrap();
-            let reading = tokio::spawn(async move { reader.next().await.is_ok() });
+            let reading = net::task::spawn(async move { reader.next().await.is_ok() });
             kept.push((liar, reading));
         }
         tokio::time::sleep(Duration::from_millis(300)).await;

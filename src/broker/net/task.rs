@@ -1,0 +1,133 @@
+//! Starts tasks whose panic is never silent: it is logged and counted, and ends only that task.
+//!
+//! This is for connections, requests and the commands of a tool. An actor starts its tasks through
+//! its `Tasks`, which builds on [`spawn_watched`].
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, Location, resume_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::FutureExt;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use crate::BoxFuture;
+
+static PANICS: AtomicU64 = AtomicU64::new(0);
+
+/// The place in the source that started a task.
+pub type Origin = &'static Location<'static>;
+
+/// Decides before each poll of a task whether it panics instead.
+pub type PanicInjector = Box<dyn FnMut(Origin) -> bool>;
+
+/// Receives the description of a task's panic.
+type PanicHandler = Box<dyn FnOnce(&str) + Send>;
+
+thread_local! {
+    static INJECTOR: RefCell<Option<PanicInjector>> = const { RefCell::new(None) };
+}
+
+/// Runs `work` on the current runtime.
+#[track_caller]
+pub fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    spawn_on(&Handle::current(), work)
+}
+
+/// Runs `work` on `runtime`.
+#[track_caller]
+pub fn spawn_on<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
+    spawn_watched(runtime, work, |_| ())
+}
+
+/// Runs `work` on `runtime`. If it panics, `on_panic` is told why, and can end whatever depends on
+/// the task.
+#[track_caller]
+pub fn spawn_watched<T: Send + 'static>(
+    runtime: &Handle,
+    work: impl Future<Output = T> + Send + 'static,
+    on_panic: impl FnOnce(&str) + Send + 'static,
+) -> JoinHandle<T> {
+    // Boxed, because tokio's spawn compiles to several kilobytes for each type of future.
+    let watched = watch(Location::caller(), Box::pin(work), Box::new(on_panic));
+    #[expect(clippy::disallowed_methods, reason = "this is the way that reports a panic")]
+    runtime.spawn(watched)
+}
+
+async fn watch<T>(origin: Origin, mut work: BoxFuture<'static, T>, on_panic: PanicHandler) -> T {
+    let polled = poll_fn(|context| {
+        if cfg!(debug_assertions) && must_panic(origin) {
+            // Unwinds like `panic!`, but skips the hook that prints a backtrace.
+            resume_unwind(Box::new("a panic was injected"));
+        }
+        work.as_mut().poll(context)
+    });
+
+    match AssertUnwindSafe(polled).catch_unwind().await {
+        Ok(output) => output,
+        Err(panic) => {
+            report(origin, &*panic, on_panic);
+            resume_unwind(panic)
+        }
+    }
+}
+
+fn report(origin: Origin, panic: &(dyn Any + Send), on_panic: PanicHandler) {
+    let message = panic.downcast_ref::<String>().map(String::as_str);
+    let message =
+        message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
+    let why = format!("the task of {}:{} panicked: {message}", origin.file(), origin.line());
+
+    PANICS.fetch_add(1, Ordering::Relaxed);
+    tracing::error!("{why}");
+    on_panic(&why);
+}
+
+/// How many tasks of this process have panicked.
+pub fn panic_count() -> u64 {
+    PANICS.load(Ordering::Relaxed)
+}
+
+/// Sets or removes the injector for the tasks of this thread, which in a simulation are all tasks.
+/// It has no effect in a release build.
+pub fn inject_panics(injector: Option<PanicInjector>) {
+    INJECTOR.set(injector);
+}
+
+fn must_panic(origin: Origin) -> bool {
+    INJECTOR.with_borrow_mut(|injector| injector.as_mut().is_some_and(|inject| inject(origin)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_is_counted_and_reported_with_its_origin_and_message() {
+        let before = panic_count();
+        let (sender, reported) = oneshot::channel();
+        let on_panic = move |why: &str| sender.send(why.to_owned()).unwrap();
+        let task = spawn_watched(&Handle::current(), async { panic!("bug {}", 7) }, on_panic);
+
+        assert!(task.await.is_err_and(|error| error.is_panic()));
+        let why = reported.await.unwrap();
+        assert!(why.contains("net/task.rs:") && why.ends_with("panicked: bug 7"), "{why}");
+        assert!(panic_count() > before);
+    }
+
+    #[tokio::test]
+    async fn aborted_task_reports_no_panic() {
+        let (sender, reported) = oneshot::channel();
+        let on_panic = move |_: &str| sender.send(()).unwrap();
+        spawn_watched(&Handle::current(), std::future::pending::<()>(), on_panic).abort();
+
+        assert!(reported.await.is_err());
+    }
+}
