@@ -46,7 +46,7 @@ use crate::host::directory::NodeDirectory;
 use crate::host::peers::Plane;
 use crate::host::reachability::warn_while_unreachable;
 use crate::host::{Host, QuorumRole};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
@@ -222,7 +222,6 @@ pub struct ControllerState {
     deciding: Option<u64>,
     /// Wakes the task of [`Membership`].
     changed: Arc<Notify>,
-    _tasks: [AbortOnDrop; 3],
 }
 
 impl Supervisor for ControllerState {
@@ -230,7 +229,11 @@ impl Supervisor for ControllerState {
     type Args = ControllerArgs;
     type Child = ControllerChild;
 
-    async fn start(myself: ActorRef<ControllerMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<ControllerMsg>,
+        tasks: Tasks<ControllerMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let ControllerArgs { host, handle, store, progress, directory } = args;
         let store_path = store.directory().display().to_string();
         let progress_path = progress.path.clone();
@@ -242,9 +245,7 @@ impl Supervisor for ControllerState {
         };
         host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
-        let forwarder =
-            AbortOnDrop::new(tokio::spawn(forward_leadership(consensus.clone(), myself.clone())));
-        let actor = myself.clone();
+        tasks.spawn_background(forward_leadership(consensus.clone(), myself.clone()));
         let changed = Arc::<Notify>::default();
         let membership = Membership {
             host: Arc::clone(&host),
@@ -253,7 +254,7 @@ impl Supervisor for ControllerState {
             changes: handle.voters.clone(),
             changed: Arc::clone(&changed),
         };
-        let join = tokio::spawn(async move {
+        tasks.spawn(async move {
             let Membership { host, consensus, directory, .. } = &membership;
             let joined = async {
                 let has_leader = || host.has_quorum_leader();
@@ -264,17 +265,19 @@ impl Supervisor for ControllerState {
             };
             let diverged = catch_up::watch_for_divergence(consensus, &store_path, &progress_path);
             let rebuilt = superseded::watch(host, consensus, directory);
-            if let Err(why) =
-                tokio::try_join!(joined, diverged, rebuilt, membership.run(), formats::watch(host))
-                && actor.cast(ControllerMsg::GiveUp(why)).is_err()
-            {
-                tracing::debug!("the controller part is gone");
-            }
+            let ended = tokio::try_join!(
+                joined,
+                diverged,
+                rebuilt,
+                membership.run(),
+                formats::watch(host)
+            );
+            ended.err().map(ControllerMsg::GiveUp)
         });
-        let warn = tokio::spawn(warn_while_unreachable(Arc::clone(&host), Plane::Control));
+        tasks.spawn_background(warn_while_unreachable(Arc::clone(&host), Plane::Control));
         let name = Part::Controller.name();
         let children =
-            host.children(name, &myself, ControllerMsg::Child, |_| RestartPolicy::ThenEscalate);
+            host.children(name, &tasks, ControllerMsg::Child, |_| RestartPolicy::ThenEscalate);
         let mut state = ControllerState {
             host,
             handle,
@@ -284,7 +287,6 @@ impl Supervisor for ControllerState {
             deciding: None,
             directory,
             changed,
-            _tasks: [forwarder, AbortOnDrop::new(join), AbortOnDrop::new(warn)],
         };
         let publisher = ControllerChild::Publisher;
         let args = state.publisher_args();

@@ -18,7 +18,7 @@ pub(crate) mod shard_machine;
 mod appends;
 mod batches;
 mod current_image;
-mod in_flight;
+
 mod load;
 mod load_source;
 mod markers;
@@ -36,7 +36,9 @@ use ractor::{ActorCell, ActorRef};
 use raft::{MetadataDelta, MetadataImage};
 
 use crate::host::Host;
+use crate::limits::in_flight::InFlight;
 use crate::partition::RunningPartitions;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
@@ -44,7 +46,7 @@ use crate::supervision::registry::ActorRegistry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
 pub(crate) use handle::ShardHandle;
-use in_flight::InFlight;
+
 use load_source::LoadSource;
 pub(crate) use locate::Shards;
 use markers::MarkerSender;
@@ -142,12 +144,16 @@ impl Supervisor for CoordinatorsState {
     type Args = CoordinatorsArgs;
     type Child = ShardId;
 
-    async fn start(myself: ActorRef<CoordinatorsMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<CoordinatorsMsg>,
+        tasks: Tasks<CoordinatorsMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let CoordinatorsArgs { host, partitions, shards, standby } = args;
         host.subscribe(Part::Coordinators, &myself, CoordinatorsMsg::ImageChanged);
         let name = Part::Coordinators.name();
         let children =
-            host.children(name, &myself, CoordinatorsMsg::Child, |_| RestartPolicy::ThenEscalate);
+            host.children(name, &tasks, CoordinatorsMsg::Child, |_| RestartPolicy::ThenEscalate);
         let mut state = CoordinatorsState {
             standby,
             markers: MarkerSender::new(Arc::clone(&host)),

@@ -8,6 +8,7 @@
     reason = "wire enums have some hundred variants, and a handler matches one; the lint stays on \
               for our own state machines, in mirror, raft and storage"
 )]
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test awaits its own tasks"))]
 
 // The layers, from the top: a module uses only those below it, which tests/tidy checks. Blank
 // lines keep rustfmt from sorting them.

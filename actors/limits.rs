@@ -7,6 +7,7 @@ pub(crate) mod sizes;
 
 pub mod admission;
 pub(crate) mod audit_log;
+pub(crate) mod in_flight;
 pub(crate) mod log_limit;
 pub(crate) mod pending_logins;
 pub(crate) mod quota_usage;

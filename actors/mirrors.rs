@@ -79,6 +79,7 @@ use crate::limits::sizes::ALL_MIRRORS_BYTES;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::RunningPartitions;
 use crate::partition::mirror::MirrorInput;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
@@ -133,7 +134,11 @@ impl Supervisor for MirrorsState {
     type Args = MirrorsArgs;
     type Child = MirrorName;
 
-    async fn start(myself: ActorRef<MirrorsMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<MirrorsMsg>,
+        tasks: Tasks<MirrorsMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let MirrorsArgs { host, partitions, mirrors } = args;
         // Mirrors that are still registered ended with this actor's predecessor, and may have been
         // deleted since.
@@ -142,7 +147,7 @@ impl Supervisor for MirrorsState {
         }
         host.subscribe(Part::Mirrors, &myself, MirrorsMsg::ImageChanged);
         let children = host
-            .children(Part::Mirrors.name(), &myself, MirrorsMsg::Child, |_| RestartPolicy::Always);
+            .children(Part::Mirrors.name(), &tasks, MirrorsMsg::Child, |_| RestartPolicy::Always);
         let rate = host.settings().broker().mirror_throttled_rate;
         let bytes = Arc::new(SharedBudget::new(host.memory.size(ALL_MIRRORS_BYTES)));
         let mut state = MirrorsState {

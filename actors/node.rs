@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use net::task;
 use protocol::ids::{BrokerEpoch, NodeId};
 use ractor::{ActorCell, ActorId, ActorRef, RpcReplyPort, SpawnErr};
 use raft::consensus::StoreLocation;
@@ -31,6 +32,7 @@ use crate::runtime::clock::Clock;
 use crate::runtime::entropy::Entropy;
 use crate::runtime::mailbox::{self, respond};
 use crate::runtime::runtimes::{NodeRuntimes, run_blocking};
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, EndedChild, Spawner, has_ended};
 use crate::supervision::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
@@ -187,7 +189,11 @@ impl Supervisor for NodeState {
     type Args = (NodeArgs, tokio::sync::oneshot::Sender<Arc<Broker>>);
     type Child = Part;
 
-    async fn start(myself: ActorRef<NodeMsg>, (args, ready): Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<NodeMsg>,
+        tasks: Tasks<NodeMsg>,
+        (args, ready): Self::Args,
+    ) -> ActorResult<Self> {
         let NodeArgs { disk, config, cluster_id, entropy, .. } = args.clone();
         let open = move || NodeDirectory::open(&disk, &config, cluster_id.as_deref(), &entropy);
         let directory = run_blocking(open).await??;
@@ -214,7 +220,7 @@ impl Supervisor for NodeState {
         let wiring = Wiring::new(&host);
         let broker = Arc::clone(&wiring.broker);
         let children = Children::new(
-            &myself,
+            &tasks,
             host.tree.root(),
             host.stopped.clone(),
             |_part| RestartPolicy::ThenEscalate,
@@ -355,8 +361,10 @@ impl NodeState {
             PartRuntime::Data => self.host.runtimes.data.clone(),
         };
         move |spawner| {
-            let spawned =
-                runtime.spawn(wiring::spawn(spawner, part, args, directory, wiring, node));
+            let spawned = task::spawn_on(
+                &runtime,
+                wiring::spawn(spawner, part, args, directory, wiring, node),
+            );
             Box::pin(async move {
                 spawned.await.unwrap_or_else(|error| Err(SpawnErr::StartupFailed(Box::new(error))))
             })
@@ -404,7 +412,7 @@ impl NodeState {
                 Driver::Inline => log_dir.crash(),
                 // Blocks until the writes in progress are done.
                 Driver::Thread => {
-                    let crashed = tokio::task::spawn_blocking(move || log_dir.crash());
+                    let crashed = run_blocking(move || log_dir.crash());
                     if let Err(error) = crashed.await {
                         tracing::error!(%error, "the log directory did not end");
                     }

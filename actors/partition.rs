@@ -53,7 +53,7 @@ use crate::host::Host;
 use crate::limits::admission::AppendPermit;
 use crate::runtime::crash_point::panic_point;
 use crate::runtime::mailbox::respond;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use isr_change::{IsrChanges, IsrUnchanged};
@@ -385,13 +385,18 @@ pub(crate) struct PartitionState {
     /// Whether a tick is scheduled.
     has_tick: bool,
     myself: ActorRef<PartitionMsg>,
+    tasks: Tasks<PartitionMsg>,
 }
 
 impl Worker for PartitionState {
     type Msg = PartitionMsg;
     type Args = PartitionArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let PartitionArgs { host, isr_changes, mirror_services, shared, lease } = args;
         let (lease, log_config) = lease?.receive().await?;
         let is_successor = shared.view().is_some() || lease.view.log_end() > Offset::ZERO;
@@ -417,6 +422,7 @@ impl Worker for PartitionState {
             producer_order: ProducerOrder::default(),
             has_tick: false,
             myself,
+            tasks,
         };
         standby::swap::commit_verified_records(&state);
         state.recheck_if_reported();
@@ -511,8 +517,8 @@ impl PartitionState {
         let longest = self.host.config.timing.replica_lag_time_max / 2;
         let pause = longest.clamp(Duration::from_millis(1), TICK_MAX);
         self.has_tick = true;
-        self.myself
-            .send_after(self.host.clock.align(pause, pause / TICK_SLOTS), || PartitionMsg::Tick);
+        self.tasks
+            .send_after(self.host.clock.align(pause, pause / TICK_SLOTS), PartitionMsg::Tick);
     }
 
     /// Fails the actor if its log closed itself: the lease of the restarted actor reopens the log.

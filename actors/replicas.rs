@@ -30,7 +30,7 @@ use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
 use crate::replicas::isr_changes::SharedQueue;
 use crate::replicas::replica_fetcher::{ReplicaFetcher, ReplicaFetcherArgs, ReplicaFetcherHandle};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
 use crate::supervision::registry::ActorRegistry;
@@ -115,7 +115,7 @@ pub(crate) struct ReplicasState {
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
     myself: ActorRef<ReplicasMsg>,
-    _isr_sender: AbortOnDrop,
+    tasks: Tasks<ReplicasMsg>,
     /// Runs once caught up: an older image may lack replicas that were added since.
     _replica_warning: Option<AbortOnDrop>,
     standby: ReplicasStandby,
@@ -126,13 +126,20 @@ impl Supervisor for ReplicasState {
     type Args = ReplicasArgs;
     type Child = ReplicasChild;
 
-    async fn start(myself: ActorRef<ReplicasMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<ReplicasMsg>,
+        tasks: Tasks<ReplicasMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let ReplicasArgs { host, partitions, waiters, isr_changes, isr_queue, mirror_services } =
             args;
-        let sender = isr_changes::spawn(Arc::clone(&host), partitions.running(), isr_queue);
+        tasks.spawn_background(isr_changes::run(
+            Arc::clone(&host),
+            partitions.running(),
+            isr_queue,
+        ));
         host.subscribe(Part::Replicas, &myself, ReplicasMsg::ImageChanged);
-        let children =
-            host.children(Part::Replicas.name(), &myself, ReplicasMsg::Child, policy_of);
+        let children = host.children(Part::Replicas.name(), &tasks, ReplicasMsg::Child, policy_of);
         let threads = host.runtimes.data.metrics().num_workers();
         let fetcher_count = sizes::replica_fetchers(host.config.num_replica_fetchers, threads);
         let mut state = ReplicasState {
@@ -150,7 +157,7 @@ impl Supervisor for ReplicasState {
             repairs: BTreeMap::new(),
             caught_up: false,
             myself,
-            _isr_sender: sender,
+            tasks,
             _replica_warning: None,
             standby: ReplicasStandby::default(),
         };
@@ -235,7 +242,7 @@ impl ReplicasState {
             return;
         }
         let warning = internal_topics::warn_while_lacking(Arc::clone(&self.host));
-        self._replica_warning = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(warning)));
+        self._replica_warning = Some(AbortOnDrop::new(self.tasks.spawn_background(warning)));
         self.watch_disk_space();
         self.set_strays_aside(&image);
         self.start_everything();

@@ -1,4 +1,4 @@
-//! The runtime of all actors: threads, time, randomness, messages and logging.
+//! The runtime of all actors: threads, tasks, time, randomness, messages and logging.
 
 pub(crate) mod batcher;
 pub mod clock;
@@ -11,3 +11,4 @@ pub(crate) mod login_threads;
 pub(crate) mod mailbox;
 pub(crate) mod retries;
 pub mod runtimes;
+pub(crate) mod tasks;

@@ -18,7 +18,7 @@ use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use crate::coordinators::{Shards, pruning};
 use crate::partition::RunningPartitions;
 use crate::runtime::mailbox;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::part::Part;
 use crate::supervision::registry::ActorRegistry;
@@ -110,7 +110,6 @@ pub(crate) struct SharesState {
     children: Children<ShareKey>,
     /// The number of share partitions, including those that are being restarted.
     count: usize,
-    _pruning: AbortOnDrop,
 }
 
 impl Supervisor for SharesState {
@@ -118,18 +117,22 @@ impl Supervisor for SharesState {
     type Args = SharesArgs;
     type Child = ShareKey;
 
-    async fn start(myself: ActorRef<SharesMsg>, args: SharesArgs) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<SharesMsg>,
+        tasks: Tasks<SharesMsg>,
+        args: SharesArgs,
+    ) -> ActorResult<Self> {
         let SharesArgs { shards, partitions, shares } = args.clone();
         let host = &args.shards.host;
         let name = Part::Shares.name();
-        let children = host.children(name, &myself, SharesMsg::Child, |_| RestartPolicy::Always);
+        let children = host.children(name, &tasks, SharesMsg::Child, |_| RestartPolicy::Always);
         // The children of the previous incarnation have ended with it.
         for (key, _) in shares.running.entries() {
             shares.running.remove(&key);
         }
         *shares.supervisor.lock() = Some(myself);
-        let pruning = host.runtimes.spawn_data(pruning::prune_for_ever(shards, partitions));
-        Ok(SharesState { args, children, count: 0, _pruning: AbortOnDrop::new(pruning) })
+        tasks.spawn_background(pruning::prune_for_ever(shards, partitions));
+        Ok(SharesState { args, children, count: 0 })
     }
 
     async fn handle(&mut self, message: SharesMsg) -> ActorResult {

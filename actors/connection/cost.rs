@@ -289,9 +289,9 @@ mod tests {
             tokio::spawn(async move { done.send(()) });
             other_task.recv_timeout(WAIT_TIMEOUT).unwrap();
         };
-        let large = runtimes
-            .handles()
-            .spawn_data(async move { run_large(&node, BudgetOwner::Process, work).await });
+        let large = net::task::spawn_on(&runtimes.handles().data, async move {
+            run_large(&node, BudgetOwner::Process, work).await
+        });
         tokio::time::timeout(WAIT_TIMEOUT, large).await.unwrap().unwrap();
     }
 

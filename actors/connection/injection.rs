@@ -13,6 +13,7 @@ use bytes::{Bytes, BytesMut};
 use chaos_api::Rule;
 use net::BoxFuture;
 use net::route::RouteSlot;
+use net::task;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::ids::TopicId;
@@ -116,12 +117,12 @@ async fn begin_with_rules(
         return apply_rules(context, request, rules, observation).await;
     }
     let mut place = context.held_requests.add();
-    let runtimes = context.broker.host.runtimes.clone();
+    let runtime = context.broker.host.runtimes.data.clone();
     let disconnected = context.disconnected.as_deref().cloned().unwrap_or_default();
     let (give_turn, turn) = oneshot::channel();
     // In a task, because a request that is released must take effect even if its client has gone,
     // and so must those behind it.
-    let task = runtimes.spawn_data(async move {
+    let task = task::spawn_on(&runtime, async move {
         if turn.await.is_err() && !place.follows_executed_request().await {
             return ClientReply::Close;
         }

@@ -30,7 +30,8 @@ use crate::host::Host;
 use crate::host::directory::random_cluster_id;
 use crate::limits::admission::LongWork;
 use crate::runtime::mailbox::{self, NoReply, respond};
-use crate::runtime::runtimes::{AbortOnDrop, run_slow};
+use crate::runtime::runtimes::run_slow;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::children::NotReady;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
@@ -149,9 +150,8 @@ pub struct ControllerLeaderState {
     preferred_elections: PeriodicElections,
     /// The last broker epoch assigned. Each is above all earlier ones.
     last_broker_epoch: BrokerEpoch,
-    myself: ActorRef<ControllerLeaderMsg>,
-    _probes: AbortOnDrop,
-    _ticks: AbortOnDrop,
+
+    tasks: Tasks<ControllerLeaderMsg>,
 }
 
 /// Why this node is not the controller in this term. Losing the election to another node is
@@ -183,7 +183,11 @@ impl Worker for ControllerLeaderState {
     type Msg = ControllerLeaderMsg;
     type Args = ControllerLeaderArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let ControllerLeaderArgs { host, consensus, term } = args;
         // Waits for the proposals of a predecessor. The first leader of a new cluster has none.
         if consensus.has_proposed() || consensus.image().cluster.id().is_some() {
@@ -210,9 +214,9 @@ impl Worker for ControllerLeaderState {
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         let ticks = send_ticks(Arc::clone(&host), myself.clone());
         let callers = Callers::default();
-        let leader = myself.clone();
+
         let on_reachable =
-            move |time: Instant| leader.cast(ControllerLeaderMsg::Reachable(time)).is_ok();
+            move |time: Instant| myself.cast(ControllerLeaderMsg::Reachable(time)).is_ok();
         let probes = lead_while_reachable(
             Arc::clone(&host),
             consensus.clone(),
@@ -220,9 +224,10 @@ impl Worker for ControllerLeaderState {
             on_reachable,
         );
         let defaults = config::DynamicConfig::at_start(&host.config).topic_defaults;
+        tasks.spawn_background(probes);
+        tasks.spawn_background(ticks);
         Ok(ControllerLeaderState {
-            _probes: AbortOnDrop::new(tokio::spawn(probes)),
-            _ticks: AbortOnDrop::new(tokio::spawn(ticks)),
+            tasks,
             mutation_quotas: MutationQuotas::new(host.config.network.controller_quota_windows),
             unclean_elections: PeriodicElections::new(host.config.unclean_election_interval),
             preferred_elections: PeriodicElections::new(
@@ -242,7 +247,6 @@ impl Worker for ControllerLeaderState {
             survivors: Survivors::new(session),
             standby: ControllerStandby::default(),
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
-            myself,
         })
     }
 
@@ -340,13 +344,12 @@ impl ControllerLeaderState {
     /// Evaluates a request's patterns on other threads, for as long as its sender waits.
     fn prepare(&self, mut work: Box<PatternWork>, inputs: Inputs, reply: Reply) {
         let threads = Arc::clone(&self.pattern_threads);
-        let myself = self.myself.clone();
         let image = self.working.image().clone();
-        tokio::spawn(async move {
+        self.tasks.spawn(async move {
             while !work.is_prepared && !reply.is_closed() {
                 work = work.prepare(&threads, image.clone(), inputs.clone()).await?;
             }
-            myself.cast(ControllerLeaderMsg::Prepared { work, reply }).ok()
+            Some(ControllerLeaderMsg::Prepared { work, reply })
         });
     }
 
@@ -429,12 +432,8 @@ impl ControllerLeaderState {
         self.proposed += 1;
         let sequence = self.proposed;
         let outcome = self.consensus.propose_in_term(self.term, records);
-        let myself = self.myself.clone();
-        tokio::spawn(async move {
-            let result = outcome.await;
-            if myself.cast(ControllerLeaderMsg::Committed { sequence, result }).is_err() {
-                tracing::trace!("the leader has stepped down");
-            }
+        self.tasks.spawn(async move {
+            ControllerLeaderMsg::Committed { sequence, result: outcome.await }
         });
         Ok(())
     }
@@ -490,7 +489,7 @@ impl ControllerLeaderState {
         if let Some(left) = self.sessions.until_next_expiry(now)
             && left < session / TICKS_PER_SESSION
         {
-            mailbox::send_after(&self.myself, left, ControllerLeaderMsg::Tick);
+            self.tasks.send_after(left, ControllerLeaderMsg::Tick);
         }
         for (id, epoch) in self.sessions.take_expired(now) {
             let image = self.working.image();

@@ -7,7 +7,7 @@ use ractor::ActorRef;
 use crate::controller::observer::follow;
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -31,22 +31,22 @@ pub type MetadataFetcher = WorkerActor<MetadataFetcherState>;
 
 /// The state of one incarnation.
 #[derive(Debug)]
-pub struct MetadataFetcherState {
-    _fetching: AbortOnDrop,
-}
+pub struct MetadataFetcherState;
 
 impl Worker for MetadataFetcherState {
     type Msg = MetadataFetcherMsg;
     type Args = MetadataFetcherArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
-        let fetching = tokio::spawn(async move {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
+        tasks.spawn(async move {
             let Err(why) = follow(&args.host, &args.directory).await;
-            if myself.cast(MetadataFetcherMsg::Failed(args.host.fail(why))).is_err() {
-                tracing::debug!("the metadata fetcher is gone");
-            }
+            MetadataFetcherMsg::Failed(args.host.fail(why))
         });
-        Ok(MetadataFetcherState { _fetching: AbortOnDrop::new(fetching) })
+        Ok(MetadataFetcherState)
     }
 
     async fn handle(&mut self, MetadataFetcherMsg::Failed(why): Self::Msg) -> ActorResult {

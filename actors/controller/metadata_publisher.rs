@@ -8,7 +8,7 @@ use raft::consensus::{Consensus, Published};
 
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -40,35 +40,29 @@ pub struct MetadataPublisherState {
     host: Arc<Host>,
     directory: NodeDirectory,
     source: ImageSource,
-    _receiver: AbortOnDrop,
 }
 
 impl Worker for MetadataPublisherState {
     type Msg = MetadataPublisherMsg;
     type Args = MetadataPublisherArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let mut published = args.consensus.published();
-        let receive = async move {
+        let publisher = tasks.clone();
+        tasks.spawn(async move {
             while let Some(next) = published.recv().await {
-                if myself.cast(MetadataPublisherMsg::Published(Box::new(next))).is_err() {
-                    return;
-                }
+                publisher.send(MetadataPublisherMsg::Published(Box::new(next)));
             }
-            if myself.cast(MetadataPublisherMsg::Ended).is_err() {
-                tracing::trace!("the publisher is gone");
-            }
-        };
-        let receiver = AbortOnDrop::new(tokio::spawn(receive));
+            MetadataPublisherMsg::Ended
+        });
         // A subscription begins with the whole image, which does not say what was removed while no
         // publisher ran.
         let source = ImageSource { last: None };
-        Ok(MetadataPublisherState {
-            host: args.host,
-            directory: args.directory,
-            source,
-            _receiver: receiver,
-        })
+        Ok(MetadataPublisherState { host: args.host, directory: args.directory, source })
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {

@@ -34,7 +34,7 @@ use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendRequest, PartitionHandle};
 use crate::runtime::mailbox::respond;
 use crate::runtime::retries::Retries;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -125,6 +125,7 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     source: LoadSource,
     markers: MarkerSender,
     myself: ActorRef<CoordinatorShardMsg<M>>,
+    tasks: Tasks<CoordinatorShardMsg<M>>,
     phase: Phase<M>,
     standby: standby::ShardStandby,
     /// Load generation; events from earlier loads are ignored.
@@ -165,15 +166,20 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
     type Msg = CoordinatorShardMsg<M>;
     type Args = CoordinatorShardArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let generation = 1;
         Ok(CoordinatorShardState {
             host: Arc::clone(&args.source.host),
             source: args.source.clone(),
             markers: args.markers,
             standby: standby::ShardStandby::new(Arc::clone(&args.source.host), args.standby),
-            phase: start_load(args.source, myself.clone(), generation),
+            phase: start_load(args.source, &tasks, generation),
             myself,
+            tasks,
             generation,
             waiting: BTreeMap::new(),
             last_request: 0,
@@ -224,15 +230,11 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
 
 fn start_load<M: ShardMachine>(
     source: LoadSource,
-    myself: ActorRef<CoordinatorShardMsg<M>>,
+    tasks: &Tasks<CoordinatorShardMsg<M>>,
     generation: u64,
 ) -> Phase<M> {
-    let runtimes = source.host.runtimes.clone();
-    let task = runtimes.spawn_data(async move {
-        let machine = load::load::<M>(&source).await;
-        if myself.cast(CoordinatorShardMsg::Loaded { generation, machine }).is_err() {
-            tracing::trace!("the coordinator ended while loading");
-        }
+    let task = tasks.spawn(async move {
+        CoordinatorShardMsg::Loaded { generation, machine: load::load::<M>(&source).await }
     });
     Phase::Loading { _task: AbortOnDrop::new(task) }
 }
@@ -246,18 +248,13 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         permit: Grant,
         reply: ShardReply<M>,
     ) {
-        let myself = self.myself.clone();
-        self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn(async move {
             sender.wait_for_turn().await;
             // Its client has given up, and may have made later changes since.
             if reply.is_closed() {
-                return;
+                return None;
             }
-            let request =
-                CoordinatorShardMsg::Request { command, sender: Some(sender), permit, reply };
-            if myself.cast(request).is_err() {
-                tracing::trace!("the coordinator ended before a request had its turn");
-            }
+            Some(CoordinatorShardMsg::Request { command, sender: Some(sender), permit, reply })
         });
     }
 
@@ -292,7 +289,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             tasks: BTreeMap::new(),
             wake: None,
         });
-        self.standby.on_loaded(M::KIND, &self.source, &self.markers);
+        self.standby.on_loaded(M::KIND, &self.source, &self.markers, &self.tasks);
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
         self.phase = Phase::Serving(serving);
         self.execute(effects);
@@ -327,14 +324,9 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         if self.next_removal.is_some() {
             return;
         }
-        let myself = self.myself.clone();
         let pause = self.removal_retries.next_pause();
-        self.next_removal = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(async move {
-            tokio::time::sleep(pause).await;
-            if myself.cast(CoordinatorShardMsg::RemovalDue).is_err() {
-                tracing::trace!("the coordinator ended before it removed stale data");
-            }
-        })));
+        let timer = self.tasks.send_after(pause, CoordinatorShardMsg::RemovalDue);
+        self.next_removal = Some(AbortOnDrop::new(timer));
     }
 
     fn on_append_ended(&mut self, generation: u64, token: EffectToken, outcome: AppendEnd) {
@@ -417,7 +409,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
     fn reload(&mut self) {
         self.resign();
         self.generation += 1;
-        self.phase = start_load(self.source.clone(), self.myself.clone(), self.generation);
+        self.phase = start_load(self.source.clone(), &self.tasks, self.generation);
         self.standby.on_reload();
     }
 
@@ -483,7 +475,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             return;
         };
         serving.reports.begin(token);
-        let in_flight = self.source.in_flight.begin();
+
         let append = AppendRequest {
             batches,
             original: None,
@@ -491,7 +483,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             acks: Acks::AllFailFast,
             expected_epoch: Some(self.source.leader_epoch),
             guard,
-            permit: AppendPermit::internal(),
+            permit: AppendPermit::counted(&self.source.in_flight),
             taken: None,
         };
         // Handed over here and not in the task, so that appends keep their order.
@@ -499,9 +491,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let appending = partitions.get(partition).map(|found| found.append(append));
         let to_sync = partitions.get(partition).filter(|_| serving.machine.needs_sync(token));
         let host = Arc::clone(&self.host);
-        let myself = self.myself.clone();
         let generation = self.generation;
-        self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn(async move {
             let result = match appending {
                 Some(appending) => appending.await,
                 None => Err(Error::NoReply { what: "the coordinator's partition" }),
@@ -510,11 +501,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 Some(partition) => sync_log(&host, &partition).await,
                 None => AppendEnd::of(&result),
             };
-            drop(in_flight);
-            let ended = CoordinatorShardMsg::AppendEnded { generation, token, outcome };
-            if myself.cast(ended).is_err() {
-                tracing::trace!("the coordinator ended before its append");
-            }
+            CoordinatorShardMsg::AppendEnded { generation, token, outcome }
         });
     }
 
@@ -524,13 +511,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         };
         let sender = self.markers.clone();
         let coordinator_epoch = self.source.leader_epoch;
-        let myself = self.myself.clone();
         let generation = self.generation;
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             sender.write(markers, coordinator_epoch).await;
-            if myself.cast(CoordinatorShardMsg::MarkersWritten { generation, token }).is_err() {
-                tracing::trace!("the coordinator ended before its markers were written");
-            }
+            CoordinatorShardMsg::MarkersWritten { generation, token }
         });
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
@@ -540,13 +524,10 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             return;
         };
         let running = self.standby.run(call);
-        let myself = self.myself.clone();
         let generation = self.generation;
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             let ended = standby::CallEnded { generation, token, result: running.await };
-            if myself.cast(CoordinatorShardMsg::Standby(ended)).is_err() {
-                tracing::trace!("the coordinator ended before a call to a mirror's source");
-            }
+            CoordinatorShardMsg::Standby(ended)
         });
         serving.tasks.insert(token, AbortOnDrop::new(task));
     }
@@ -577,14 +558,8 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
         let left = due_at.0.saturating_sub(self.host.clock.now().0);
         let left = Duration::from_millis(u64::try_from(left).unwrap_or(0));
-        let myself = self.myself.clone();
         let generation = self.generation;
-        let task = self.host.runtimes.spawn_data(async move {
-            tokio::time::sleep(left).await;
-            if myself.cast(CoordinatorShardMsg::TimerTimeout { generation }).is_err() {
-                tracing::trace!("the coordinator ended before its timer");
-            }
-        });
+        let task = self.tasks.send_after(left, CoordinatorShardMsg::TimerTimeout { generation });
         serving.wake = Some((due_at, AbortOnDrop::new(task)));
     }
 }

@@ -12,11 +12,11 @@ use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
 
 use super::coordinator_shard::CoordinatorShardMsg;
-use super::in_flight::InFlight;
 use super::sender::CommandSender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use crate::error::{ActorRefusal, Error};
+use crate::limits::in_flight::InFlight;
 use crate::limits::sizes::SHARD_REQUESTS_MAX;
 use crate::runtime::mailbox;
 

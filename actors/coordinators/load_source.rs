@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use protocol::ids::{LeaderEpoch, TopicIdPartition};
 
-use super::in_flight::InFlight;
 use crate::host::Host;
+use crate::limits::in_flight::InFlight;
 use crate::partition::RunningPartitions;
 
 /// What to load, and from where.

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use coordinator::EffectToken;
 use coordinator::standby::{CallResult, StandbyCall};
 use futures_util::future::BoxFuture;
+use ractor::Message;
 
 use super::ShardKind;
 use super::load_source::LoadSource;
 use super::markers::MarkerSender;
 use crate::host::Host;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use forwarding::Forwarder;
 pub(crate) use forwarding::SourceCoordinators;
 
@@ -46,10 +47,11 @@ impl ShardStandby {
         kind: ShardKind,
         source: &LoadSource,
         markers: &MarkerSender,
+        tasks: &Tasks<impl Message>,
     ) {
         if kind == ShardKind::Group {
             let search = hanging_offsets::abort_all(source.clone(), markers.clone());
-            let task = source.host.runtimes.spawn_data(Box::pin(search));
+            let task = tasks.spawn_background(search);
             self.hanging_offsets = Some(AbortOnDrop::new(task));
         }
     }

@@ -30,6 +30,7 @@ use uuid::Uuid;
 
 use crate::host::NodeIdentity;
 use crate::runtime::entropy::Entropy;
+use crate::runtime::runtimes::run_blocking;
 
 const FILE: &str = "meta.properties";
 const WRITER: &str = "heliograph";
@@ -400,7 +401,7 @@ impl NodeDirectory {
         if !self.may_block() {
             return write();
         }
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = run_blocking(write).await;
         written.map_err(|error| io_error(&self.file, error.into()))?
     }
 }

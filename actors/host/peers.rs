@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use config::HostPort;
 use net::route::LinkRoute;
+use net::task;
 use net::{
     AddressBook, BoxFuture, BoxedStream, FaultyLink, LinkError, LinkFaults, PeerLink,
     Reconnecting, TcpLink, TcpLinkOptions,
@@ -403,8 +404,10 @@ impl PeerLink for LocalLink {
             };
             let stopped = node.stopped().clone();
             let superseded = self.supersede_last(key);
-            let served =
-                AbortOnDropHandle::new(runtime.spawn(node.serve(self.from, request, superseded)));
+            let served = AbortOnDropHandle::new(task::spawn_on(
+                &runtime,
+                node.serve(self.from, request, superseded),
+            ));
             // A crash breaks connections: later responses are lost.
             let outcome = tokio::select! {
                 biased;
@@ -430,7 +433,7 @@ impl PeerLink for LocalLink {
             let (near, far) = tokio::io::duplex(LOCAL_STREAM_BYTES);
             let runtime = node.runtimes().data.clone();
             // It ends when the node does, or when the other end of the stream is dropped.
-            drop(runtime.spawn(node.serve_stream(self.from, Box::new(far))));
+            task::spawn_on(&runtime, node.serve_stream(self.from, Box::new(far)));
             Ok(self.dial.carry_stream(self.route.carry_stream(Box::new(near))))
         });
         Box::pin(self.dial.call(opened))

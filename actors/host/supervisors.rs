@@ -8,6 +8,7 @@ use ractor::{ActorRef, Message};
 use raft::MetadataDelta;
 
 use super::Host;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children};
 use crate::supervision::part::Part;
@@ -17,7 +18,7 @@ impl Host {
     pub(crate) fn children<K: Ord + Clone + Debug + Send + 'static, M: Message>(
         &self,
         name: &str,
-        supervisor: &ActorRef<M>,
+        supervisor: &Tasks<M>,
         wrap: fn(ChildMsg<K>) -> M,
         policy_of: fn(&K) -> RestartPolicy,
     ) -> Children<K> {

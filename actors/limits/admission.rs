@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 
 use super::memory::NodeMemory;
 use super::sizes;
+use crate::limits::in_flight::{AppendGuard, InFlight};
 
 /// The minimum cost of an append, whose messages take memory too.
 pub(crate) const APPEND_BYTES_MIN: usize = 1024;
@@ -17,20 +18,27 @@ pub(crate) const APPEND_BYTES_MIN: usize = 1024;
 #[derive(Debug)]
 pub struct AppendPermit {
     _grant: Option<Grant>,
+    _in_flight: Option<AppendGuard>,
 }
 
 impl AppendPermit {
     /// For the node's own small writes (coordinators, markers), which their actors limit
     /// themselves.
     pub fn internal() -> AppendPermit {
-        AppendPermit { _grant: None }
+        AppendPermit { _grant: None, _in_flight: None }
+    }
+
+    /// Like [`AppendPermit::internal`], for a write that counts as in flight until it has ended,
+    /// even if its sender ends first.
+    pub(crate) fn counted(in_flight: &InFlight) -> AppendPermit {
+        AppendPermit { _grant: None, _in_flight: Some(in_flight.begin()) }
     }
 
     /// Waits until the account has room for `bytes` more.
     pub(crate) async fn acquire(account: Account, bytes: usize) -> AppendPermit {
         let mut grant = account.grant();
         grant.grow(bytes.max(APPEND_BYTES_MIN)).await;
-        AppendPermit { _grant: Some(grant) }
+        AppendPermit { _grant: Some(grant), _in_flight: None }
     }
 }
 
@@ -79,7 +87,7 @@ impl LongWork {
         LongWork { semaphore: FairSemaphore::new(threads) }
     }
 
-    /// Waits for its turn and for the result; `None` if the work panicked or the node is stopping.
+    /// Waits for its turn and for the result; `None` if the node is stopping.
     pub async fn run<T: Send + 'static>(
         &self,
         owner: BudgetOwner,

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Secret;
-use futures_util::FutureExt;
+
 use mirror::SourceError;
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicId, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use raft::{ExplicitSettings, MetadataImage, MirrorDesired};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::JoinHandle;
 
 use self::fetching::Fetching;
 use self::scans::Scans;
@@ -41,6 +41,7 @@ use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::RunningPartitions;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, EndedChild};
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
@@ -188,13 +189,13 @@ pub struct MirrorState {
     fetching: Fetching,
     children: Children<FetcherId>,
     /// Requests to the source in progress.
-    tasks: JoinSet<()>,
+    tasks: Tasks<MirrorMsg>,
     /// The source's cluster id that was sent to the controller for recording.
     recorded_cluster_id: Option<String>,
     /// The last periodic sync, which may still run.
-    sync: Option<AbortHandle>,
+    sync: Option<JoinHandle<()>>,
     /// The periodic copy of the groups' offsets, and then the wait for the next one.
-    offset_copy: Option<AbortHandle>,
+    offset_copy: Option<JoinHandle<()>>,
     /// Counts the starts of topics; early syncs for an earlier start are ignored.
     starts: u64,
     standby: MirrorStandby,
@@ -205,7 +206,11 @@ impl Supervisor for MirrorState {
     type Args = MirrorArgs;
     type Child = FetcherId;
 
-    async fn start(myself: ActorRef<MirrorMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<MirrorMsg>,
+        tasks: Tasks<MirrorMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let MirrorArgs { host, partitions, node_bytes, rate, shared } = args;
         let image = host.image();
         let settings = image.configs.mirror(&shared.name);
@@ -215,7 +220,7 @@ impl Supervisor for MirrorState {
         let cluster_id = image.mirrors.source_cluster_id(&shared.name).map(str::to_owned);
         let client = new_client(&host, &shared)?;
         let name = format!("mirror/{}", shared.name);
-        let children = host.children(&name, &myself, MirrorMsg::Child, |_| RestartPolicy::Always);
+        let children = host.children(&name, &tasks, MirrorMsg::Child, |_| RestartPolicy::Always);
         let mut state = MirrorState {
             host,
             partitions,
@@ -232,7 +237,7 @@ impl Supervisor for MirrorState {
             scans: Scans::default(),
             fetching: Fetching::default(),
             children,
-            tasks: JoinSet::new(),
+            tasks,
             recorded_cluster_id: None,
             sync: None,
             offset_copy: None,
@@ -320,12 +325,6 @@ fn new_client(host: &Host, shared: &MirrorShared) -> Result<Client, raft::Error>
 }
 
 impl MirrorState {
-    /// Runs a task that ends with this actor.
-    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
-        while self.tasks.try_join_next().is_some() {}
-        self.tasks.spawn(task.boxed())
-    }
-
     fn context(&self) -> MirrorContext {
         MirrorContext {
             host: Arc::clone(&self.host),
@@ -347,7 +346,7 @@ impl MirrorState {
 
     fn on_list_topics(&mut self, names: Option<Vec<TopicName>>, reply: Reply<TopicListing>) {
         let MirrorContext { host, shared, client } = self.context();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let scan = source::scan_for_start(client, names, REQUEST_TIMEOUT).await;
             let listing = scan.map_err(|failure| source_error(&host, &shared, failure));
             let checked = listing.and_then(|scan| {
@@ -360,7 +359,7 @@ impl MirrorState {
 
     fn on_topic_configs(&mut self, topics: Vec<TopicName>, reply: Reply<TopicSettings>) {
         let MirrorContext { host, shared, client } = self.context();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let image = host.image();
             let configs =
                 source::mirrored_configs(client, &image, &shared.name, topics, REQUEST_TIMEOUT)

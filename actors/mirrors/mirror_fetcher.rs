@@ -36,7 +36,7 @@ use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
+
 use tokio::time::Instant;
 
 use super::shared::MirrorShared;
@@ -52,7 +52,7 @@ use crate::replicas::fetch_session::FetchSession;
 use crate::runtime::clock::SharedMoment;
 use crate::runtime::mailbox::respond;
 use crate::runtime::retries::Retries;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
@@ -210,7 +210,7 @@ pub struct MirrorFetcherState {
     running: RunningPartitions,
     shared: Arc<MirrorShared>,
     mirror: DerivedActorRef<FetcherReport>,
-    myself: ActorRef<MirrorFetcherMsg>,
+
     client: Client,
     id: FetcherId,
     client_id: String,
@@ -237,7 +237,7 @@ pub struct MirrorFetcherState {
     number: u64,
     contacts: ContactReports,
     /// Requests other than fetches.
-    tasks: JoinSet<()>,
+    tasks: Tasks<MirrorFetcherMsg>,
     history: HistoryQueries,
     standby: FetcherStandby,
 }
@@ -317,7 +317,11 @@ impl Worker for MirrorFetcherState {
     type Msg = MirrorFetcherMsg;
     type Args = MirrorFetcherArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let MirrorFetcherArgs { host, running, node_bytes, rate, shared, mirror, client, id } =
             args;
         // Quotas on the source are set for this client id (KIP-1279). Fetchers that the mirror has
@@ -333,7 +337,6 @@ impl Worker for MirrorFetcherState {
             running,
             shared,
             mirror,
-            myself,
             client,
             id,
             client_id,
@@ -350,7 +353,7 @@ impl Worker for MirrorFetcherState {
             backlogs: Backlogs::default(),
             local_ids: BTreeMap::new(),
             contacts: ContactReports::default(),
-            tasks: JoinSet::new(),
+            tasks,
             history: HistoryQueries::new(),
             standby: FetcherStandby::default(),
         })

@@ -18,6 +18,7 @@ use ractor::ActorRef;
 use raft::{MetadataDelta, MirrorName};
 
 use crate::request::broker::Broker;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children};
 use crate::supervision::part::Part;
@@ -66,7 +67,11 @@ impl Supervisor for EdgeState {
     type Args = EdgeArgs;
     type Child = EdgeChild;
 
-    async fn start(myself: ActorRef<EdgeMsg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<EdgeMsg>,
+        tasks: Tasks<EdgeMsg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let EdgeArgs { broker, sockets: slot } = args;
         let host = &broker.host;
         // A killed edge leaves its ports bound, and its successor uses them again.
@@ -84,7 +89,7 @@ impl Supervisor for EdgeState {
         host.peers.neighbours().set_addresses(host.node_id(), addresses);
         host.set_advertised(sockets.endpoints());
         let children =
-            host.children(Part::Edge.name(), &myself, EdgeMsg::Child, |child| match child {
+            host.children(Part::Edge.name(), &tasks, EdgeMsg::Child, |child| match child {
                 EdgeChild::Listener(_) => RestartPolicy::ThenEscalate,
                 EdgeChild::BootstrapPort(_) => RestartPolicy::Always,
             });

@@ -27,7 +27,7 @@ use crate::host::peers::{Plane, typed_response};
 use crate::host::reachability::warn_while_unreachable;
 use crate::host::replica_reports::LEADER_REPORT_TIMEOUT;
 use crate::node::edge::sockets::{SocketSlot, Sockets};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -83,7 +83,7 @@ enum Registration {
 pub struct LifecycleState {
     host: Arc<Host>,
     sockets: Arc<SocketSlot>,
-    myself: ActorRef<LifecycleMsg>,
+    tasks: Tasks<LifecycleMsg>,
     incarnation_id: Uuid,
     registration: Registration,
     /// The request in flight, or the pause after it. It ends with this actor: a heartbeat that is
@@ -93,14 +93,17 @@ pub struct LifecycleState {
     last_failure: Option<String>,
     /// Since when a controller responds to heartbeats, but does not call this voter.
     uncalled_since: Option<Instant>,
-    _warnings: AbortOnDrop,
 }
 
 impl Worker for LifecycleState {
     type Msg = LifecycleMsg;
     type Args = LifecycleArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let LifecycleArgs { host, sockets } = args;
         // If only this actor was restarted, the node is still registered under its old epoch.
         let registration = match host.broker_epoch() {
@@ -108,17 +111,16 @@ impl Worker for LifecycleState {
             epoch => Registration::Registered { epoch, fenced: true },
         };
         let incarnation_id = host.entropy.next_uuid();
-        let warnings = tokio::spawn(warn_while_unreachable(Arc::clone(&host), Plane::Data));
+        tasks.spawn_background(warn_while_unreachable(Arc::clone(&host), Plane::Data));
         let mut state = LifecycleState {
             host,
             sockets,
-            myself,
+            tasks,
             incarnation_id,
             registration,
             request: None,
             last_failure: None,
             uncalled_since: None,
-            _warnings: AbortOnDrop::new(warnings),
         };
         state.step();
         Ok(state)
@@ -144,11 +146,11 @@ impl LifecycleState {
         }
         let host = Arc::clone(&self.host);
         let sockets = self.sockets.get();
-        let myself = self.myself.clone();
+
         let incarnation_id = self.incarnation_id;
         let registration = self.registration;
-        let request = self.host.runtimes.spawn_control(async move {
-            let message = match registration {
+        let request = self.tasks.spawn(async move {
+            match registration {
                 Registration::Unregistered => {
                     LifecycleMsg::Registered(register(&host, incarnation_id).await)
                 }
@@ -157,9 +159,6 @@ impl LifecycleState {
                         heartbeat(&host, epoch, sockets.as_deref(), Intent::KeepRunning).await;
                     LifecycleMsg::HeartbeatEnded(response)
                 }
-            };
-            if myself.cast(message).is_err() {
-                tracing::trace!("the lifecycle actor is gone");
             }
         });
         self.request = Some(AbortOnDrop::new(request));
@@ -178,12 +177,10 @@ impl LifecycleState {
     /// Takes the next step after a pause, or as soon as a replica has something to report.
     fn step_after(&mut self, pause: Duration) {
         let host = Arc::clone(&self.host);
-        let myself = self.myself.clone();
-        let timer = self.host.runtimes.spawn_control(async move {
+
+        let timer = self.tasks.spawn(async move {
             let _ = tokio::time::timeout(pause, host.replica_reports.added()).await;
-            if myself.cast(LifecycleMsg::StepTimeout).is_err() {
-                tracing::trace!("the lifecycle actor is gone");
-            }
+            LifecycleMsg::StepTimeout
         });
         self.request = Some(AbortOnDrop::new(timer));
     }

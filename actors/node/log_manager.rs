@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use net::task;
 use ractor::ActorRef;
 use storage::disk::Disk;
 use storage::log_dir::{OnFailed, StartSyncTimer};
@@ -15,7 +16,8 @@ use crate::host::Host;
 use crate::limits::sizes;
 use crate::runtime::clock::millis;
 use crate::runtime::crash_point::panic_point;
-use crate::runtime::mailbox::send_interval;
+use crate::runtime::runtimes::run_blocking;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -65,7 +67,11 @@ impl Worker for LogManagerState {
     type Msg = LogManagerMsg;
     type Args = LogManagerArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let LogManagerArgs { host, path, disk, driver, writers, on_failed } = args;
         // A killed owner leaves the directory open, and its successor takes it over.
         let log_dir = match host.log_dir() {
@@ -75,8 +81,11 @@ impl Worker for LogManagerState {
                     driver,
                     writers,
                     config: host.settings().log_config(""),
-                    on_failed: Some(on_failed),
-                    start_sync_timer: Some(sync_timer(Arc::downgrade(&host))),
+                    on_failed: Some(Arc::clone(&on_failed)),
+                    start_sync_timer: Some(sync_timer(
+                        Arc::downgrade(&host),
+                        Arc::clone(&on_failed),
+                    )),
                     ..LogDirOptions::default()
                 };
                 let disk = disk.with_faults(host.peers.injected().disk(host.node_id()));
@@ -86,14 +95,12 @@ impl Worker for LogManagerState {
                         let wake = Arc::clone(&queued);
                         options.on_queued = Some(Arc::new(move || wake.notify_one()));
                         let opened = Arc::new(LogDir::open(disk, &path, options)?);
-                        drive_inline(&host, Arc::downgrade(&opened), queued);
+                        drive_inline(&host, Arc::downgrade(&opened), queued, on_failed);
                         opened
                     }
                     Driver::Thread => {
                         options.open_files = OpenFiles::of_process();
-                        let opening = tokio::task::spawn_blocking(move || {
-                            LogDir::open(disk, &path, options)
-                        });
+                        let opening = run_blocking(move || LogDir::open(disk, &path, options));
                         Arc::new(opening.await??)
                     }
                 }
@@ -105,8 +112,8 @@ impl Worker for LogManagerState {
             .backoff
             .min(cleaner.retention_check_interval)
             .min(cleaner.producer_check_interval);
-        send_interval(&myself, tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
-        send_interval(&myself, SPACE_INTERVAL, || LogManagerMsg::MeasureSpace);
+        tasks.send_interval(tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
+        tasks.send_interval(SPACE_INTERVAL, || LogManagerMsg::MeasureSpace);
         Ok(LogManagerState { host, log_dir })
     }
 
@@ -120,9 +127,9 @@ impl Worker for LogManagerState {
 }
 
 /// Runs inline writers in one task, which replaces their threads in a simulation.
-fn drive_inline(host: &Host, log_dir: Weak<LogDir>, queued: Arc<Notify>) {
+fn drive_inline(host: &Host, log_dir: Weak<LogDir>, queued: Arc<Notify>, on_failed: OnFailed) {
     let stopped = host.stopped.clone();
-    host.runtimes.spawn_data(async move {
+    let writing = async move {
         loop {
             tokio::select! {
                 biased;
@@ -134,20 +141,24 @@ fn drive_inline(host: &Host, log_dir: Weak<LogDir>, queued: Arc<Notify>) {
                 None => return,
             };
         }
-    });
+    };
+    task::spawn_watched(&host.runtimes.data, writing, move |why| on_failed(why));
 }
 
-/// Runs the timers of `flush.ms` as tasks, which outlive this actor as the directory does.
-fn sync_timer(host: Weak<Host>) -> StartSyncTimer {
+/// Runs the timers of `flush.ms` as tasks, which outlive this actor as the directory does. Their
+/// panic counts as a failure of the writer.
+fn sync_timer(host: Weak<Host>, on_failed: OnFailed) -> StartSyncTimer {
     Arc::new(move |delay| {
         let Some(node) = host.upgrade() else { return };
         let host = Arc::clone(&node);
-        node.runtimes.spawn_data(async move {
+        let timer = async move {
             let expired = host.stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
             if let (Some(()), Ok(log_dir)) = (expired, host.log_dir()) {
                 log_dir.sync_due(delay);
             }
-        });
+        };
+        let on_failed = Arc::clone(&on_failed);
+        task::spawn_watched(&node.runtimes.data, timer, move |why| on_failed(why));
     })
 }
 

@@ -16,7 +16,7 @@ use super::repair::Salvage;
 use super::{PartitionMsg, PartitionState, send};
 use crate::error::Error;
 use crate::runtime::mailbox::respond;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// Bytes read at a time.
 const CHUNK_BYTES: usize = 1024 * 1024;
@@ -36,12 +36,11 @@ impl PartitionState {
             return;
         }
         let view = Arc::clone(&self.lease.view);
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             if let Err(error) = read_all(&view).await {
                 tracing::info!(log = %view.id(), %error, "the check of the log ended early");
             }
-            send(&myself, PartitionMsg::Rechecked);
+            PartitionMsg::Rechecked
         });
         self.recheck = Some(AbortOnDrop::new(task));
     }

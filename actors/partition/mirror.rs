@@ -60,7 +60,7 @@ use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::runtime::clock::millis;
 use crate::runtime::mailbox::respond;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 
 /// Input for the mirror state machine of a partition.
 #[derive(Debug)]
@@ -163,6 +163,7 @@ pub struct MirrorRunner {
     shared: Arc<PartitionShared>,
     lease: Lease,
     partition: ActorRef<PartitionMsg>,
+    tasks: Tasks<PartitionMsg>,
     /// The source's partition that this one copies.
     source: SourcePartition,
     mirror: MirrorName,
@@ -216,6 +217,7 @@ impl MirrorRunner {
             shared: Arc::clone(&partition.shared),
             lease: partition.lease.clone(),
             partition: partition.myself.clone(),
+            tasks: partition.tasks.clone(),
             mirror,
             incarnation,
             machine: PartitionMirror::default(),

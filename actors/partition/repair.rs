@@ -9,9 +9,10 @@ use protocol::batch::{self, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use storage::{ReadView, RepairPlan, Unrestorable};
 
-use super::{PartitionHandle, PartitionMsg, PartitionState, send};
+use super::{PartitionHandle, PartitionMsg, PartitionState};
 use crate::error::Error;
-use crate::runtime::runtimes::{AbortOnDrop, run_blocking};
+use crate::runtime::runtimes::run_blocking;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// How many bytes one repair fetches from one place, at most.
 const COPIES_BYTES_MAX: usize = 128 << 20;
@@ -33,13 +34,12 @@ impl Salvage {
         let partition = PartitionHandle::new(state.myself.clone(), Arc::clone(&state.shared));
         let view = Arc::clone(&state.lease.view);
         let now = state.host.clock.wall_time();
-        let myself = state.myself.clone();
-        let task = state.host.runtimes.spawn_data(async move {
+        let task = state.tasks.spawn(async move {
             if let Err(error) = salvage(&partition, view, leader_epoch, now).await {
                 let partition = partition.shared().id();
                 tracing::warn!(%partition, %error, "the lost records are copied again instead");
             }
-            send(&myself, PartitionMsg::SalvageEnded);
+            PartitionMsg::SalvageEnded
         });
         Salvage::Running { _task: AbortOnDrop::new(task) }
     }

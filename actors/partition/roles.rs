@@ -270,14 +270,14 @@ impl PartitionState {
         );
         let bumped = self.mirror_services.bump_leader_epoch(id, last_epoch);
         let myself = self.myself.clone();
-        drop(self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn_background(async move {
             if let Err(error) = bumped.await {
                 // The restarted actor tries again. Wait here, because it is restarted without a
                 // backoff.
                 tokio::time::sleep(BUMP_RETRY).await;
                 myself.stop(Some(format!("the leader epoch was not raised: {error}")));
             }
-        }));
+        });
     }
 
     fn serve(&self, role: ServingRole, leader_epoch: LeaderEpoch) {

@@ -20,6 +20,7 @@ use crate::node::{Node, NodeArgs, NodeHandle, StopScope};
 use crate::request::broker::Broker;
 use crate::runtime::mailbox::{self, respond};
 use crate::runtime::runtimes::run_blocking;
+use crate::runtime::tasks::{TaskScope, Tasks};
 use crate::supervision::Ending;
 use crate::supervision::children::{ending_of, why_not_started};
 use crate::supervision::tree::ActorTree;
@@ -97,9 +98,11 @@ pub(crate) struct ClusterArgs {
 pub(crate) struct Cluster;
 
 /// The state of a cluster.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ClusterState {
     name: String,
+    tasks: Tasks<ClusterMsg>,
+    scope: TaskScope,
     described: BTreeMap<NodeId, NodeArgs>,
     running: BTreeMap<NodeId, NodeHandle>,
     ended: BTreeMap<NodeId, String>,
@@ -374,15 +377,32 @@ impl Actor for Cluster {
 
     async fn pre_start(
         &self,
-        _myself: ActorRef<Self::Msg>,
+        myself: ActorRef<Self::Msg>,
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        Ok(ClusterState { name: args.name, ..ClusterState::default() })
+        let (tasks, scope) = Tasks::new(&myself);
+        Ok(ClusterState {
+            name: args.name,
+            tasks,
+            scope,
+            described: BTreeMap::new(),
+            running: BTreeMap::new(),
+            ended: BTreeMap::new(),
+            awaiting_last: Vec::new(),
+        })
+    }
+
+    async fn post_stop(
+        &self,
+        _myself: ActorRef<Self::Msg>,
+        state: &mut Self::State,
+    ) -> Result<(), ActorProcessingErr> {
+        state.scope.close()
     }
 
     async fn handle(
         &self,
-        myself: ActorRef<Self::Msg>,
+        _myself: ActorRef<Self::Msg>,
         message: Self::Msg,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
@@ -390,7 +410,7 @@ impl Actor for Cluster {
             ClusterMsg::Describe(args) => {
                 state.described.insert(NodeId(args.config.node_id), *args);
             }
-            ClusterMsg::Start { node, reply } => state.on_start(&myself, node, reply),
+            ClusterMsg::Start { node, reply } => state.on_start(node, reply),
             ClusterMsg::Started { node, result, reply } => state.on_started(node, result, reply),
             ClusterMsg::WhyEnded { node, reply } => {
                 respond(reply, state.ended.get(&node).cloned())
@@ -439,25 +459,20 @@ impl ClusterState {
         self.ended.insert(node, why);
     }
 
-    fn on_start(
-        &mut self,
-        myself: &ActorRef<ClusterMsg>,
-        node: NodeId,
-        reply: RpcReplyPort<Result<Arc<Broker>, Error>>,
-    ) {
+    fn on_start(&mut self, node: NodeId, reply: RpcReplyPort<Result<Arc<Broker>, Error>>) {
         if self.running.contains_key(&node) {
             return respond(reply, Err(Error::Running(node)));
         }
         let Some(args) = self.described.get(&node).cloned() else {
             return respond(reply, Err(Error::Unknown(node)));
         };
-        let myself = myself.clone();
+        let cluster = self.tasks.actor().clone();
         // In the background, so that nodes start concurrently.
-        tokio::spawn(async move {
+        self.tasks.spawn(async move {
             let (ready, broker) = oneshot::channel();
             let actor = Node::default();
             let args = (args, ready);
-            let started = Actor::spawn_linked(None, actor, args, myself.get_cell()).await;
+            let started = Actor::spawn_linked(None, actor, args, cluster).await;
             let result = match started {
                 Ok((actor, _join)) => match broker.await {
                     Ok(broker) => Ok((NodeHandle::new(actor), broker)),
@@ -465,9 +480,7 @@ impl ClusterState {
                 },
                 Err(error) => Err(Error::Failed(why_not_started(&error))),
             };
-            if myself.cast(ClusterMsg::Started { node, result, reply }).is_err() {
-                tracing::debug!(%node, "the cluster ended before its node started");
-            }
+            ClusterMsg::Started { node, result, reply }
         });
     }
 

@@ -16,6 +16,7 @@ use axum::response::Response;
 use axum::routing::get;
 use config::{BrokerConfig, HostPort};
 use futures_util::future::BoxFuture;
+use net::task;
 use net::{AcceptLimits, Accepted, BoundListener, BoundSocket, HttpLimits, Stream, TlsContext};
 use protocol::ids::NodeId;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -156,7 +157,7 @@ fn serve(
     let port = Arc::new(Port { tls, threads: Arc::default(), pending, limits });
     listener.serve(AcceptLimits::new(CONNECTIONS_MAX), closed.clone(), move |accepted| {
         let serving = Arc::clone(&port).serve(accepted, router());
-        tokio::spawn(closed.clone().run_until_cancelled_owned(serving));
+        task::spawn(closed.clone().run_until_cancelled_owned(serving));
     });
     guard
 }

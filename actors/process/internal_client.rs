@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::HostPort;
+use net::task;
 use net::{Account, BoxFuture, BoxedStream, Client, ClientOptions, Connector, FrameReader};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
@@ -110,7 +111,7 @@ impl Connector for InternalConnector {
             let host = Arc::clone(&target.local.host);
             let dropped = self.dropped.clone();
             let stopped = host.stopped.clone();
-            host.runtimes.spawn_data(async move {
+            task::spawn_on(&host.runtimes.data, async move {
                 tokio::select! {
                     Err(error) = Box::pin(target.serve(far)) => {
                         tracing::debug!(%error, "an internal connection has failed");

@@ -10,6 +10,7 @@ use ractor::{Actor, ActorCell, ActorRef};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::process::cluster::{self, ClusterHandle};
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::{ActorResult, SupervisorActor};
 use crate::supervision::worker::Worker;
 use supervisor::{ServiceSupervisorArgs, ServiceSupervisorState};
@@ -105,7 +106,11 @@ impl<S: Service> Worker for ServiceState<S> {
     type Msg = ServiceMsg<S>;
     type Args = ServiceArgs<S>;
 
-    async fn start(_myself: ActorRef<Self::Msg>, build: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _myself: ActorRef<Self::Msg>,
+        _: Tasks<Self::Msg>,
+        build: Self::Args,
+    ) -> ActorResult<Self> {
         Ok(ServiceState(build()))
     }
 

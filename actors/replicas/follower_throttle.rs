@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::BoxFuture;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::FetchResponse;
 use raft::MetadataImage;
+use tokio::task::JoinHandle;
 
 use crate::host::Host;
 use crate::host::replication_throttle::{ReplicaThrottle, limits_followers};
 use crate::replicas::fetch_session::FetchSession;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The longest wait of throttled partitions before they are checked again.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -40,14 +42,14 @@ impl FollowerThrottle {
     }
 
     /// Pauses or resumes the throttled ones among `followers` before a request. If they are
-    /// paused, `wake` is called once the rate allows more, or the image changes: a follower that
-    /// has joined the ISR must not wait any longer.
+    /// paused, `wake_after` is given a future that ends once the rate allows more, or the image
+    /// changes: a follower that has joined the ISR must not wait any longer.
     pub(super) fn hold_back(
         &mut self,
         host: &Arc<Host>,
         followers: impl FnOnce() -> Vec<TopicIdPartition>,
         session: &mut FetchSession,
-        wake: impl FnOnce() + Send + 'static,
+        wake_after: impl FnOnce(BoxFuture<'static, ()>) -> JoinHandle<()>,
     ) {
         let version = host.image_version();
         if self.image_version.replace(version) != Some(version) {
@@ -74,15 +76,14 @@ impl FollowerThrottle {
             self.waker = None;
         } else if self.waker.is_none() {
             let waiting = Arc::clone(host);
-            let task = host.runtimes.spawn_data(async move {
+            let task = wake_after(Box::pin(async move {
                 let has_changed = |_: &MetadataImage| waiting.image_version() != version;
                 tokio::select! {
                     biased;
                     () = waiting.follower_rate.ready() => {}
                     _ = waiting.wait_for_image(WAIT_MAX, has_changed) => {}
                 }
-                wake();
-            });
+            }));
             self.waker = Some(AbortOnDrop::new(task));
         }
     }

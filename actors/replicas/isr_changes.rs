@@ -18,7 +18,6 @@ use crate::host::controller_client;
 use crate::host::peers::typed_response;
 use crate::partition::RunningPartitions;
 use crate::partition::isr_change::{IsrChange, IsrUnchanged};
-use crate::runtime::runtimes::AbortOnDrop;
 
 /// Maximum changes per request.
 const BATCH_MAX: usize = 1_000;
@@ -30,18 +29,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The node's queue of changes, shared so that it survives a restart of its supervisor.
 pub type SharedQueue = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<(u64, IsrChange)>>>;
 
-/// Starts the task that sends changes until the node ends or the returned guard is dropped.
-pub(super) fn spawn(
-    host: Arc<Host>,
-    partitions: RunningPartitions,
-    changes: SharedQueue,
-) -> AbortOnDrop {
-    let runtimes = host.runtimes.clone();
-    AbortOnDrop::new(runtimes.spawn_data(run(host, partitions, changes)))
-}
-
-/// One request is in flight at a time; the changes that arrive meanwhile go into the next.
-async fn run(host: Arc<Host>, partitions: RunningPartitions, changes: SharedQueue) {
+/// Sends changes until the node ends. One request is in flight at a time; the changes that arrive
+/// meanwhile go into the next.
+pub(super) async fn run(host: Arc<Host>, partitions: RunningPartitions, changes: SharedQueue) {
     let mut changes = changes.lock().await;
     let mut batch = Vec::new();
     loop {

@@ -26,7 +26,7 @@ use super::{ReplicasMsg, ReplicasState, leader_log};
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::partition::PartitionHandle;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The pause after a request that failed or brought nothing.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -60,8 +60,7 @@ impl ReplicasState {
             return;
         }
         let repair = Repair { host: Arc::clone(&self.host), partition, id, leader };
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             match repair.run().await {
                 Ok(()) => {}
                 Err(Error::Refused(ActorRefusal::SetAsideTooOften(pause))) => {
@@ -72,9 +71,7 @@ impl ReplicasState {
                     tokio::time::sleep(PAUSE * 5).await;
                 }
             }
-            if myself.cast(ReplicasMsg::RepairEnded(id)).is_err() {
-                tracing::trace!("replicas are restarting, and every partition with them");
-            }
+            ReplicasMsg::RepairEnded(id)
         });
         self.repairs.insert(id, AbortOnDrop::new(task));
     }

@@ -24,7 +24,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use imbl::OrdMap;
+use net::BoxFuture;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, TopicIdPartition};
@@ -44,7 +46,7 @@ use crate::partition::{FollowerPosition, PartitionShared, RunningPartitions, sam
 use crate::replicas::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use response::apply;
@@ -164,6 +166,7 @@ pub struct ReplicaFetcherState {
     leader: NodeId,
     number: FetcherNumber,
     myself: ActorRef<ReplicaFetcherMsg>,
+    tasks: Tasks<ReplicaFetcherMsg>,
     session: FetchSession,
     /// The registration under which the session was opened.
     broker_epoch: BrokerEpoch,
@@ -204,7 +207,11 @@ impl Worker for ReplicaFetcherState {
     type Msg = ReplicaFetcherMsg;
     type Args = ReplicaFetcherArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let longest_pause_ms = millis(args.host.config.replica_fetch.backoff);
         Ok(ReplicaFetcherState {
             host: args.host,
@@ -212,6 +219,7 @@ impl Worker for ReplicaFetcherState {
             leader: args.leader,
             number: args.number,
             myself,
+            tasks,
             session: FetchSession::default(),
             broker_epoch: BrokerEpoch::NONE,
             followers: OrdMap::new(),
@@ -281,16 +289,12 @@ impl ReplicaFetcherState {
         };
         self.stop_copying(id);
         let partition = self.partitions.get(&id);
-        let myself = self.myself.clone();
-        self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn(async move {
             let position = match partition {
                 Some(partition) => partition.position(APPEND_TIMEOUT).await,
                 None => Err(Error::NoReply { what: "the follower" }),
             };
-            let located = ReplicaFetcherMsg::Located(id, leader_epoch, position);
-            if myself.cast(located).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
+            ReplicaFetcherMsg::Located(id, leader_epoch, position)
         });
     }
 
@@ -350,8 +354,9 @@ impl ReplicaFetcherState {
 
     fn start_round(&mut self) {
         self.newly_assigned.clear();
-        let fetcher = ReplicaFetcherHandle::new(self.myself.clone());
-        let wake = move || fetcher.send(ReplicaFetcherMsg::ThrottleChanged);
+        let wake = |changed: BoxFuture<'static, ()>| {
+            self.tasks.spawn(changed.map(|()| ReplicaFetcherMsg::ThrottleChanged))
+        };
         let followers = || self.followers.keys().copied().collect();
         self.throttle.hold_back(&self.host, followers, &mut self.session, wake);
         // A leader that still has partitions in its session assumes that they are being followed.
@@ -366,12 +371,9 @@ impl ReplicaFetcherState {
         }
         let changed = Arc::new(Notify::new());
         let round = self.round_task(Arc::clone(&changed));
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             let outcome = round.await;
-            if myself.cast(ReplicaFetcherMsg::RoundDone(outcome)).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
+            ReplicaFetcherMsg::RoundDone(outcome)
         });
         self.round = Round::Running { changed, _task: AbortOnDrop::new(task) };
     }
@@ -495,9 +497,7 @@ impl ReplicaFetcherState {
         follower.is_compared = false;
         let leader_epoch = follower.leader_epoch;
         self.stop_copying(id);
-        self.myself.send_after(pause, move || {
-            ReplicaFetcherMsg::PartitionBackoffTimeout(id, leader_epoch)
-        });
+        self.tasks.send_after(pause, ReplicaFetcherMsg::PartitionBackoffTimeout(id, leader_epoch));
     }
 
     /// Opens a new session after a failure. The leader's log may have been replaced since.
@@ -516,7 +516,7 @@ impl ReplicaFetcherState {
 
     fn back_off(&mut self) {
         self.round = Round::BackingOff;
-        self.myself.send_after(self.retries.next_pause(), || ReplicaFetcherMsg::BackoffTimeout);
+        self.tasks.send_after(self.retries.next_pause(), ReplicaFetcherMsg::BackoffTimeout);
     }
 
     fn on_backoff_timeout(&mut self) {

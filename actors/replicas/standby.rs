@@ -17,7 +17,7 @@ use super::{LogDisposal, ReplicasState, delete_log};
 use crate::host::Host;
 use crate::partition::PartitionShared;
 use crate::partition::standby::lost_tail::{self, LostTail};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The state that the supervisor of the replicas keeps only for a standby.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ pub(super) fn on_restart(host: &Host, replica: &mut PartitionShared) {
 pub(super) fn on_caught_up(replicas: &mut ReplicasState) {
     let started = replicas.shared.values().cloned().collect();
     let queries = lost_tail::learn_ends(Arc::clone(&replicas.host), started);
-    let task = replicas.host.runtimes.spawn_data(queries);
+    let task = replicas.tasks.spawn_background(queries);
     replicas.standby._lost_tail_queries = Some(AbortOnDrop::new(task));
 }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::task;
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::ids::ProducerId;
@@ -94,7 +95,7 @@ impl ProducerIdSupply {
             arrived.as_mut().enable();
             let NextId { id, must_fetch } = self.blocks.lock().take();
             if must_fetch {
-                self.host.runtimes.spawn_data(Arc::clone(self).fetch_block());
+                self.start_fetch();
             }
             if let Some(id) = id {
                 return Ok(id);
@@ -103,6 +104,13 @@ impl ProducerIdSupply {
                 return Err(Error::from_code(ErrorCode::CoordinatorLoadInProgress));
             }
         }
+    }
+
+    /// After a panic, the next caller starts another fetch.
+    fn start_fetch(self: &Arc<Self>) {
+        let supply = Arc::clone(self);
+        let on_panic = move |_: &str| supply.blocks.lock().on_response(None);
+        task::spawn_watched(&self.host.runtimes.data, Arc::clone(self).fetch_block(), on_panic);
     }
 
     async fn fetch_block(self: Arc<Self>) {

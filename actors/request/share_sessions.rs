@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coordinator::shares::ShareKey;
+use net::task;
 use net::{Budget, BudgetOwner, Grant};
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
@@ -220,7 +221,7 @@ impl ShareSessions {
         let sessions = self.clone();
         let ended = session.ended.clone();
         let disconnected = Arc::clone(&session.disconnected);
-        tokio::spawn(async move {
+        task::spawn(async move {
             ended.run_until_cancelled(disconnected.cancelled()).await;
             sessions.close(&member, &ended);
         });

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::task;
 use parking_lot::Mutex;
 use protocol::ids::TopicIdPartition;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-
-use super::runtimes;
 
 /// Maximum items in one batch.
 const ITEMS_MAX: usize = 1_000;
@@ -74,17 +74,31 @@ where
             is_first
         };
         if is_first {
-            let batcher = self.clone();
-            runtimes::spawn(async move {
-                // Partitions that the same event has woken join the first batch.
-                tokio::task::yield_now().await;
-                while let Some(batch) = batcher.next_batch(&destination) {
-                    let sending = runtimes::spawn(send(destination.clone(), batch));
-                    drop(tokio::time::timeout(LINGER_MAX, sending).await);
-                }
-            });
+            // Dropping the queue fails its callers, and lets the next one start a new task.
+            let queues = Arc::clone(&self.queues);
+            let key = destination.clone();
+            let on_panic = move |_: &str| drop(queues.lock().remove(&key));
+            task::spawn_watched(
+                &Handle::current(),
+                self.clone().drain(destination, send),
+                on_panic,
+            );
         }
         result.await.ok()
+    }
+
+    /// Sends batches until the queue of `destination` is empty.
+    async fn drain<F: Future<Output = ()> + Send + 'static>(
+        self,
+        destination: K,
+        send: impl Fn(K, RequestBatch<T, R, I>) -> F,
+    ) {
+        // Partitions that the same event has woken join the first batch.
+        tokio::task::yield_now().await;
+        while let Some(batch) = self.next_batch(&destination) {
+            let sending = task::spawn(send(destination.clone(), batch));
+            drop(tokio::time::timeout(LINGER_MAX, sending).await);
+        }
     }
 
     /// Takes the next batch, or removes the queue if it is empty.
@@ -182,6 +196,18 @@ mod tests {
         let calls = [(1, 0), (1, 0), (2, 1), (1, 2), (1, 3)];
         let calls = calls.map(|(node, partition)| submit(&batcher, node, partition, ""));
         assert_eq!(join_all(calls).await, [3, 1, 1, 3, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[cfg(debug_assertions)]
+    async fn panic_of_the_sending_task_fails_its_callers_but_not_later_ones() {
+        let batcher = Batcher::default();
+        task::inject_panics(Some(Box::new(|_| true)));
+        let lost = batcher.submit(1, at(TopicId::ZERO, 0), "", |_, _| async {}).await;
+        task::inject_panics(None);
+
+        assert_eq!(lost, None);
+        assert_eq!(submit(&batcher, 1, 0, "").await, 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use net::BoxFuture;
+use net::task;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, Semaphore};
@@ -77,7 +78,10 @@ impl LoginThreads {
             // The lowest byte of the hash selects the queue.
             let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
             let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
-            AbortOnDropHandle::new(runtime.spawn(PEER_KIND.scope(Cell::new(None), polled)))
+            AbortOnDropHandle::new(task::spawn_on(
+                runtime.handle(),
+                PEER_KIND.scope(Cell::new(None), polled),
+            ))
         };
         let LoggedIn { peer_kind, rest } = task.await.ok()??;
         let rest = async move {

@@ -1,11 +1,9 @@
-//! Messages to actors: requests that carry a reply port, their replies, and timers.
+//! Messages to actors: requests that carry a reply port, and their replies.
 
 use std::time::Duration;
 
 use ractor::rpc::CallResult;
-use ractor::{ActorCell, ActorRef, Message, RpcReplyPort};
-
-use super::runtimes;
+use ractor::{ActorRef, Message, RpcReplyPort};
 
 /// Why a request got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,26 +35,4 @@ pub fn respond<T: Send + 'static>(reply: RpcReplyPort<T>, value: T) {
     if reply.send(value).is_err() {
         tracing::trace!("the caller no longer waits for its reply");
     }
-}
-
-/// Sends a message after `delay`. Unlike ractor's timer, this one ends with the actor, so that
-/// long timers do not pile up over restarts.
-pub fn send_after<M: Message>(actor: &ActorRef<M>, delay: Duration, message: M) {
-    let actor = actor.clone();
-    runtimes::spawn(async move {
-        let _sent = outlives(&actor, delay).await && actor.cast(message).is_ok();
-    });
-}
-
-/// Sends a message every `period`, until the actor ends.
-pub fn send_interval<M: Message>(actor: &ActorRef<M>, period: Duration, message: fn() -> M) {
-    let actor = actor.clone();
-    runtimes::spawn(async move {
-        while outlives(&actor, period).await && actor.cast(message()).is_ok() {}
-    });
-}
-
-/// Waits for `duration`. Returns false as soon as the actor has ended.
-async fn outlives(actor: &ActorCell, duration: Duration) -> bool {
-    actor.wait(Some(duration)).await.is_err()
 }

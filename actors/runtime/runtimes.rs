@@ -1,18 +1,16 @@
-//! A node's two tokio runtimes, and a guard for tasks. Consensus runs apart from the data path,
-//! because a Raft heartbeat must not wait behind a write stall.
+//! A node's two tokio runtimes. Consensus runs apart from the data path, because a Raft heartbeat
+//! must not wait behind a write stall.
 
 use std::convert::Infallible;
-use std::future::Future;
+use std::panic::resume_unwind;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use mirror::patterns::SLOW_WORK_HOOK;
-use net::{BudgetOwner, FairSemaphore};
+use net::{BudgetOwner, FairSemaphore, task};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
-use tokio::task::{JoinError, JoinHandle, block_in_place};
-use tokio_util::task::AbortOnDropHandle;
+use tokio::task::{JoinError, block_in_place};
 
 /// Handles to the runtimes of a node, which [`NodeRuntimes`] owns.
 #[derive(Debug, Clone)]
@@ -49,7 +47,7 @@ impl RuntimeHandles {
                 let (hold, released) = mpsc::sync_channel(0);
                 let (arrival, arrived) = tokio::sync::oneshot::channel::<Infallible>();
                 parked.lock().push(hold);
-                runtime.spawn(async move {
+                task::spawn_on(runtime, async move {
                     drop(arrival);
                     let Err(_thawed) = released.recv();
                 });
@@ -85,42 +83,26 @@ impl RuntimeHandles {
         })
         .await
     }
-
-    /// Runs `work` on the control runtime.
-    pub(crate) fn spawn_control<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> JoinHandle<T> {
-        self.control.spawn(work.boxed())
-    }
-
-    /// Runs `work` on the data runtime. It is boxed for the same reason as in [`spawn`].
-    pub(crate) fn spawn_data<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> JoinHandle<T> {
-        self.data.spawn(work.boxed())
-    }
-}
-
-/// Runs `work` on the current runtime. Generic code uses this instead of `tokio::spawn`, which
-/// compiles to several kilobytes for each type of future.
-pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
-    tokio::spawn(work.boxed())
 }
 
 /// Runs `work` on a blocking thread. A simulation runs it in place, because the timing of another
 /// thread would differ from run to run; no other node has a single-threaded runtime.
 ///
 /// # Errors
-/// The work panicked, or the runtime is shutting down.
+/// The runtime is shutting down.
+///
+/// # Panics
+/// If `work` does, so that the owner of the calling task hears of it.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     if Handle::current().runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await
+    match tokio::task::spawn_blocking(work).await {
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        result => result,
+    }
 }
 
 /// Runs `work` in place, after another thread has taken over the other tasks of this one.
@@ -130,9 +112,6 @@ pub(crate) fn run_slow<T>(work: impl FnOnce() -> T) -> T {
     SLOW_WORK_HOOK.get()(&mut || result = work.take().map(|work| work()));
     result.expect("the hook calls its function once")
 }
-
-/// A task that is aborted when its owner is dropped.
-pub type AbortOnDrop = AbortOnDropHandle<()>;
 
 /// Owns the runtimes of one node. Dropping a runtime blocks, which async code must not do, so the
 /// drop calls [`NodeRuntimes::shutdown_background`].
@@ -206,7 +185,7 @@ mod tests {
     #[tokio::test]
     async fn other_control_tasks_run_during_slow_pattern_work() {
         let runtimes = NodeRuntimes::start("patterns", 1, 32).unwrap();
-        let slow = runtimes.handles().spawn_control(async {
+        let slow = task::spawn_on(&runtimes.handles().control, async {
             let (done, other_task) = mpsc::sync_channel(1);
             tokio::spawn(async move { done.send(()) });
             SLOW_WORK_HOOK.get()(&mut || {

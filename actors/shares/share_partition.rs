@@ -27,8 +27,8 @@ use crate::coordinators::share_states;
 use crate::limits::log_limit::Shortened;
 use crate::partition::waiters::{MovedPartitions, PartitionSubscription};
 use crate::runtime::clock::millis;
-use crate::runtime::mailbox::{respond, send_interval};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::mailbox::respond;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -134,19 +134,23 @@ pub(super) struct SharePartitionState {
     last_used: Instant,
     moves: Arc<MovedPartitions>,
     subscription: Option<PartitionSubscription>,
-    _watch: AbortOnDrop,
+    tasks: Tasks<SharePartitionMsg>,
 }
 
 impl Worker for SharePartitionState {
     type Msg = SharePartitionMsg;
     type Args = SharePartitionArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, (key, args): Self::Args) -> ActorResult<Self> {
-        send_interval(&myself, TICK, || SharePartitionMsg::Tick);
+    async fn start(
+        myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        (key, args): Self::Args,
+    ) -> ActorResult<Self> {
+        tasks.send_interval(TICK, || SharePartitionMsg::Tick);
         let moves = Arc::<MovedPartitions>::default();
         let actor = myself.clone();
         let watched = Arc::clone(&moves);
-        let watch = args.shards.host.runtimes.spawn_data(async move {
+        tasks.spawn_background(async move {
             while actor.cast(SharePartitionMsg::LogMoved).is_ok() {
                 watched.readable().await;
             }
@@ -166,7 +170,7 @@ impl Worker for SharePartitionState {
             last_used: Instant::now(),
             moves,
             subscription: None,
-            _watch: AbortOnDrop::new(watch),
+            tasks,
         })
     }
 
@@ -319,11 +323,8 @@ impl SharePartitionState {
                 })
             }
         };
-        let myself = self.myself.clone();
         let epoch = self.leader_epoch;
-        let task = self.args.shards.host.runtimes.spawn_data(async move {
-            drop(myself.cast(SharePartitionMsg::Called(epoch, call.await)));
-        });
+        let task = self.tasks.spawn(async move { SharePartitionMsg::Called(epoch, call.await) });
         self.call =
             Call::Running { covers: self.unconfirmed.len(), _task: AbortOnDrop::new(task) };
     }

@@ -9,14 +9,16 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use net::BoxFuture;
 use ractor::{
-    Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, ActorStatus, Message, SpawnErr,
+    Actor, ActorCell, ActorId, ActorProcessingErr, ActorStatus, Message, SpawnErr,
     SupervisionEvent,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::runtime::runtimes;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::tree::supervised::Supervised;
 use crate::supervision::tree::{Branch, Incarnation};
 use crate::supervision::{
@@ -87,11 +89,8 @@ impl<K: Debug> EndedChild<K> {
 #[error("{0}")]
 pub struct NotReady(pub String);
 
-/// How to reach the supervisor.
-struct SupervisorMailbox<K> {
-    cell: ActorCell,
-    send: Box<dyn Fn(ChildMsg<K>) -> bool + Send + Sync>,
-}
+/// Runs a future as a task of the supervisor, which then receives its result.
+type SpawnTask<K> = Box<dyn Fn(BoxFuture<'static, ChildMsg<K>>) + Send + Sync>;
 
 /// Spawns one incarnation of a child.
 #[derive(Debug)]
@@ -102,7 +101,8 @@ pub struct Spawner {
 
 /// The children of one supervisor, by a key that survives their restarts.
 pub struct Children<K> {
-    supervisor: Arc<SupervisorMailbox<K>>,
+    supervisor: ActorCell,
+    spawn_task: SpawnTask<K>,
     branch: Branch,
     policy_of: fn(&K) -> RestartPolicy,
     /// Once cancelled, nothing is restarted.
@@ -143,17 +143,16 @@ impl<K> Drop for Children<K> {
 impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     /// No children yet. `wrap` turns a [`ChildMsg`] into a message of the supervisor.
     pub fn new<M: Message>(
-        supervisor: &ActorRef<M>,
+        supervisor: &Tasks<M>,
         branch: Branch,
         stopped: CancellationToken,
         policy_of: fn(&K) -> RestartPolicy,
         wrap: fn(ChildMsg<K>) -> M,
     ) -> Children<K> {
-        let cell = supervisor.get_cell();
-        let mailbox = supervisor.clone();
-        let send = Box::new(move |message| mailbox.cast(wrap(message)).is_ok());
+        let tasks = supervisor.clone();
         Children {
-            supervisor: Arc::new(SupervisorMailbox { cell, send }),
+            supervisor: supervisor.actor().clone(),
+            spawn_task: Box::new(move |work| drop(tasks.spawn(work.map(wrap)))),
             branch,
             policy_of,
             stopped,
@@ -194,11 +193,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     ) {
         let (number, spawner) = self.begin(&key, name);
         let start = start(spawner);
-        let supervisor = Arc::clone(&self.supervisor);
-        runtimes::spawn(async move {
-            let event = ChildEvent::Started(start.await);
-            supervisor.send(ChildMsg { key, start: number, event });
-        });
+        (self.spawn_task)(Box::pin(async move {
+            ChildMsg { key, start: number, event: ChildEvent::Started(start.await) }
+        }));
     }
 
     /// Starts a child that the supervisor cannot start without, and waits for it. A failure is not
@@ -247,7 +244,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         });
         entry.start = start;
         entry.incarnation = Arc::clone(&incarnation);
-        (start, Spawner { supervisor: self.supervisor.cell.clone(), incarnation })
+        (start, Spawner { supervisor: self.supervisor.clone(), incarnation })
     }
 
     /// Handles the result of a start or the end of a pause. Ignores it if the child was forgotten
@@ -331,12 +328,11 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     }
 
     fn pause(&self, key: K, start: u64, pause: Duration) {
-        let supervisor = Arc::clone(&self.supervisor);
         let backoff = self.branch.backoff(pause);
-        runtimes::spawn(async move {
+        (self.spawn_task)(Box::pin(async move {
             backoff.await;
-            supervisor.send(ChildMsg { key, start, event: ChildEvent::PauseEnded });
-        });
+            ChildMsg { key, start, event: ChildEvent::PauseEnded }
+        }));
     }
 
     /// Stops a child and forgets it, even while it is starting. It causes no further changes.
@@ -371,15 +367,6 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     /// Whether the node has ended, so that nothing is restarted any more.
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_cancelled()
-    }
-}
-
-impl<K: Clone + Debug> SupervisorMailbox<K> {
-    fn send(&self, message: ChildMsg<K>) {
-        let child = message.key.clone();
-        if !(self.send)(message) {
-            tracing::debug!(?child, "the supervisor ended before its child");
-        }
     }
 }
 
@@ -452,9 +439,11 @@ fn log_ending(child: &str, ending: &Ending, verdict: &SupervisorAction, node_is_
 #[cfg(test)]
 mod tests {
     use protocol::ids::NodeId;
+    use ractor::ActorRef;
     use tokio::sync::mpsc;
 
     use super::*;
+    use crate::runtime::tasks::TaskScope;
     use crate::supervision::tree::ActorTree;
 
     #[test]
@@ -489,6 +478,7 @@ mod tests {
     }
 
     struct ParentState {
+        _scope: TaskScope,
         children: Children<&'static str>,
         changes: mpsc::UnboundedSender<ChildChange<&'static str>>,
     }
@@ -523,14 +513,15 @@ mod tests {
             myself: ActorRef<ParentMsg>,
             changes: Self::Arguments,
         ) -> Result<ParentState, ActorProcessingErr> {
+            let (tasks, _scope) = Tasks::new(&myself);
             let children = Children::new(
-                &myself,
+                &tasks,
                 Arc::new(ActorTree::new(NodeId(1), None)).root(),
                 CancellationToken::new(),
                 |_| RestartPolicy::ThenOffline,
                 ParentMsg::Child,
             );
-            Ok(ParentState { children, changes })
+            Ok(ParentState { children, changes, _scope })
         }
 
         async fn handle(

@@ -8,6 +8,7 @@ use std::marker::PhantomData;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, Message, SupervisionEvent};
 
 use super::children::{ChildChange, ChildMsg, Children, EndedChild};
+use crate::runtime::tasks::{TaskScope, Tasks};
 
 /// An error ends the actor, and its own supervisor decides what follows.
 pub type ActorResult<T = ()> = Result<T, ActorProcessingErr>;
@@ -22,6 +23,7 @@ pub trait Supervisor: Sized + Send + 'static {
 
     fn start(
         myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
         args: Self::Args,
     ) -> impl Future<Output = ActorResult<Self>> + Send;
 
@@ -91,14 +93,24 @@ impl<S> Default for SupervisorActor<S> {
 
 impl<S: Supervisor> Actor for SupervisorActor<S> {
     type Msg = S::Msg;
-    type State = S;
+    type State = (S, TaskScope);
     type Arguments = S::Args;
 
-    async fn pre_start(&self, myself: ActorRef<S::Msg>, args: S::Args) -> ActorResult<S> {
-        S::start(myself, args).await
+    async fn pre_start(
+        &self,
+        myself: ActorRef<S::Msg>,
+        args: S::Args,
+    ) -> ActorResult<Self::State> {
+        let (tasks, scope) = Tasks::new(&myself);
+        Ok((S::start(myself, tasks, args).await?, scope))
     }
 
-    async fn handle(&self, _: ActorRef<S::Msg>, message: S::Msg, state: &mut S) -> ActorResult {
+    async fn handle(
+        &self,
+        _: ActorRef<S::Msg>,
+        message: S::Msg,
+        (state, _): &mut Self::State,
+    ) -> ActorResult {
         let result = state.handle(message).await;
         clean_up_if_failed(state, result).await
     }
@@ -107,16 +119,24 @@ impl<S: Supervisor> Actor for SupervisorActor<S> {
         &self,
         _: ActorRef<S::Msg>,
         event: SupervisionEvent,
-        state: &mut S,
+        (state, _): &mut Self::State,
     ) -> ActorResult {
         let change = state.children().on_event(&event);
         let result = state.on_start_or_end(change);
         clean_up_if_failed(state, result).await
     }
 
-    async fn post_stop(&self, _: ActorRef<S::Msg>, state: &mut S) -> ActorResult {
-        state.on_stop().await;
-        Ok(())
+    async fn post_stop(
+        &self,
+        _: ActorRef<S::Msg>,
+        (state, scope): &mut Self::State,
+    ) -> ActorResult {
+        if scope.has_failed() {
+            state.on_failure().await;
+        } else {
+            state.on_stop().await;
+        }
+        scope.close()
     }
 }
 

@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use ractor::{Actor, ActorRef, Message};
 
 use super::supervisor::ActorResult;
+use crate::runtime::tasks::{TaskScope, Tasks};
 
 /// The state of an actor that has no children. [`WorkerActor`] runs it.
 pub trait Worker: Sized + Send + 'static {
@@ -13,6 +14,7 @@ pub trait Worker: Sized + Send + 'static {
 
     fn start(
         myself: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
         args: Self::Args,
     ) -> impl Future<Output = ActorResult<Self>> + Send;
 
@@ -30,14 +32,31 @@ impl<W> Default for WorkerActor<W> {
 
 impl<W: Worker> Actor for WorkerActor<W> {
     type Msg = W::Msg;
-    type State = W;
+    type State = (W, TaskScope);
     type Arguments = W::Args;
 
-    async fn pre_start(&self, myself: ActorRef<W::Msg>, args: W::Args) -> ActorResult<W> {
-        W::start(myself, args).await
+    async fn pre_start(
+        &self,
+        myself: ActorRef<W::Msg>,
+        args: W::Args,
+    ) -> ActorResult<Self::State> {
+        let (tasks, scope) = Tasks::new(&myself);
+        Ok((W::start(myself, tasks, args).await?, scope))
     }
 
-    async fn handle(&self, _: ActorRef<W::Msg>, message: W::Msg, state: &mut W) -> ActorResult {
+    async fn handle(
+        &self,
+        _: ActorRef<W::Msg>,
+        message: W::Msg,
+        (state, _): &mut Self::State,
+    ) -> ActorResult {
         state.handle(message).await
     }
+
+    async fn post_stop(&self, _: ActorRef<W::Msg>, (_, scope): &mut Self::State) -> ActorResult {
+        scope.close()
+    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coordinator::groups::{GroupKind, ShareCommand};
 use coordinator::shares::{ShareKey, ShareOperation};
 use coordinator::{GroupCommand, GroupResponse};
+use net::task;
 use protocol::error_code::ErrorCode;
 use protocol::messages::share_group_describe_response::DescribedGroup;
 use protocol::messages::{
@@ -52,7 +53,7 @@ async fn try_heartbeat(
         // Initialize the missing state in the background. The group allows only one initialization
         // per topic at a time, and a later heartbeat retries one that fails.
         let caller = context.clone();
-        context.broker.host.runtimes.spawn_data(async move {
+        task::spawn_on(&context.broker.host.runtimes.data, async move {
             if let Err(code) = initialize_state(&caller, request).await {
                 tracing::debug!(?code, "could not record the state of a share group");
             }

@@ -167,7 +167,7 @@ impl MirrorState {
             tracing::debug!(mirror = %self.shared.name, partition = %id, "led elsewhere or gone");
             let released = self.release(id);
             let shared = Arc::clone(&self.shared);
-            self.spawn(async move {
+            self.tasks.spawn_background(async move {
                 let _ = join_all(released).await;
                 shared.offsets.retain(|known| known != id);
             });
@@ -198,7 +198,7 @@ impl MirrorState {
             return respond(reply, ());
         }
         let shared = Arc::clone(&self.shared);
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             // A dead fetcher appends nothing.
             let _ = join_all(released).await;
             // A fetcher may have recorded a response in the meantime.

@@ -18,8 +18,8 @@ use crate::mirrors::source::common_epoch::SourcePartitionLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::services::SourcePartition;
-use crate::runtime::mailbox::{respond, send_after};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::mailbox::respond;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// Timeout for one scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -199,7 +199,7 @@ impl MirrorState {
         if pause.is_zero() {
             self.begin_scan();
         } else {
-            send_after(&self.myself, pause, MirrorMsg::ScanTimeout);
+            self.tasks.send_after(pause, MirrorMsg::ScanTimeout);
         }
     }
 
@@ -212,7 +212,7 @@ impl MirrorState {
 
     pub(super) fn schedule_refresh(&self) {
         let interval = self.host.config.mirror.metadata_refresh_interval.max(REFRESH_MIN);
-        send_after(&self.myself, self.host.entropy.jitter(interval), MirrorMsg::RefreshTimeout);
+        self.tasks.send_after(self.host.entropy.jitter(interval), MirrorMsg::RefreshTimeout);
     }
 
     pub(super) fn on_refresh_timeout(&mut self) {
@@ -234,12 +234,9 @@ impl MirrorState {
         self.scans.last_began = Some(Instant::now());
         let number = self.scans.number;
         let client = self.client.clone();
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             let outcome = source::scan_with_mirrors(client, topics, ours, SCAN_TIMEOUT).await;
-            if myself.cast(MirrorMsg::Scanned { number, outcome }).is_err() {
-                tracing::trace!("the mirror is gone");
-            }
+            MirrorMsg::Scanned { number, outcome }
         });
         let began = self.host.clock.now();
         self.scans.running = Some(Running { queries, began, _task: AbortOnDrop::new(task) });
@@ -433,7 +430,7 @@ impl MirrorState {
         let stop = host.image().topics.partition(id).and_then(|state| state.stop.last().cloned());
         let backfilled =
             stop.and_then(|stop| Some(stop.backfill.as_ref()?.backfilled.source_epoch));
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let end = source.common_prefix(&log, epoch, backfilled).await;
             let end = end.map_err(|failure| match failure {
                 // Only this broker is down; the retry finds the new leader.

@@ -35,16 +35,14 @@ impl MirrorState {
         reply: RpcReplyPort<()>,
     ) {
         let context = self.context();
-        let myself = self.myself.clone();
-        self.spawn(async move {
+        let tasks = self.tasks.clone();
+        self.tasks.spawn_background(async move {
             if let Err(error) = refresh_end_offsets(&context, partitions).await {
                 let MirrorContext { host, shared, .. } = &context;
                 tracing::debug!(mirror = %shared.name, ?error, "some ends are not known");
                 shared.offsets.record_timeout(host.clock.now());
                 // If the source is down, the next caller need not wait.
-                if myself.cast(MirrorMsg::ProbeSoon).is_err() {
-                    tracing::trace!("the mirror is gone");
-                }
+                tasks.send(MirrorMsg::ProbeSoon);
             }
             respond(reply, ());
         });

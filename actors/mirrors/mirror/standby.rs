@@ -11,7 +11,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{TopicId, TopicIdPartition};
 use raft::MetadataImage;
 use tokio::sync::mpsc;
-use tokio::task::AbortHandle;
+use tokio::task::JoinHandle;
 
 use super::MirrorState;
 use crate::mirrors::standby::automatic_failover;
@@ -33,9 +33,9 @@ pub(super) struct MirrorStandby {
     /// The tasks that forward writes, by broker of the source and lane.
     forwarders: BTreeMap<(i32, u16), mpsc::UnboundedSender<ForwardedBatch>>,
     /// The task for automatic failover, if that is configured.
-    failover: Option<AbortHandle>,
+    failover: Option<JoinHandle<()>>,
     /// The task that probes the source for outages.
-    probes: Option<AbortHandle>,
+    probes: Option<JoinHandle<()>>,
     /// The staging topics that are fetched for, by the ids of their live topics.
     staging_ids: BTreeMap<TopicId, TopicId>,
 }
@@ -55,7 +55,9 @@ impl MirrorStandby {
 pub(super) fn start(mirror: &mut MirrorState) {
     restart_automatic_failover(mirror);
     restart_probes(mirror);
-    mirror.spawn(watch::run(Arc::clone(&mirror.host), Arc::clone(&mirror.shared)));
+    mirror
+        .tasks
+        .spawn_background(watch::run(Arc::clone(&mirror.host), Arc::clone(&mirror.shared)));
 }
 
 pub(super) fn on_message(mirror: &mut MirrorState, message: MirrorStandbyMsg) {
@@ -88,8 +90,9 @@ fn restart_automatic_failover(mirror: &mut MirrorState) {
         task.abort();
     }
     if let Some(after_ms) = mirror.host.image().failover_after_ms(&mirror.shared.name) {
-        mirror.standby.failover =
-            Some(mirror.spawn(automatic_failover::run(mirror.context(), after_ms)));
+        mirror.standby.failover = Some(
+            mirror.tasks.spawn_background(automatic_failover::run(mirror.context(), after_ms)),
+        );
     }
 }
 
@@ -99,7 +102,8 @@ fn restart_probes(mirror: &mut MirrorState) {
         task.abort();
     }
     *mirror.shared.standby.availability.lock() = Availability::default();
-    mirror.standby.probes = Some(mirror.spawn(availability::run(mirror.context())));
+    mirror.standby.probes =
+        Some(mirror.tasks.spawn_background(availability::run(mirror.context())));
 }
 
 /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
@@ -123,7 +127,12 @@ fn on_forward(mirror: &mut MirrorState, mut batch: ForwardedBatch) {
         let (sender, arrivals) = mpsc::unbounded_channel();
         let client = mirror.client.clone();
         let link = client.reconnecting(broker, lane);
-        mirror.spawn(forwarder::run(client, link, Arc::clone(&mirror.shared), arrivals));
+        mirror.tasks.spawn_background(forwarder::run(
+            client,
+            link,
+            Arc::clone(&mirror.shared),
+            arrivals,
+        ));
         mirror.standby.forwarders.insert(key, sender);
     }
     // A batch that is dropped reports that itself.
@@ -182,7 +191,7 @@ mod tests {
             let mut nodes = TestNodes::start(1, "").await;
             nodes.agree(&[setting("mirror.writes", "forward"), setting(FAILOVER_AFTER, "2000")]);
             let (myself, _messages) = record().await;
-            let mut mirror = fetching(&mut nodes, myself).await;
+            let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
             let failover = mirror.standby.failover.as_ref().unwrap().id();
             nodes.agree(&[setting(key, value)]);
             mirror.on_image_changed();

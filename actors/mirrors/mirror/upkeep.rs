@@ -27,7 +27,7 @@ use crate::mirrors::sync;
 use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use crate::partition::RunningPartitions;
 use crate::partition::mirror::MirrorInput;
-use crate::runtime::mailbox::{respond, send_after};
+use crate::runtime::mailbox::respond;
 
 /// The pause before the first sync after a start.
 const EARLY_SYNC_PAUSE: Duration = Duration::from_millis(500);
@@ -161,7 +161,7 @@ impl MirrorState {
         };
         let host = Arc::clone(&self.host);
         let mirror = self.shared.name.clone();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let response = controller_client::call(&host, request.into(), RECORD_TIMEOUT).await;
             if let Ok(Response::RecordSourceClusterId(response)) = &response
                 && response.error_code == 0
@@ -182,7 +182,7 @@ impl MirrorState {
 
     fn schedule_early_sync(&self, pause: Duration) {
         let start = self.starts;
-        send_after(&self.myself, pause, MirrorMsg::EarlySyncTimeout { start, pause });
+        self.tasks.send_after(pause, MirrorMsg::EarlySyncTimeout { start, pause });
     }
 
     pub(super) fn on_early_sync_timeout(&mut self, start: u64, pause: Duration) {
@@ -207,7 +207,7 @@ impl MirrorState {
         if self.sync.as_ref().is_some_and(|sync| !sync.is_finished()) {
             return;
         }
-        self.sync = Some(self.spawn(sync::run(self.context())));
+        self.sync = Some(self.tasks.spawn_background(sync::run(self.context())));
     }
 
     /// Schedules a copy of the groups' offsets, and cancels a periodic one that still runs.
@@ -228,14 +228,13 @@ impl MirrorState {
             task.abort();
         }
         let image = self.host.image();
-        let myself = self.myself.clone();
         let sync_interval =
             self.host.config.mirror.metadata_refresh_interval.max(super::REFRESH_MIN);
         if let Some(settings) = image.configs.mirror(&self.shared.name)
             && let Some(interval) = config::groups_sync_interval(settings)
             && interval < sync_interval
         {
-            self.offset_copy = Some(self.spawn(async move {
+            self.offset_copy = Some(self.tasks.spawn(async move {
                 let began_at = Instant::now();
                 if let Some(context) = copy {
                     drop(copy_offsets(&context, &OffsetSyncReason::Periodic).await);
@@ -243,7 +242,7 @@ impl MirrorState {
                     tokio::time::sleep(pause.min(sync_interval)).await;
                 }
                 tokio::time::sleep_until(began_at + interval).await;
-                drop(myself.cast(MirrorMsg::OffsetCopyTimeout));
+                MirrorMsg::OffsetCopyTimeout
             }));
         }
     }
@@ -257,7 +256,7 @@ impl MirrorState {
             return respond(reply, Err(Problem::NotCoordinator.into()));
         }
         let context = self.context();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             // Requests whose callers have given up must not pile up behind a slow source.
             drop(context.shared.offset_copies.acquire().await);
             if !reply.is_closed() {

@@ -12,7 +12,7 @@ use raft::{MirrorEventKind, MirrorHistory};
 
 use super::MirrorFetcherState;
 use crate::mirrors::history;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// How often the fetched partitions are checked, and reported at most.
 const CHECK_INTERVAL_MS: i64 = 1_000;
@@ -157,7 +157,7 @@ impl MirrorFetcherState {
         }
         if !events.is_empty() && self.contacts.task.as_ref().is_none_or(AbortOnDrop::is_finished) {
             let report = history::report(Arc::clone(&self.host), events);
-            self.contacts.task = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(report)));
+            self.contacts.task = Some(AbortOnDrop::new(self.tasks.spawn_background(report)));
         }
     }
 

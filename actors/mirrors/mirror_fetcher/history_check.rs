@@ -29,7 +29,7 @@ use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS
 use crate::mirrors::source::common_epoch::{SourcePartitionLog, has_large_batch};
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{CallError, find_newer_leader};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// Timeout for each query.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,18 +92,14 @@ impl MirrorFetcherState {
         };
         let source_epoch = assigned.source_epoch;
         let view = Arc::clone(view);
-        let myself = self.myself.clone();
         let permits = Arc::clone(&self.history.idle_comparisons);
-        let task = self.host.runtimes.spawn_data(async move {
-            let message = if let Some(leader) = successor(&source, source_epoch, &view).await {
+        let task = self.tasks.spawn(async move {
+            if let Some(leader) = successor(&source, source_epoch, &view).await {
                 MirrorFetcherMsg::LeaderReplaced { partition: id, query, leader }
             } else {
                 let _permit = wait_for_turn(&source, &view, &permits).await;
                 let obstacle = find_obstacle(&source, &view, &reaches).await;
                 MirrorFetcherMsg::HistoryCompared { partition: id, query, obstacle }
-            };
-            if myself.cast(message).is_err() {
-                tracing::trace!("the fetcher is gone");
             }
         });
         assigned.comparison = Some(AbortOnDrop::new(task));

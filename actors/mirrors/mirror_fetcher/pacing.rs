@@ -16,7 +16,7 @@ use crate::mirrors::shared_budget::Seat;
 use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The longest pause that a source's quota can cause. Kafka's own are at most some seconds.
 const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -128,13 +128,10 @@ impl MirrorFetcherState {
         let allowance = self.pacing.rate.allowance();
         if allowance.is_none() {
             let rate = self.pacing.rate.clone();
-            let myself = self.myself.clone();
             let number = self.number;
-            let task = self.host.runtimes.spawn_data(async move {
+            let task = self.tasks.spawn(async move {
                 rate.ready().await;
-                if myself.cast(MirrorFetcherMsg::BackoffTimeout(number)).is_err() {
-                    tracing::trace!("the fetcher is gone");
-                }
+                MirrorFetcherMsg::BackoffTimeout(number)
             });
             self.stage = Stage::Throttled { _task: AbortOnDrop::new(task) };
         }
@@ -152,7 +149,7 @@ impl MirrorFetcherState {
     fn back_off_for(&mut self, pause: Duration) {
         self.stage = Stage::BackingOff;
         let number = self.number;
-        self.myself.send_after(pause, move || MirrorFetcherMsg::BackoffTimeout(number));
+        self.tasks.send_after(pause, MirrorFetcherMsg::BackoffTimeout(number));
     }
 
     pub(super) fn on_backoff_timeout(&mut self, number: u64) {

@@ -17,11 +17,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use net::{Client, Connection, Reconnecting};
+use ractor::Message;
 use tokio::time::Instant;
 
 use super::FetcherId;
 use super::sizing::{RESPONSE_BYTES_MAX, RESPONSE_TIME_MAX, ROUND_TRIPS_PER_RESPONSE};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::{AbortOnDrop, Tasks};
 
 /// The most connections for the parts of a fetch.
 const CONNECTIONS_MAX: u16 = 16;
@@ -129,13 +130,19 @@ impl Parallel {
     }
 
     /// Opens the connections in the background.
-    pub(super) fn open(&mut self, client: &Client, id: FetcherId, single: Transfer) {
+    pub(super) fn open(
+        &mut self,
+        client: &Client,
+        id: FetcherId,
+        single: Transfer,
+        tasks: &Tasks<impl Message>,
+    ) {
         let count = CONNECTIONS_MAX + SPARE_CONNECTIONS;
         let first = FIRST_LANE + count * (2 * u16::from(id.index) + u16::from(id.throttled));
         let links: Vec<_> =
             (first..first + count).map(|lane| client.reconnecting(id.broker, lane)).collect();
         self.pool = Some(Pool {
-            opening: AbortOnDrop::new(tokio::spawn(connect(links.clone()))),
+            opening: AbortOnDrop::new(tasks.spawn_background(connect(links.clone()))),
             links,
             opened_at: Instant::now(),
             open_count: 0,

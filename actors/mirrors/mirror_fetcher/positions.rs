@@ -76,7 +76,7 @@ impl MirrorFetcherState {
             return;
         };
         let valid_from = assigned.valid_from;
-        self.myself.send_after(pause, move || MirrorFetcherMsg::PartitionTimeout(id, valid_from));
+        self.tasks.send_after(pause, MirrorFetcherMsg::PartitionTimeout(id, valid_from));
     }
 
     /// Stops fetching a partition until it is assigned again.

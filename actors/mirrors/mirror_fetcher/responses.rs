@@ -25,7 +25,7 @@ use crate::partition::standby::message::PartitionStandbyMsg;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};
 use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::mailbox::respond;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// Timeout for one append.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -302,15 +302,12 @@ impl MirrorFetcherState {
         is_released: Arc<AtomicBool>,
     ) -> AbortOnDrop {
         let partition = self.running.get(&id);
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             let result = match partition {
                 Some(partition) => append.run(&partition, &is_released).await,
                 None => Err(Error::NoReply { what: "the partition" }),
             };
-            if myself.cast(MirrorFetcherMsg::Appended(id, result)).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
+            MirrorFetcherMsg::Appended(id, result)
         });
         AbortOnDrop::new(task)
     }
@@ -449,14 +446,10 @@ impl MirrorFetcherState {
         self.session.hold(id);
         let client = self.client.clone();
         let broker = self.id.broker;
-        let myself = self.myself.clone();
-        while self.tasks.try_join_next().is_some() {}
+
         self.tasks.spawn(async move {
             let start = source::log_start(client, partition, broker, LOG_START_TIMEOUT).await;
-            let message = MirrorFetcherMsg::LogStartFound { partition: id, valid_from, start };
-            if myself.cast(message).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
+            MirrorFetcherMsg::LogStartFound { partition: id, valid_from, start }
         });
     }
 

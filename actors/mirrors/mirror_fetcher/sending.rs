@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::lost_request::LostRequest;
 use super::{MirrorFetcherMsg, MirrorFetcherState, Stage, request, standby};
 use crate::replicas::fetch_session::FetchLimits;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// Maximum wait at the source while partitions are coming and going, in milliseconds.
 const SHORT_WAIT_MS: i32 = 50;
@@ -79,12 +79,9 @@ impl MirrorFetcherState {
             watched_wait: is_watched.then_some(wait),
             probe: self.sizing.is_probe_due(Instant::now()),
         };
-        let myself = self.myself.clone();
-        let task = self.host.runtimes.spawn_data(async move {
+        let task = self.tasks.spawn(async move {
             let outcome = Box::pin(fetch.run()).await;
-            if myself.cast(MirrorFetcherMsg::Responded { number, outcome }).is_err() {
-                tracing::trace!("the fetcher is gone");
-            }
+            MirrorFetcherMsg::Responded { number, outcome }
         });
         self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
     }

@@ -37,7 +37,7 @@ impl MirrorFetcherState {
             let mirror = &self.shared.name;
             let broker = self.id.broker;
             tracing::info!(%mirror, broker, "fetching over more connections");
-            self.parallel.open(&self.client, self.id, transfer);
+            self.parallel.open(&self.client, self.id, transfer, &self.tasks);
         }
     }
 

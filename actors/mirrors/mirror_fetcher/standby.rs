@@ -22,7 +22,7 @@ use self::offset_topics::{AwaitedLimit, OffsetTopics};
 use self::read_ahead::{ReadAheads, Streak};
 use self::staging::StagingTopics;
 use super::{MirrorFetcherHandle, MirrorFetcherMsg, MirrorFetcherState};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The messages that a fetcher gets only for a standby.
 #[derive(Debug)]

@@ -18,6 +18,7 @@ use mirror::standby::automatic_failover::{
     Trigger,
 };
 use net::Client;
+use net::task;
 use protocol::ids::NodeId;
 use protocol::messages::{
     FailOverMirrorRequest, PollSourceSilenceRequest, PollSourceSilenceResponse,
@@ -227,7 +228,7 @@ impl Runner {
         let host = Arc::clone(&self.host);
         let call =
             async move { controller_client::call(&host, request.into(), CALL_TIMEOUT).await };
-        let Ok(response) = tokio::spawn(call).await else { return };
+        let Ok(response) = task::spawn(call).await else { return };
         if response.as_ref().is_ok_and(|response| response.error_code() == 0) {
             // The stop ends this task once it is in the image.
             sleep(POLL_PAUSE).await;

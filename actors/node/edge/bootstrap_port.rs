@@ -11,6 +11,7 @@ use std::time::Duration;
 use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
 use mirror::bootstrap::BootstrapTarget;
 use mirror::problem::Problem;
+use net::task;
 use net::{Accepted, BoundSocket};
 use protocol::messages::describe_mirror_details_response::BrokerBootstrapPort;
 use ractor::ActorRef;
@@ -23,7 +24,7 @@ use super::sockets::{Sockets, kind_of};
 use crate::connection::Connection;
 use crate::request::broker::Broker;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -46,23 +47,25 @@ pub type BootstrapPort = WorkerActor<BootstrapPortState>;
 
 /// The state of one incarnation.
 #[derive(Debug)]
-pub struct BootstrapPortState {
-    _serving: AbortOnDrop,
-}
+pub struct BootstrapPortState;
 
 impl Worker for BootstrapPortState {
     type Msg = BootstrapPortMsg;
     type Args = BootstrapPortArgs;
 
-    async fn start(_: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
-        let serving = tokio::spawn(async move {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
+        tasks.spawn_background(async move {
             tokio::select! {
                 () = args.run() => {}
                 () = args.broker.host.stopped.cancelled() => {}
                 () = args.sockets.closed().cancelled() => {}
             }
         });
-        Ok(BootstrapPortState { _serving: AbortOnDrop::new(serving) })
+        Ok(BootstrapPortState)
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
@@ -165,7 +168,7 @@ impl BootstrapPortArgs {
             let name = Arc::from(&*spec.listener.name);
             let relay = Arc::clone(&relay);
             let serving = self.clone().serve_client(accepted, kind, name, relay, closed.clone());
-            host.runtimes.data.spawn(serving);
+            task::spawn_on(&host.runtimes.data, serving);
         };
         // A redirect keeps the socket open, because a client that is refused would back off.
         let redirected = PortSpec { target: BootstrapTarget::Destination, ..spec };

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::task;
 use net::{BoxFuture, Stream};
 
 use crate::connection::Connection;
@@ -13,7 +14,7 @@ use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
 use crate::runtime::login_threads::{self, LoggedIn, LoginThreads, PeerKind};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// How long a client may take for the handshake.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,7 +48,9 @@ pub(super) async fn serve(
     // Only nodes may use the time of Raft's thread.
     if purpose != ListenerPurpose::Controller || peer_kind != PeerKind::Node {
         serving.await;
-    } else if let Err(error) = AbortOnDrop::new(host.runtimes.spawn_control(serving)).await {
+    } else if let Err(error) =
+        AbortOnDrop::new(task::spawn_on(&host.runtimes.control, serving)).await
+    {
         tracing::debug!(%error, "a connection to the controller listener was aborted");
     }
 }

@@ -9,6 +9,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use net::task;
 use net::{Accepted, BoundListener};
 use ractor::ActorRef;
 
@@ -17,7 +18,7 @@ use crate::connection::Connection;
 use crate::limits::sizes;
 use crate::request::broker::Broker;
 use crate::request::listener_purpose::ListenerPurpose;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::Tasks;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 
@@ -43,15 +44,17 @@ pub type Listener = WorkerActor<ListenerState>;
 
 /// The state of one incarnation.
 #[derive(Debug)]
-pub struct ListenerState {
-    _accepting: AbortOnDrop,
-}
+pub struct ListenerState;
 
 impl Worker for ListenerState {
     type Msg = ListenerMsg;
     type Args = ListenerArgs;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let ListenerArgs { broker, sockets, name } = args;
         let missing = || format!("listener {name} has no socket: the node is stopping");
         let sockets = sockets.get().ok_or_else(missing)?;
@@ -61,20 +64,18 @@ impl Worker for ListenerState {
             sockets.opened().is_cancelled() || socket.kind() == ListenerPurpose::Controller;
         let backlog = broker.host.config.network.listen_backlog;
         let open = at_once.then(|| socket.listen(backlog)).transpose()?;
-        let accepting = tokio::spawn(async move {
+        tasks.spawn(async move {
             let stopped = broker.host.stopped.clone();
             let closed = sockets.closed().clone();
             let ended = tokio::select! {
                 ended = accept(broker, &sockets, &socket, open) => ended,
-                () = stopped.cancelled() => return,
-                () = closed.cancelled() => return,
+                () = stopped.cancelled() => return None,
+                () = closed.cancelled() => return None,
             };
             let Err(error) = ended;
-            if myself.cast(ListenerMsg::Ended { why: error.to_string() }).is_err() {
-                tracing::debug!(%error, "the listener is gone");
-            }
+            Some(ListenerMsg::Ended { why: error.to_string() })
         });
-        Ok(ListenerState { _accepting: AbortOnDrop::new(accepting) })
+        Ok(ListenerState)
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
@@ -140,7 +141,7 @@ fn spawn_connection(
     };
     let gate = Arc::clone(&sockets.address_gate);
     let threads = sockets.login_threads(socket.name());
-    runtimes.data.spawn(async move {
+    task::spawn_on(&runtimes.data, async move {
         let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
             return;
         };

@@ -253,3 +253,25 @@ impl TcpPair {
         (client, server)
     }
 }
+
+#[tokio::test]
+#[cfg(debug_assertions)]
+async fn panic_in_a_connections_task_closes_only_that_connection_and_is_counted() {
+    let broker = broker(60_000);
+    let _edge = edge(&broker, &Arc::default()).await;
+    let mut broken = TcpStream::connect(controller_at(&broker)).await.unwrap();
+    let mut other = TcpStream::connect(controller_at(&broker)).await.unwrap();
+    api_versions(&mut broken).await;
+    api_versions(&mut other).await;
+    let before = net::task::panic_count();
+
+    // Only the task that receives this request is woken, and polled.
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    net::task::inject_panics(Some(Box::new(|origin| origin.file().contains("node/edge/"))));
+    send_api_versions(&mut broken, "test").await;
+    assert_eq!(read_frame(&mut broken).await, None);
+    net::task::inject_panics(None);
+
+    assert!(net::task::panic_count() > before);
+    assert_eq!(api_versions(&mut other).await.error_code, 0);
+}

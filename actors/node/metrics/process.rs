@@ -30,8 +30,15 @@ const DESCRIPTORS_MAX: MetricDefinition = MetricDefinition {
     labels: &[],
 };
 
+const TASK_PANICS: MetricDefinition = MetricDefinition {
+    name: "heliograph_task_panics_total",
+    help: "Tasks of the process that have panicked. Each has ended its connection or its actor.",
+    labels: &[],
+};
+
 /// Adds the values that this system reports. Reads files.
 pub(super) fn collect(memory: NodeMemory, families: &mut Families) {
+    families.add(&TASK_PANICS, &[], net::task::panic_count() as f64);
     if let Some(bytes) = resident_bytes() {
         families.add(&RESIDENT_MEMORY, &[], bytes as f64);
     }

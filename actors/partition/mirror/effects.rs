@@ -14,7 +14,6 @@ use storage::Follows;
 use super::{LeadershipOutcome, LogChange, MirrorInput, MirrorRunner, own_log};
 use crate::partition::{PartitionMsg, PartitionState, send};
 use crate::runtime::crash_point::crash_point_of;
-use crate::runtime::mailbox::send_after;
 
 impl MirrorRunner {
     /// Whether the mirror's settings stand in for the operator's consent to discard records.
@@ -160,9 +159,11 @@ impl MirrorRunner {
     /// Starts the timeout that the effects have set, unless a later one has cancelled it.
     pub(super) fn start_timer(&mut self) {
         if self.timer.needs_start() {
-            let send = self.sender();
-            self.timer.start(self.host.clock.now(), move |number| {
-                send(LeadershipOutcome::Timer(number))
+            let generation = self.generation;
+            self.timer.start(self.host.clock.now(), |wait, number| {
+                let input =
+                    MirrorInput::Outcome { generation, outcome: LeadershipOutcome::Timer(number) };
+                self.tasks.send_after(wait, PartitionMsg::Mirror(input))
             });
         }
     }
@@ -171,7 +172,7 @@ impl MirrorRunner {
     pub(super) fn send_after_ms(&self, wait_ms: i64, outcome: LeadershipOutcome) {
         let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0));
         let input = MirrorInput::Outcome { generation: self.generation, outcome };
-        send_after(&self.partition, wait, PartitionMsg::Mirror(input));
+        self.tasks.send_after(wait, PartitionMsg::Mirror(input));
     }
 
     pub(super) fn fail_step(&self, reason: Problem) {

@@ -19,7 +19,7 @@ use super::source_repair::SourceRepair;
 use super::{MirrorRunner, own_log, removal};
 use crate::partition::PartitionHandle;
 use crate::runtime::crash_point::crash_point_of;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 impl MirrorRunner {
     /// Begins a repair if the log has known damage and is still a copy, and ends it otherwise.
@@ -37,11 +37,7 @@ impl MirrorRunner {
             source: self.source.clone(),
         };
         self.source_repair
-            .get_or_insert_with(|| AbortOnDrop::new(self.host.runtimes.spawn_data(repair.run())));
-    }
-
-    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
-        self.host.runtimes.spawn_data(work);
+            .get_or_insert_with(|| AbortOnDrop::new(self.tasks.spawn_background(repair.run())));
     }
 
     pub(super) fn read_state(&self) {
@@ -49,7 +45,7 @@ impl MirrorRunner {
         let read = self.services.read_state(&self.mirror, self.shared.id());
         let host = Arc::clone(&self.host);
         let id = self.shared.id();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let row =
                 read.await.map(|row| row.map(|row| distrust_stale_stop(&host.image(), id, row)));
             report(row.map_or(StoreEvent::ReadFailed, StoreEvent::Read));
@@ -71,7 +67,7 @@ impl MirrorRunner {
         let transition = row.transition;
         let row = StoredState { incarnation: self.incarnation, ..row };
         let written = self.services.write_state(&self.mirror, self.shared.id(), row);
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             report(match written.await {
                 Ok(()) => StoreEvent::Written { transition },
                 Err(StoreError::Fenced) => StoreEvent::Fenced { transition },
@@ -83,7 +79,7 @@ impl MirrorRunner {
     pub(super) fn query_source(&self) {
         let report = self.reporter();
         let facts = self.services.source_facts(&self.mirror, self.source.clone());
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             report(facts.await.map_or_else(SourceEvent::Failed, SourceEvent::Facts));
         });
     }
@@ -97,7 +93,7 @@ impl MirrorRunner {
         let partition = self.source.clone();
         let log = Arc::clone(&self.lease.view);
         let end = self.services.compare_logs(&self.mirror, partition, epoch, log);
-        self.comparison = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(async move {
+        self.comparison = Some(AbortOnDrop::new(self.tasks.spawn_background(async move {
             report(end.await.map_or_else(SourceEvent::Failed, SourceEvent::Compared));
         })));
     }
@@ -105,7 +101,7 @@ impl MirrorRunner {
     pub(super) fn probe_source(&self) {
         let report = self.reporter();
         let reached = self.services.probe_source(&self.mirror);
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             report(reached.await.map_or_else(SourceEvent::Failed, |()| SourceEvent::Reached));
         });
     }
@@ -114,7 +110,7 @@ impl MirrorRunner {
         let host = Arc::clone(&self.host);
         let view = Arc::clone(&self.lease.view);
         let report = self.reporter();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             let until = Instant::now() + own_log::COUNT_TIME;
             report(match removal::of_start(&host, view, plan, until).await {
                 Ok(removal) => MirrorEvent::from(LogEvent::Removal(Box::new(removal))),
@@ -126,7 +122,7 @@ impl MirrorRunner {
     pub(super) fn start_fetching(&mut self, leader_epoch: LeaderEpoch) {
         let partition = self.source.clone();
         let started = self.services.start_fetching(&self.mirror, partition, leader_epoch);
-        self.fetching = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(started)));
+        self.fetching = Some(AbortOnDrop::new(self.tasks.spawn_background(started)));
     }
 
     pub(super) fn stop_fetching(&mut self) {
@@ -136,7 +132,7 @@ impl MirrorRunner {
         let stopped = self.services.stop_fetching(&self.mirror, self.source.clone());
         let host = Arc::clone(&self.host);
         let lease = self.lease.clone();
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             match stopped.await {
                 // A fetcher that died or timed out may have left an append in the log writer's
                 // queue.
@@ -160,7 +156,7 @@ impl MirrorRunner {
         let report = self.reporter();
         let shared = Arc::clone(&self.shared);
         let bumped = self.services.bump_leader_epoch(self.shared.id(), min);
-        self.spawn(async move {
+        self.tasks.spawn_background(async move {
             match bumped.await {
                 Ok(()) => shared.mirror_totals.epoch_bumps.add(1),
                 Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
@@ -193,7 +189,7 @@ impl MirrorRunner {
             log_end: self.lease.view.log_end().0,
         };
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
-        let recording = self.host.runtimes.spawn_data(async move {
+        let recording = self.tasks.spawn_background(async move {
             if let Err(error) = recorded.await {
                 report(MirrorEvent::StepFailed { reason: Problem::other(error) });
             }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::MirrorRunner;
 use crate::partition::standby::message::PartitionStandbyMsg;
 use crate::partition::standby::report::PartitionStandbyReport;
-use crate::partition::{Acks, PartitionMsg, PartitionState, send};
+use crate::partition::{Acks, PartitionMsg, PartitionState};
 use crate::runtime::retries::Retries;
 
 /// How long one attempt waits for the transaction coordinators.
@@ -56,10 +56,9 @@ pub(super) fn await_coordinators(runner: &MirrorRunner) {
     let topic_partition =
         TopicPartition::new(runner.shared.topic.clone(), runner.shared.partition.0);
     let services = Arc::clone(&runner.services);
-    let partition = runner.partition.clone();
     let generation = runner.generation;
     let leader_epoch = runner.leader_epoch;
-    runner.host.runtimes.spawn_data(async move {
+    runner.tasks.spawn(async move {
         let mut retries = Retries::doubling_ms(5, 100);
         let end = Instant::now() + COORDINATORS_TIMEOUT;
         let awaited = loop {
@@ -70,7 +69,7 @@ pub(super) fn await_coordinators(runner: &MirrorRunner) {
         };
         let checked =
             PartitionStandbyMsg::CoordinatorsChecked { generation, leader_epoch, awaited };
-        send(&partition, PartitionMsg::Standby(checked));
+        PartitionMsg::Standby(checked)
     });
 }
 

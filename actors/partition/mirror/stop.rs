@@ -70,7 +70,7 @@ impl MirrorRunner {
         }
         let report = self.reporter();
         let done = self.reporter_once_committed();
-        self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn_background(async move {
             for append in appends {
                 if let Err(error) = wait_for_commit(append).await {
                     return report(MirrorEvent::StepFailed { reason: Problem::other(error) });
@@ -90,7 +90,7 @@ impl MirrorRunner {
         let view = Arc::clone(&self.lease.view);
         let report = self.reporter();
         let done = self.reporter_once_committed();
-        self.host.runtimes.spawn_data(async move {
+        self.tasks.spawn_background(async move {
             let searched = run_blocking(move || newest_reset(&view, from)).await;
             match searched
                 .map_err(Problem::other)

@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use protocol::ids::TimestampMs;
+use tokio::task::JoinHandle;
 
-use crate::runtime::runtimes::{self, AbortOnDrop};
+use crate::runtime::tasks::AbortOnDrop;
 
 /// A timer that can be replaced and cancelled.
 #[derive(Debug, Default)]
@@ -36,16 +37,16 @@ impl Timer {
         self.unstarted.is_some()
     }
 
-    /// Starts the task of such a timeout, which calls `fire` with its number.
-    pub fn start(&mut self, now: TimestampMs, fire: impl FnOnce(u64) + Send + 'static) {
+    /// Starts the task of such a timeout, by calling `spawn` with its delay and its number.
+    pub fn start(
+        &mut self,
+        now: TimestampMs,
+        spawn: impl FnOnce(Duration, u64) -> JoinHandle<()>,
+    ) {
         let Some(deadline) = self.unstarted.take() else { return };
         let wait =
             Duration::from_millis(u64::try_from(deadline.0.saturating_sub(now.0)).unwrap_or(0));
-        let number = self.number;
-        self.task = Some(AbortOnDrop::new(runtimes::spawn(async move {
-            tokio::time::sleep(wait).await;
-            fire(number);
-        })));
+        self.task = Some(AbortOnDrop::new(spawn(wait, self.number)));
     }
 
     /// Whether the timeout with this number has been neither replaced nor cancelled.
@@ -63,7 +64,12 @@ mod tests {
     fn started(timer: &mut Timer) -> oneshot::Receiver<u64> {
         let (sender, fired) = oneshot::channel();
         timer.set(TimestampMs(500));
-        timer.start(TimestampMs(0), move |number| sender.send(number).unwrap());
+        timer.start(TimestampMs(0), |wait, number| {
+            tokio::spawn(async move {
+                tokio::time::sleep(wait).await;
+                sender.send(number).unwrap();
+            })
+        });
         fired
     }
 

@@ -16,7 +16,7 @@ use raft::MirrorEventKind;
 
 use super::{LogChange, MirrorRunner};
 use crate::partition::standby;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// A truncation from its announcement until the log has changed.
 #[derive(Debug)]
@@ -94,7 +94,7 @@ impl MirrorRunner {
         let services = Arc::clone(&self.services);
         let report = self.reporter();
         let view = Arc::clone(view);
-        let requests = self.host.runtimes.spawn_data(async move {
+        let requests = self.tasks.spawn_background(async move {
             if let Some((to, verified_end)) = to.zip(verified_end)
                 && standby::swap::is_lossless(view, to, verified_end).await
             {

@@ -228,9 +228,10 @@ impl PartitionState {
             ForwardingEffect::Send { id, batch, acks } => self.send_to_source(id, &batch, acks),
             ForwardingEffect::Pause { sender, pause_ms } => {
                 let pause = Duration::from_millis(pause_ms.unsigned_abs());
-                self.myself.send_after(pause, move || {
-                    PartitionMsg::Standby(PartitionStandbyMsg::RepeatTimeout(sender))
-                });
+                self.tasks.send_after(
+                    pause,
+                    PartitionMsg::Standby(PartitionStandbyMsg::RepeatTimeout(sender)),
+                );
             }
             ForwardingEffect::RaiseCopyLimit(offset) => {
                 self.shared.standby.copy_limit.raise(offset)

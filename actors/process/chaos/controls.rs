@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use chaos_api::{Command, Error, ErrorKind, Report};
 use futures_util::future::{BoxFuture, join_all};
+use net::task;
 use parking_lot::Mutex;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -195,8 +196,8 @@ impl Controls {
         F: Future<Output = Result<T, crate::error::Error>> + Send + 'static,
     {
         let node = best_broker(&self.cluster).ok_or_else(no_node)?;
-        let task = AbortOnDropHandle::new(node.host.runtimes.spawn_data(work(Arc::clone(&node))));
-        task.await.map_err(not_yet)?.map_err(not_yet)
+        let running = task::spawn_on(&node.host.runtimes.data, work(Arc::clone(&node)));
+        AbortOnDropHandle::new(running).await.map_err(not_yet)?.map_err(not_yet)
     }
 
     /// Sends an admin request to the controller.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chaos_api::{Error, ErrorKind, NodeInfo, NodeRef, NodeState};
 use futures_util::future::join_all;
+use net::task;
 use protocol::ids::NodeId;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, OwnedMutexGuard};
@@ -132,7 +133,7 @@ impl Nodes {
         let members = self.cluster.members();
         ids.retain(|id| members.get(id).is_some_and(|node| action.applies_to(state_of(node))));
         // In a task, so that a caller that gives up leaves no node half stopped.
-        let changing = self.runtime.spawn(async move {
+        let changing = task::spawn_on(&self.runtime, async move {
             let _turns = turns;
             if matches!(action, NodeAction::Stop | NodeAction::Restart) {
                 cluster.stop_nodes(&ids, cluster.stop_scope(&ids)).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chaos_api::{Error, ErrorKind};
+use net::task;
 use protocol::ids::{NodeId, TopicPartition};
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
@@ -71,7 +72,8 @@ async fn settle_leaders(cluster: &ClusterHandle, deadline: Instant) {
     let mut brokers: Vec<_> = cluster.brokers().into_values().collect();
     brokers.retain(|node| node.host.config.roles.broker);
     let Some(runtimes) = brokers.first().map(|node| node.host.runtimes.clone()) else { return };
-    let settling = runtimes.spawn_data(async move { wait_for_partitions(&brokers).await });
+    let settling =
+        task::spawn_on(&runtimes.data, async move { wait_for_partitions(&brokers).await });
     drop(tokio::time::timeout_at(deadline, AbortOnDropHandle::new(settling)).await);
 }
 
@@ -79,7 +81,8 @@ async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), Pr
     for (id, member) in cluster.members() {
         let node = member.broker().ok_or(Problem::NodeDown(id))?;
         // On its own runtime, because the check may open links.
-        let check = node.host.runtimes.spawn_data(check_contact(Arc::clone(&node), since));
+        let check =
+            task::spawn_on(&node.host.runtimes.data, check_contact(Arc::clone(&node), since));
         let checked = tokio::time::timeout(CONTACT_TIMEOUT, AbortOnDropHandle::new(check)).await;
         checked.ok().and_then(Result::ok).ok_or(Problem::NoContact(id))??;
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use config::BrokerConfig;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared, WeakShared};
+use net::task;
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use tokio_util::task::AbortOnDropHandle;
@@ -80,7 +81,7 @@ impl Scrapes {
             *latest = scrape.downgrade();
             // The collection continues after its clients disconnect, or they could start any
             // number of them.
-            tokio::spawn(scrape.clone());
+            task::spawn(scrape.clone());
             scrape
         })
     }
@@ -94,7 +95,7 @@ async fn collect(
     // Collecting may open links, which have to end with the node.
     let runtime = broker.host.runtimes.data.clone();
     let text = async move { metrics::text(&broker, detail, counters).await };
-    let text = AbortOnDropHandle::new(runtime.spawn(text));
+    let text = AbortOnDropHandle::new(task::spawn_on(&runtime, text));
     let text = tokio::time::timeout(SCRAPE_TIMEOUT, text).await;
     let text = text.map_err(|_| unavailable("the node did not collect its metrics in time"))?;
     let text = text.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Service, ServiceArgs, ServiceMsg, ServiceState};
+use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children};
 use crate::supervision::supervisor::{ActorResult, Supervisor};
@@ -32,12 +33,16 @@ impl<S: Service> Supervisor for ServiceSupervisorState<S> {
     type Args = ServiceSupervisorArgs<S>;
     type Child = &'static str;
 
-    async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+    async fn start(
+        _: ActorRef<Self::Msg>,
+        tasks: Tasks<Self::Msg>,
+        args: Self::Args,
+    ) -> ActorResult<Self> {
         let name = args.name;
         let branch = args.tree.root();
         let never = CancellationToken::new();
         let children =
-            Children::new(&myself, branch, never, |_| RestartPolicy::Always, ServiceSupervisorMsg);
+            Children::new(&tasks, branch, never, |_| RestartPolicy::Always, ServiceSupervisorMsg);
         let mut state = ServiceSupervisorState { args, children };
         state.restart(name).await?;
         Ok(state)

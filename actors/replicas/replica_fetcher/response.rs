@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use imbl::OrdMap;
 use mirror::epochs::EpochEnd;
 use protocol::error_code::ErrorCode;
@@ -14,7 +15,6 @@ use protocol::messages::fetch_response::{self, PartitionData};
 use raft::MetadataImage;
 use storage::CompactionReach;
 use storage::epochs::EpochStart;
-use tokio::task::JoinSet;
 
 use super::{APPEND_TIMEOUT, Applied, Follower, RoundOutcome};
 use crate::error::Error;
@@ -38,7 +38,7 @@ pub(super) async fn apply(
     }
     let mut applied = Vec::new();
     let mut appends = Vec::new();
-    let mut comparisons = JoinSet::new();
+    let comparisons = FuturesUnordered::new();
     for topic in response.responses {
         let topic_id = TopicId(topic.topic_id);
         for data in topic.partitions {
@@ -64,21 +64,15 @@ pub(super) async fn apply(
                 // This is one message, which is sent now. It needs no task of its own.
                 appends.push((id, append(&partition, fetched)));
             } else {
-                let host = Arc::clone(host);
                 comparisons
-                    .spawn(async move { (id, compare(&host, leader, &partition, fetched).await) });
+                    .push(async move { (id, compare(host, leader, &partition, fetched).await) });
             }
         }
     }
     for (id, append) in appends {
         applied.push((id, append.await));
     }
-    while let Some(joined) = comparisons.join_next().await {
-        match joined {
-            Ok(result) => applied.push(result),
-            Err(error) => tracing::error!(%error, "a comparison with the leader's log failed"),
-        }
-    }
+    applied.extend(comparisons.collect::<Vec<_>>().await);
     RoundOutcome::Responded { session_id: response.session_id, applied }
 }
 

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::partition::{FollowerPosition, PartitionHandle, PositionCallback, ReplicaAppend};
 use crate::replicas::follower_throttle;
 use crate::replicas::leader_log::check_transfer;
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// An event on a stream.
 #[derive(Debug)]
@@ -181,7 +181,7 @@ impl ReplicaFetcherState {
         let notify = move |event| fetcher.send(ReplicaFetcherMsg::Stream(number, event));
         let link = self.host.peers.fetcher_link(self.leader, self.number.index);
         let timeout = self.host.config.replica_fetch.request_timeout;
-        let task = self.host.runtimes.spawn_data(stream_task::run(link, hello, timeout, notify));
+        let task = self.tasks.spawn_background(stream_task::run(link, hello, timeout, notify));
         self.streaming.stream = Some(Stream {
             number,
             outbox: None,

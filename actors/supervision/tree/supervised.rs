@@ -92,7 +92,11 @@ impl<A: Actor> Actor for Supervised<A> {
         myself: ActorRef<Self::Msg>,
         state: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
-        self.0.post_stop(myself, &mut state.inner).await
+        let stopped = self.0.post_stop(myself.clone(), &mut state.inner).await;
+        if stopped.is_err() {
+            kill_descendants(&myself.get_cell());
+        }
+        stopped
     }
 }
 

@@ -12,6 +12,7 @@ use crate::mirrors::mirror_fetcher::MirrorFetcherMsg;
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::shared_budget::SharedBudget;
 use crate::mirrors::source::scan::MetadataScan;
+use crate::runtime::tasks::{TaskScope, Tasks};
 use crate::supervision::supervisor::Supervisor;
 use crate::test_nodes::{TestNodes, mirrored, record};
 
@@ -41,7 +42,10 @@ pub fn setting(key: &str, value: &str) -> MetadataRecord {
 }
 
 /// A mirror that fetches one partition from broker 7.
-pub async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> MirrorState {
+pub async fn fetching(
+    nodes: &mut TestNodes,
+    myself: ActorRef<MirrorMsg>,
+) -> (MirrorState, TaskScope) {
     let topic_id = nodes.create("t", 1, &[1]);
     nodes.agree(&[setting("bootstrap.servers", "127.0.0.1:1"), mirrored(topic_id, "m")]);
     let host = Arc::clone(&nodes.node(1).host);
@@ -56,12 +60,13 @@ pub async fn fetching(nodes: &mut TestNodes, myself: ActorRef<MirrorMsg>) -> Mir
         )),
         host,
     };
-    let mut mirror = MirrorState::start(myself, args).await.unwrap();
+    let (tasks, scope) = Tasks::new(&myself);
+    let mut mirror = MirrorState::start(myself, tasks, args).await.unwrap();
     mirror.scans.latest = Some(led_by(nodes, 7));
     let topic = TopicName::from("t");
     let partition = PartitionIndex(0);
     mirror.on_start_fetching(SourcePartition::new(topic, topic_id, partition), LeaderEpoch(0));
-    mirror
+    (mirror, scope)
 }
 
 fn has_fetcher(mirror: &MirrorState) -> bool {
@@ -81,7 +86,7 @@ async fn every_setting_of_the_kip_reconnects() {
     ] {
         let mut nodes = TestNodes::start(1, "").await;
         let (myself, _messages) = record().await;
-        let mut mirror = fetching(&mut nodes, myself).await;
+        let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
         nodes.agree(&[setting(key, value)]);
         mirror.on_image_changed();
         assert_eq!(!has_fetcher(&mirror), reconnects, "{key}");
@@ -92,7 +97,7 @@ async fn every_setting_of_the_kip_reconnects() {
 async fn pattern_that_a_start_adds_does_not_reconnect() {
     let mut nodes = TestNodes::start(1, "").await;
     let (myself, _messages) = record().await;
-    let mut mirror = fetching(&mut nodes, myself).await;
+    let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
     let topic_id = nodes.create("new", 1, &[1]);
     nodes.agree(&[setting("mirror.topics.include", "new.*"), mirrored(topic_id, "m")]);
     mirror.on_image_changed();
@@ -103,7 +108,7 @@ async fn pattern_that_a_start_adds_does_not_reconnect() {
 async fn stop_and_restart_of_a_pattern_without_topics_do_not_reconnect() {
     let mut nodes = TestNodes::start(1, "").await;
     let (myself, _messages) = record().await;
-    let mut mirror = fetching(&mut nodes, myself).await;
+    let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
     for (included, patterns) in [("", vec!["new.*".to_owned()]), ("new.*", Vec::new())] {
         let stopped = raft::MirrorStoppedPatterns { mirror: "m".into(), patterns };
         nodes.agree(&[
@@ -120,7 +125,7 @@ async fn stop_and_restart_of_a_pattern_without_topics_do_not_reconnect() {
 async fn broker_without_fetched_partitions_is_not_reported_down() {
     let mut nodes = TestNodes::start(1, "").await;
     let (myself, _messages) = record().await;
-    let mut mirror = fetching(&mut nodes, myself).await;
+    let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
     let fetcher = FetcherId { broker: 7, index: 0, throttled: false };
     mirror.on_fetcher_reported(FetcherReport::LinkFailed(fetcher, TimestampMs(1)));
     mirror.reassign_all();
@@ -135,7 +140,7 @@ async fn broker_without_fetched_partitions_is_not_reported_down() {
 async fn release_reaches_only_the_fetchers_that_had_the_partition() {
     let mut nodes = TestNodes::start(1, "").await;
     let (myself, _messages) = record().await;
-    let mut mirror = fetching(&mut nodes, myself).await;
+    let (mut mirror, _scope) = fetching(&mut nodes, myself).await;
     let mut mailboxes = Vec::new();
     for broker in [7, 8, 9] {
         let (fetcher, messages) = record::<MirrorFetcherMsg>().await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until};
 
 use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -51,5 +51,5 @@ fn start_idle_watch(fetcher: &MirrorFetcherState) -> AbortOnDrop {
             }
         }
     };
-    AbortOnDrop::new(fetcher.host.runtimes.spawn_data(watch))
+    AbortOnDrop::new(fetcher.tasks.spawn_background(watch))
 }

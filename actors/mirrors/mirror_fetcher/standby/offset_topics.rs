@@ -108,9 +108,7 @@ pub fn on_appended(
 }
 
 fn check_limit_soon(fetcher: &MirrorFetcherState, awaited: AwaitedLimit) {
-    fetcher
-        .myself
-        .send_after(CHECK_PAUSE, move || FetcherStandbyMsg::CopyLimitTimeout(awaited).into());
+    fetcher.tasks.send_after(CHECK_PAUSE, FetcherStandbyMsg::CopyLimitTimeout(awaited).into());
 }
 
 pub(super) fn on_copy_limit_timeout(fetcher: &mut MirrorFetcherState, awaited: AwaitedLimit) {

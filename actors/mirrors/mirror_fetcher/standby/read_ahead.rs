@@ -25,9 +25,10 @@ use tokio::time::Instant;
 use self::reader::{AheadReader, is_same_write};
 use super::FetcherStandbyMsg;
 use super::offset_topics::copy_limit;
+use crate::mirrors::mirror_fetcher::MirrorFetcherMsg;
 use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
 use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::tasks::AbortOnDrop;
 
 /// The readers of one fetcher. Each needs a connection, because its last fetch is always waiting.
 const READERS_MAX: u16 = 8;
@@ -148,14 +149,14 @@ pub fn consider_read_ahead(
         source_epoch: assigned.source_epoch,
         timeout: fetcher.config.fetch.request_timeout,
     };
-    let myself = fetcher.myself.clone();
+    let tasks = fetcher.tasks.clone();
     let last_copied = last_copied.header;
-    let task = fetcher.host.runtimes.spawn_data(async move {
-        let wake = || myself.cast(FetcherStandbyMsg::ReaderProgressed.into()).ok();
-        let deliver = |data| responses.try_send(data).ok().and_then(|()| wake());
+    let task = fetcher.tasks.spawn(async move {
+        let progressed = || MirrorFetcherMsg::from(FetcherStandbyMsg::ReaderProgressed);
+        let deliver = |data| responses.try_send(data).ok().map(|()| tasks.send(progressed()));
         Box::pin(reader.run(last_copied, announced, deliver)).await;
         drop(responses);
-        wake();
+        progressed()
     });
     tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "reading ahead");
     let number = fetcher.number;

@@ -25,7 +25,7 @@ pub(super) fn spawn(
     let host = Arc::clone(&partition.host);
     let view = Arc::clone(&partition.lease.view);
     let truncations_before = view.truncations();
-    partition.host.runtimes.spawn_data(async move {
+    partition.tasks.spawn_background(async move {
         let is_copied = has_batch_at(&host, &view, sent, result.first_offset).await == Some(true)
             && view.truncations() == truncations_before;
         let not_found =
