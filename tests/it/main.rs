@@ -1,6 +1,7 @@
 //! Integration tests: whole clusters, real sockets, temporary directories.
 
 #![allow(
+    clippy::disallowed_methods,
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
     reason = "all of it is tests: what fails here fails a test"

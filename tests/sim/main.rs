@@ -9,6 +9,7 @@
 //! there, so that you can compare a story before and after a change.
 
 #![allow(
+    clippy::disallowed_methods,
     clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
     reason = "all of it is tests: what fails here fails a test"

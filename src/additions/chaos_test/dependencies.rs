@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use net::task;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
@@ -67,7 +68,7 @@ impl Dependency {
         if planned.kind.sees_calls() {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
             address = Some(listener.local_addr()?);
-            tokio::spawn(accept(listener, Arc::clone(&gate), planned.kind.clone()));
+            task::spawn(accept(listener, Arc::clone(&gate), planned.kind.clone()));
         }
         let notices = RefCell::new(notices);
         Ok(Dependency {
@@ -189,7 +190,7 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, kind: DependencyKind) {
         };
         let gate = Arc::clone(&gate);
         let kind = kind.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             stream.set_nodelay(true).ok();
             let served = async {
                 if let DependencyKind::Tcp(address) = &kind {

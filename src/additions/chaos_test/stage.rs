@@ -16,6 +16,7 @@ use client::settings::ClientSettings;
 use client::wait::Wait;
 use embedded::cluster::Cluster;
 use futures_util::future::select_ok;
+use net::task;
 use protocol::api::ApiKey;
 
 use crate::application::Application;
@@ -102,7 +103,7 @@ impl TestSubject {
     ) -> Result<Report, chaos_api::Error> {
         self.recorder.record(Event::Commanded(Box::new(command.clone())));
         let chaos = cluster.nodes.chaos();
-        let outcome = tokio::spawn(async move { chaos.execute(command).await }).await;
+        let outcome = task::spawn(async move { chaos.execute(command).await }).await;
         outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))?
     }
 }

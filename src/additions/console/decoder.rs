@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use chaos_api::{Error, ErrorKind};
+use net::task;
 use parking_lot::Mutex;
 use protocol::record::Record;
 use registry::{Registry, RegistryState};
@@ -122,7 +123,7 @@ impl PayloadDecoder {
             return Err(outage.message.clone());
         }
         // A shutdown cancels a task, whereas a timer that this thread polls would panic.
-        let lookup = tokio::spawn(async move { subjects::read(&registry, query).await });
+        let lookup = task::spawn(async move { subjects::read(&registry, query).await });
         let found = Handle::current()
             .block_on(lookup)
             .unwrap_or_else(|_| Err(ErrorKind::Failed.because("the cluster is stopping")));

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use mirror::problem::Clusters;
+use net::task;
 use operations::stop::{self, drain::DrainProgress};
 use operations::wait::WaitOptions;
 use parking_lot::Mutex;
 use serde::Serialize;
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
@@ -61,7 +63,10 @@ impl Switchovers {
             outcome: None,
         }));
         let (keep_waiting, cancelled) = oneshot::channel();
-        tokio::spawn(run(takeover, Arc::clone(&progress), cancelled));
+        let watched = Arc::clone(&progress);
+        let on_panic = move |why: &str| watched.lock().outcome = Some(failure(why.to_owned()));
+        let running = run(takeover, Arc::clone(&progress), cancelled);
+        task::spawn_watched(&Handle::current(), running, on_panic);
         switchovers.insert(mirror, Switchover { progress, keep_waiting: Some(keep_waiting) });
         began_ms
     }
@@ -133,9 +138,11 @@ async fn run(
     let switching = stop::after_drain(&takeover.admin, &request, None, draining, stopping);
     let outcome = match Box::pin(switching).await {
         Ok(stopped) => takeover.conclude(&stopped),
-        Err(error) => {
-            StandbyOutcome::failure("The switchover has failed.", vec![format!("{error:#}")])
-        }
+        Err(error) => failure(format!("{error:#}")),
     };
     progress.lock().outcome = Some(outcome);
+}
+
+fn failure(why: String) -> StandbyOutcome {
+    StandbyOutcome::failure("The switchover has failed.", vec![why])
 }

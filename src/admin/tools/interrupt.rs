@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use futures_util::future::select_all;
+use net::task;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -40,7 +41,7 @@ impl Interrupt {
             signals.push(signal(SignalKind::hangup())?);
         }
         let (sender, received) = watch::channel(false);
-        tokio::spawn(async move {
+        task::spawn(async move {
             next_of(&mut signals).await;
             sender.send_replace(true);
             next_of(&mut signals).await;

@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use net::task;
 use tokio::task::JoinHandle;
 use wording::importance::Verbosity;
 
@@ -86,7 +87,7 @@ impl Spinner {
             .with_style(style.expect("the template is valid"))
             .with_message(label.to_owned());
         let hidden = bar.clone();
-        let delay = tokio::spawn(async move {
+        let delay = task::spawn(async move {
             tokio::time::sleep(Duration::from_secs(1)).await;
             hidden.reset_elapsed();
             hidden.set_draw_target(ProgressDrawTarget::stderr());

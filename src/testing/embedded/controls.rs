@@ -283,7 +283,8 @@ impl Cluster {
     /// The same as for [`execute`](Self::execute).
     pub async fn execute_async(&self, command: Command) -> Result<Report> {
         let chaos = self.nodes.chaos();
-        let outcome = self.handle.spawn(async move { chaos.execute(command).await }).await;
+        let outcome =
+            net::task::spawn_on(&self.handle, async move { chaos.execute(command).await }).await;
         let report = outcome.map_err(|error| ErrorKind::Failed.because(error.to_string()))??;
         // Tests rarely look at a report, and often install no subscriber for `tracing`.
         for warning in &report.warnings {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use net::task;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -110,7 +111,7 @@ async fn serve(routes: Vec<(Port, String)>, watched: Option<String>) -> Result<(
     tools::say(READY);
     loop {
         match reports.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(open_reported(stream, host.clone()))),
+            Ok((stream, _)) => drop(task::spawn(open_reported(stream, host.clone()))),
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
     }
@@ -185,8 +186,8 @@ fn listening_ports(table: &str) -> Vec<u16> {
 async fn open(address: IpAddr, port: Port, target: String) -> io::Result<()> {
     let address = (address, port.number());
     match port {
-        Port::Tcp(_) => tokio::spawn(pass_connections(TcpListener::bind(address).await?, target)),
-        Port::Udp(_) => tokio::spawn(pass_datagrams(UdpSocket::bind(address).await?, target)),
+        Port::Tcp(_) => task::spawn(pass_connections(TcpListener::bind(address).await?, target)),
+        Port::Udp(_) => task::spawn(pass_datagrams(UdpSocket::bind(address).await?, target)),
     };
     Ok(())
 }
@@ -194,7 +195,7 @@ async fn open(address: IpAddr, port: Port, target: String) -> io::Result<()> {
 async fn pass_connections(listener: TcpListener, target: String) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(forward(stream, vec![target.clone()]))),
+            Ok((stream, _)) => drop(task::spawn(forward(stream, vec![target.clone()]))),
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
     }
@@ -237,7 +238,7 @@ impl UdpSession {
         let upstream = Arc::new(UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?);
         upstream.connect(target).await?;
         let replies = pass_replies(Arc::clone(&upstream), Arc::clone(socket), client);
-        Ok(UdpSession { upstream, replies: tokio::spawn(replies) })
+        Ok(UdpSession { upstream, replies: task::spawn(replies) })
     }
 }
 

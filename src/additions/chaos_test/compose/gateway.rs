@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::{Context, Result};
 use ipnet::IpNet;
+use net::task;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::dependencies::{ACCEPT_PAUSE, connect};
@@ -70,13 +71,13 @@ impl Gateway {
         }
         let port = listener.local_addr()?.port();
         let targets: Vec<_> = targets.iter().map(|port| format!("127.0.0.1:{port}")).collect();
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 match listener.accept().await {
                     // Linux also accepts packets for this address from its other networks.
                     Ok((_, peer)) if subnet.is_some_and(|subnet| !subnet.contains(&peer.ip())) => {
                     }
-                    Ok((stream, _)) => drop(tokio::spawn(forward(stream, targets.clone()))),
+                    Ok((stream, _)) => drop(task::spawn(forward(stream, targets.clone()))),
                     Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
                 }
             }

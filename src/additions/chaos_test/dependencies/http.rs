@@ -12,6 +12,7 @@ use hyper::http::request::Parts;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use net::task;
 use tokio::net::TcpStream;
 use tokio::sync::SemaphorePermit;
 
@@ -179,7 +180,7 @@ pub async fn send(address: &str, request: Request<Full<Bytes>>) -> io::Result<Re
     let mut builder = hyper::client::conn::http1::Builder::new();
     let opened = builder.preserve_header_case(true).handshake(stream).await;
     let (mut sender, connection) = opened.map_err(io::Error::other)?;
-    tokio::spawn(connection);
+    task::spawn(connection);
     sender.send_request(request).await.map_err(io::Error::other)
 }
 

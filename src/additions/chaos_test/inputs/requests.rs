@@ -13,6 +13,7 @@ use futures_util::future::try_join_all;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{self, HeaderName};
 use hyper::{Request, StatusCode, Uri};
+use net::task;
 use tokio::time::{sleep, timeout};
 use wording::shell::shell_word;
 
@@ -230,7 +231,7 @@ async fn post((address, request): (String, Request<Full<Bytes>>)) -> Result<()> 
     let response = http::send(&address, request).await.context(RequestFailure::NoResponse)?;
     let status = response.status();
     // The status is the promise, whatever the server still does before it ends the body.
-    tokio::spawn(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect());
+    task::spawn(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect());
     ensure!(status.is_success(), RequestFailure::Status(status));
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::BytesMut;
 use client::settings::ClientSettings;
+use net::task;
 use operations::admin::MirrorAdmin;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
@@ -33,9 +34,9 @@ impl FakeCluster {
         let requests: Arc<Mutex<Vec<Request>>> = Arc::default();
         let respond: Arc<Respond> = Arc::new(respond);
         let seen = requests.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(serve(stream, port, respond.clone(), seen.clone()));
+                task::spawn(serve(stream, port, respond.clone(), seen.clone()));
             }
         });
         FakeCluster { port, requests }

@@ -9,13 +9,15 @@ use client::admin::Admin;
 use client::admin::topics::new_topic;
 use client::settings::ClientSettings;
 use client::topic::{self, Isolation, PartitionReader, Topic};
+use futures_util::future::try_join_all;
+use net::task;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use protocol::messages::create_topics_request::CreatableTopic;
-use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::verdict::Verdict;
 use crate::chaos::processes::CLIENT_ID;
@@ -35,8 +37,8 @@ pub struct Workload {
     settings: ClientSettings,
     name: String,
     finishing: CancellationToken,
-    partitions: JoinSet<(i32, WorkloadHistory)>,
-    _leader_trackers: JoinSet<()>,
+    partitions: Vec<AbortOnDropHandle<(i32, WorkloadHistory)>>,
+    _leader_trackers: [AbortOnDropHandle<()>; 2],
 }
 
 impl Workload {
@@ -56,13 +58,15 @@ impl Workload {
         // On the producers' connections, long polls would delay the writes.
         let reading = Topic::find(&settings.client(&bootstrap), &name, count).await?;
         let finishing = CancellationToken::new();
-        let mut partitions = JoinSet::new();
+        let mut partitions = Vec::new();
         for partition in 0..count {
             let writer = WorkloadWriter::new(&writing, partition, VALUE_BYTES);
             let producer = Producer { writer, id, epoch, sequence: Sequence(0) };
-            partitions.spawn(observe(producer, reading.clone(), finishing.clone()));
+            let observing = task::spawn(observe(producer, reading.clone(), finishing.clone()));
+            partitions.push(AbortOnDropHandle::new(observing));
         }
-        let trackers = [writing, reading].into_iter().map(Topic::track_leaders).collect();
+        let trackers = [writing, reading]
+            .map(|topic| AbortOnDropHandle::new(task::spawn(topic.track_leaders())));
         Ok(Workload {
             bootstrap,
             settings,
@@ -80,10 +84,11 @@ impl Workload {
 
     async fn judge(&mut self) -> Result<Verdict> {
         self.finishing.cancel();
-        let finished = timeout(RECOVERY_TIMEOUT, std::mem::take(&mut self.partitions).join_all());
+        let finished =
+            timeout(RECOVERY_TIMEOUT, try_join_all(std::mem::take(&mut self.partitions)));
         let mut histories = finished.await.map_err(|_| {
             anyhow!("a partition still refuses writes {RECOVERY_TIMEOUT:?} after the last fault")
-        })?;
+        })??;
         histories.sort_by_key(|(partition, _)| *partition);
         let client = self.settings.client(&self.bootstrap);
         let topic = Topic::find(&client, &self.name, i32::try_from(histories.len())?).await?;
