@@ -4,6 +4,7 @@
 //! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
 //! thousands of seeds, build with `--release`.
 
+mod broken_parts;
 mod delayed_deletion;
 mod distance;
 pub mod drain;

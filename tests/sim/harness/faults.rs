@@ -9,3 +9,4 @@ pub mod kill_plan;
 pub mod mover;
 pub mod nemesis;
 pub mod proxy;
+pub mod task_panics;

@@ -363,6 +363,17 @@ impl Simulation {
         self.running.lock().unwrap().insert(node, broker);
     }
 
+    /// Like [`Simulation::heal`], after faults by which nodes may have ended themselves.
+    pub async fn heal_ended_nodes(&mut self) {
+        let running = self.running.lock().unwrap().clone();
+        for (node, broker) in running {
+            if broker.host.stopped.is_cancelled() {
+                self.crash(&[node], Crash::Kill).await;
+            }
+        }
+        self.heal().await;
+    }
+
     /// Restores every link and starts every node.
     pub async fn heal(&mut self) {
         for (from, to) in self.pairs() {
