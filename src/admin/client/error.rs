@@ -92,6 +92,8 @@ impl Error {
             net::Error::NotAuthenticated { .. }
                 | net::Error::Unsupported { .. }
                 | net::Error::Protocol { .. }
+                | net::Error::FetchTooLarge { .. }
+                | net::Error::Redirected { .. }
         )
     }
 

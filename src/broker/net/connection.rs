@@ -1,9 +1,11 @@
 //! The client side of a connection: the handshake, then pipelined requests with timeouts, whose
-//! responses arrive in order (in any order on a link between nodes). It never reconnects and never
-//! sends a request twice.
+//! responses arrive in order (in any order on a link between nodes). It never reconnects, and
+//! never repeats a request that may have had an effect.
 
 mod handshake;
 mod lent_stream;
+mod oversized;
+pub(crate) mod redirects;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -87,6 +89,8 @@ impl Default for ConnectionOptions {
 #[derive(Clone)]
 pub struct Connection {
     inner: Arc<Inner>,
+    /// See [`Connection::leader_only`].
+    is_leader_only: bool,
 }
 
 struct Inner {
@@ -112,7 +116,7 @@ impl WeakConnection {
     /// The connection after a pause, unless it has closed.
     pub(crate) async fn after(&self, pause: Duration) -> Option<Connection> {
         self.closed.run_until_cancelled(sleep(pause)).await?;
-        self.inner.upgrade().map(|inner| Connection { inner })
+        self.inner.upgrade().map(|inner| Connection { inner, is_leader_only: false })
     }
 }
 
@@ -227,6 +231,7 @@ impl Connection {
                 correlation: AtomicI32::new(1),
                 expires: OnceLock::new(),
             }),
+            is_leader_only: false,
         };
         if let Some(sasl) = &options.sasl {
             sasl::log_in(&connection, sasl, options).await?;
@@ -249,7 +254,7 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Response, Error> {
         let until = Instant::now() + timeout;
-        let response = self.send(client_id, request, until);
+        let response = self.send_despite_redirect(client_id, request, until);
         match timeout_at(until, response).await {
             Ok(result) => result,
             Err(_) => Err(Error::TimedOut { peer: self.peer().to_owned(), after: timeout }),
@@ -266,6 +271,9 @@ impl Connection {
 
     /// The version in which such a request is sent to this peer.
     pub fn version(&self, key: ApiKey) -> Option<i16> {
+        if self.is_leader_only && key == ApiKey::Fetch {
+            return Some(redirects::LEADER_ONLY_VERSION);
+        }
         self.inner.versions.pick(key)
     }
 
@@ -554,6 +562,19 @@ async fn read_responses<R: AsyncRead + Unpin>(
                 Ok(Some(frame)) if link.is_between_nodes && frame.bytes.is_empty() => continue,
                 Ok(Some(frame)) => frame,
                 Ok(None) => return "the peer closed it".to_owned(),
+                Err(Error::Frame(protocol::Error::FrameTooLong { length, length_max }))
+                    if link.awaits_fetch() =>
+                {
+                    let discard = oversized::discard(&link, &mut reader, length, length_max);
+                    tokio::select! {
+                        biased;
+                        discarded = Box::pin(discard) => match discarded {
+                            Ok(()) => continue,
+                            Err(error) => return error.clause(),
+                        },
+                        () = &mut hang => return "the peer stopped answering".to_owned(),
+                    }
+                }
                 Err(error) => return error.clause(),
             };
             if let Err(error) = deliver(&link, &limits, frame).await {
@@ -566,25 +587,28 @@ async fn read_responses<R: AsyncRead + Unpin>(
     }
 }
 
-/// Delivers a response to the caller that waits for it. A response that matches no request is an
-/// error.
+/// Delivers a response to the caller that waits for it.
 async fn deliver(link: &Link, limits: &ResponseLimits, frame: Frame) -> Result<(), Error> {
-    let got = frame.bytes.first_chunk::<4>().map_or(0, |bytes| i32::from_be_bytes(*bytes));
-    let Some(pending) = link.take_pending(got) else {
-        return Err(Error::OutOfOrder { peer: link.peer.clone(), expected: 0, got });
-    };
-    let Pending { correlation_id, key, version, reply, _permit, .. } = pending;
-    if got != correlation_id {
-        let error =
-            || Error::OutOfOrder { peer: link.peer.clone(), expected: correlation_id, got };
-        let _ = reply.send(Err(error()));
-        return Err(error());
-    }
+    let Pending { key, version, reply, _permit, .. } = take_request_of(link, &frame)?;
     let decoded = limits.decode(frame, key, version).await;
     let result = decoded.map_err(|source| Error::Protocol { peer: link.peer.clone(), source });
     // The caller may have given up; then the response is dropped, but the order is kept.
     let _ = reply.send(result);
     Ok(())
+}
+
+/// Takes the request that a response belongs to. A response that matches no request is an error.
+fn take_request_of(link: &Link, frame: &Frame) -> Result<Pending, Error> {
+    let got = frame.bytes.first_chunk::<4>().map_or(0, |bytes| i32::from_be_bytes(*bytes));
+    let error = |expected| Error::OutOfOrder { peer: link.peer.clone(), expected, got };
+    let pending = link.take_pending(got).ok_or_else(|| error(0))?;
+
+    let expected = pending.correlation_id;
+    if got != expected {
+        let _ = pending.reply.send(Err(error(expected)));
+        return Err(error(expected));
+    }
+    Ok(pending)
 }
 
 /// Returns once the oldest request has been outstanding for too long.

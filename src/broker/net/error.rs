@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use protocol::api::ApiKey;
+use protocol::fetch_head::LargeRecords;
 
 use crate::span::rounded;
 
@@ -103,6 +104,26 @@ pub enum Error {
         peer: String,
         /// What is wrong with it.
         source: protocol::Error,
+    },
+    /// A Fetch response was discarded. The connection can still be used.
+    #[error("{peer} sent a Fetch response of {bytes} bytes, but the limit is {bytes_max}.")]
+    FetchTooLarge {
+        /// The peer's address.
+        peer: String,
+        bytes: usize,
+        bytes_max: usize,
+        /// The partition that fills most of the response, if there is one.
+        cause: Option<Box<LargeRecords>>,
+    },
+    /// A leader sends its readers to a follower, and cannot be made to serve them itself.
+    #[error(
+        "{peer} sends readers to a follower, and does not support Fetch version 10, in which a \
+         leader serves them itself: change its replica.selector.class, so that clients without a \
+         rack read from the leader."
+    )]
+    Redirected {
+        /// The peer's address.
+        peer: String,
     },
     /// A response does not match the oldest request.
     #[error("{peer} answered request {got} instead of {expected}.")]

@@ -14,9 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use protocol::frame::{FrameDecoder, PREFIX_BYTES};
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::Instant;
 
 use crate::budget::{Account, Grant};
@@ -161,6 +161,36 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             self.buffer = BytesMut::from(self.buffer.as_ref());
         }
         Ok(Some(Frame { bytes, grant }))
+    }
+
+    /// Reads past a frame of `length` bytes that [`FrameReader::next`] has refused as too long,
+    /// and returns only its first `head_bytes`. After a cancellation the stream is unusable.
+    pub(crate) async fn skip(&mut self, length: usize, head_bytes: usize) -> Result<Frame, Error> {
+        let mut grant = self.grant.account().clone().grant();
+        grant.grow(head_bytes).await;
+        let mut head = BytesMut::with_capacity(head_bytes);
+
+        self.buffer.advance(PREFIX_BYTES);
+        let mut skipped = 0;
+        loop {
+            let arrived = self.buffer.len().min(length - skipped);
+            head.extend_from_slice(&self.buffer[..arrived.min(head_bytes - head.len())]);
+            self.buffer.advance(arrived);
+            skipped += arrived;
+            if skipped == length {
+                return Ok(Frame { bytes: head.freeze(), grant });
+            }
+
+            self.buffer.reserve(FLOOR_BYTES);
+            let received = PREFIX_BYTES + skipped;
+            let after = self.stall_timeout;
+            let read = tokio::time::timeout(after, self.stream.read_buf(&mut self.buffer)).await;
+            let read = read.map_err(|_| Error::Stalled { received, after })?.map_err(Error::Io)?;
+            if read == 0 {
+                return Err(Error::ClosedInsideFrame { received });
+            }
+            self.received.fetch_add(read as u64, Ordering::Relaxed);
+        }
     }
 
     /// Returns the stream, unless bytes were read from it that no frame has had yet.

@@ -46,6 +46,7 @@ pub use chunks::write_chunks;
 pub use client::peek::{PEEK_BYTES, ReadPosition};
 pub use client::slow_calls::SLOW_CALL_MAX;
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType, address};
+pub use connection::redirects::is_redirected;
 pub use connection::{Connection, ConnectionOptions, IN_FLIGHT_MAX};
 pub use error::Error;
 pub use fair_semaphore::{FairSemaphore, OnlyPermit};

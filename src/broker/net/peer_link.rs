@@ -65,7 +65,9 @@ impl From<Error> for LinkError {
             | Error::Overdue { .. }
             | Error::OutOfOrder { .. } => LinkError::Lost { reason: error.clause() },
             Error::Unsupported { key, .. } => LinkError::Unsupported { key: *key },
-            Error::Protocol { .. } => LinkError::Invalid { reason: error.clause() },
+            Error::Protocol { .. } | Error::FetchTooLarge { .. } | Error::Redirected { .. } => {
+                LinkError::Invalid { reason: error.clause() }
+            }
         }
     }
 }

@@ -97,6 +97,11 @@ impl PeerVersions {
         (version >= low.max(*ours.start())).then_some(version)
     }
 
+    /// Whether the peer supports this version.
+    pub(crate) fn supports(&self, key: ApiKey, version: i16) -> bool {
+        self.served.get(&key.as_i16()).is_some_and(|(low, high)| (*low..=*high).contains(&version))
+    }
+
     /// Leaves out the versions that identify topics by id.
     pub(crate) fn require_topic_names(&mut self) {
         for (key, last) in LAST_VERSIONS_WITH_NAMES {

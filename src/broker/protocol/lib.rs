@@ -12,6 +12,7 @@ pub mod control;
 mod decode;
 pub mod error;
 pub mod error_code;
+pub mod fetch_head;
 pub mod fetch_response;
 pub mod frame;
 pub mod header;

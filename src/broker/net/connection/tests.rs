@@ -1,5 +1,7 @@
 //! Tests of the client side: order, pipelining, timeouts, versions, closing.
 
+mod fetches;
+
 use std::time::Duration;
 
 use bytes::BytesMut;
