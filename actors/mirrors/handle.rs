@@ -260,6 +260,12 @@ impl MirrorHandle {
         self.shared.offsets.obstacle(partition).filter(|_| !is_down)
     }
 
+    /// Why the responses of a partition's leader bring no records, unless the source is down.
+    pub(crate) fn fetch_failure(&self, partition: TopicIdPartition) -> Option<Problem> {
+        let is_down = self.shared.unreachable_since().is_some();
+        self.shared.offsets.fetch_failure(partition).filter(|_| !is_down)
+    }
+
     /// Problems of the mirror as a whole.
     pub fn problems(&self, image: &MetadataImage) -> Vec<Problem> {
         let mut problems = Vec::new();

@@ -14,9 +14,11 @@ mod epoch_check;
 mod history_check;
 mod lost_request;
 mod obstacles;
+mod oversized;
 mod pacing;
 mod parallel;
 mod positions;
+mod redirects;
 mod request;
 mod responses;
 mod sending;
@@ -29,6 +31,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::MirrorFetchConfig;
+use mirror::problem::Problem;
 use mirror::{SourceError, SourceEvent};
 use net::Client;
 use protocol::error_code::ErrorCode;
@@ -58,10 +61,11 @@ use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
 use history_check::{HistoryCheck, HistoryQueries};
 use lost_request::LostRequest;
+use oversized::OversizedRetries;
 use pacing::Pacing;
 use parallel::Parallel;
 use parallel::plan::Backlogs;
-use request::SourceResponse;
+use request::{Discard, SourceResponse};
 use responses::Outstanding;
 use sizing::Sizing;
 use standby::{FetchedPartitionStandby, FetcherStandby, FetcherStandbyMsg};
@@ -107,6 +111,8 @@ pub enum FetcherReport {
     /// The broker did not respond to the request sent at that time. Reported once per outage, and
     /// again for each partition that is assigned during the outage.
     LinkFailed(FetcherId, TimestampMs),
+    /// The broker could not serve a partition, which may have another leader by now.
+    FetchFailed,
     /// The broker responds again.
     Responded(FetcherId),
 }
@@ -253,6 +259,8 @@ struct Link {
     failing: bool,
     /// Whether the connection or the session was lost since the last response.
     was_interrupted: bool,
+    /// Whether the broker has ever named a follower instead of sending records.
+    was_redirected: bool,
     /// The request in flight, or during an interruption the first one that failed.
     lost_request: Option<LostRequest>,
     last_response: SharedMoment,
@@ -267,6 +275,7 @@ impl Link {
             retries: pacing::link_retries(config),
             failing: false,
             was_interrupted: false,
+            was_redirected: false,
             lost_request: None,
             last_response: SharedMoment::default(),
             sent_at: TimestampMs::NONE,
@@ -295,6 +304,7 @@ struct AssignedPartition {
     reported_epoch: LeaderEpoch,
     /// Consecutive failed appends.
     retries: Retries,
+    oversized: OversizedRetries,
     standby: FetchedPartitionStandby,
 }
 
@@ -411,6 +421,7 @@ impl MirrorFetcherState {
             success_reported: false,
             reported_epoch: LeaderEpoch::NONE,
             retries: APPEND_RETRIES,
+            oversized: OversizedRetries::default(),
             standby: FetchedPartitionStandby::default(),
         };
         self.partitions.insert(id, assigned);
@@ -452,7 +463,8 @@ impl MirrorFetcherState {
                 // A throttled client gets an empty response (KIP-219), which confirms nothing.
                 let is_empty = response.body.responses.is_empty();
                 let is_served = response.body.throttle_time_ms <= 0 || !is_empty;
-                self.on_broker_responded(is_served && response.body.error_code == 0);
+                let is_usable = response.body.error_code == 0 && response.discard.is_none();
+                self.on_broker_responded(is_served && is_usable);
                 self.count_response(&response);
                 if self.outstanding.is_empty() {
                     self.process(response);
@@ -480,9 +492,19 @@ impl MirrorFetcherState {
 
     /// Hands a response's batches to the partitions and sends the next request.
     fn process(&mut self, response: SourceResponse) {
+        match &response.discard {
+            Some(Discard::Redirected) => return redirects::on_redirected(self),
+            Some(Discard::TooLarge { records, limit }) => {
+                return oversized::on_too_large(self, records, *limit);
+            }
+            None => {}
+        }
+
         let code = ErrorCode::from_code(response.body.error_code);
         if code != ErrorCode::None {
             tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, ?code, "new session");
+            let fetched = self.partitions.keys().copied().filter(|id| self.session.has_sent(*id));
+            self.report_fetch_error(&Problem::FetchRefused { code }, fetched);
             self.restart_session();
             self.link.was_interrupted = true;
             self.link.lost_request = None;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::SourceError;
+use mirror::problem::Problem;
 use net::{
     BudgetOwner, Client, ClientOptions, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
 };
@@ -76,9 +77,12 @@ impl From<net::Error> for CallError {
                 let reason = format!("authentication failed at {peer}: {reason}");
                 CallError::Source(SourceError::NotAuthenticated { reason })
             }
-            net::Error::Unsupported { .. } | net::Error::Protocol { .. } => {
-                CallError::other(error.to_string())
+            net::Error::FetchTooLarge { bytes_max, cause: Some(records), .. } => {
+                CallError::other(oversized_batch(records.bytes, bytes_max).to_string())
             }
+            net::Error::Unsupported { .. }
+            | net::Error::Protocol { .. }
+            | net::Error::Redirected { .. } => CallError::other(error.to_string()),
             error => CallError::Link(error.to_string()),
         }
     }
@@ -93,6 +97,16 @@ impl From<protocol::Error> for CallError {
 /// The network's error as the message of a [`mirror::problem::Problem::LeaderUnreachable`].
 pub fn unreachable_leader(why: &str) -> String {
     why.trim_end_matches('.').to_owned()
+}
+
+/// Why a batch of `bytes` cannot be copied by a node that accepts responses up to `limit`.
+pub(super) fn oversized_batch(bytes: usize, limit: usize) -> Problem {
+    let highest_limit = sizes::SOURCE_FRAME_BYTES.max;
+    if bytes < highest_limit && limit < highest_limit {
+        Problem::BatchExceedsMemory { bytes, limit }
+    } else {
+        Problem::BatchTooLarge { bytes, limit: highest_limit }
+    }
 }
 
 /// A client for the source in the settings of the mirror `mirror`. Does not connect yet.
@@ -344,7 +358,7 @@ fn read_sample(
     response: Response,
 ) -> Result<Option<PartitionData>, CallError> {
     let response = FetchResponse::try_from(response)?;
-    check_partition("Fetch", partition, response.error_code)?;
+    check_fetch(partition, response.error_code)?;
     if response.is_withheld() {
         // The caller retries after this error.
         return Err(CallError::Source(SourceError::NotLeader));
@@ -369,10 +383,20 @@ fn check_sample(
             Err(CallError::Source(SourceError::NotAuthorized { permission }))
         }
         _ => {
-            check_partition("Fetch", partition, found.error_code)?;
+            check_fetch(partition, found.error_code)?;
             Ok(Some(found))
         }
     }
+}
+
+/// Kafka answers a Fetch with `UNKNOWN_SERVER_ERROR` after faults that pass, such as a failed read
+/// from tiered storage.
+fn check_fetch(partition: &SourcePartition, code: i16) -> Result<(), CallError> {
+    if code == ErrorCode::UnknownServerError.code() {
+        let reason = Problem::FetchRefused { code: ErrorCode::UnknownServerError }.to_string();
+        return Err(CallError::Source(SourceError::Temporary { reason }));
+    }
+    check_partition("Fetch", partition, code)
 }
 
 /// The start of a partition's log at its leader, and the leader epoch there if that is reported.

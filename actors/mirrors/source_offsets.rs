@@ -1,6 +1,8 @@
 //! Caches the source's offsets for DescribeMirrors, as last seen by a fetch or a query, and the
-//! reason why a source leader is unreachable. It never contacts the source; `mirror::describe`
-//! computes the lag.
+//! reason why a source leader is unreachable or its fetches fail. It never contacts the source;
+//! `mirror::describe` computes the lag.
+
+mod fetch_failure;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
 
 use crate::runtime::clock::SharedMoment;
+use fetch_failure::FetchFailure;
 
 /// How long after a stop the source's end offset may still be queried to compute the loss. Later,
 /// it would say nothing about the stop.
@@ -40,6 +43,8 @@ struct PartitionOffsets {
     stopped_at: Option<TimestampMs>,
     /// Why the last request for it got no response, or only a temporary error.
     obstacle: Option<Arc<Problem>>,
+    /// Why the leader's responses bring no records.
+    fetch_failure: Option<FetchFailure>,
     /// When the source last reported or confirmed its end, apart from the current session.
     contact_at: Option<TimestampMs>,
     /// The round trip to its leader, while it is fetched.
@@ -73,6 +78,7 @@ impl SourceOffsets {
         seen.tracker.observe(high_watermark, log_end, now);
         seen.contact_at = Some(now);
         seen.obstacle = None;
+        seen.fetch_failure.take_if(|failure| failure.is_over(high_watermark, log_end));
         if !seen.session.as_ref().is_some_and(|known| known.ptr_eq(session)) {
             seen.session = Some(session.clone());
         }
@@ -145,6 +151,7 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.begin(now);
+        seen.fetch_failure = None;
         seen.leave_session();
         seen.stopped_at = None;
     }

@@ -256,9 +256,12 @@ async fn report(
             .or_else(|| throttle(&broker.host, mirror, &copied))
             .map(|problem| problem.encode());
     }
-    // Say why the leader at the source cannot be reached, unless the partition waits for an
-    // operator or copies nothing on purpose.
-    let obstacle = mirror.and_then(|mirror| mirror.obstacle(id));
+    // Say why the leader at the source cannot be reached or sends no records, unless the partition
+    // waits for an operator or copies nothing on purpose.
+    let obstacle = mirror.and_then(|mirror| {
+        let failure = || mirror.fetch_failure(id).filter(|_| state == MirroringState::Mirroring);
+        mirror.obstacle(id).or_else(failure)
+    });
     if let Some(obstacle) = obstacle.filter(|_| should_copy(state) && described.attempt >= 0) {
         described.reason = Some(obstacle.encode());
     }

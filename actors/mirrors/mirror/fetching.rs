@@ -407,6 +407,7 @@ impl MirrorState {
                 self.fetching.down.entry(fetcher).or_insert(since);
                 self.request_scan();
             }
+            FetcherReport::FetchFailed => self.request_scan_in(BROKER_DOWN_PAUSE),
             FetcherReport::Responded(fetcher) => {
                 self.fetching.down.remove(&fetcher);
                 self.on_fetch_responded();

@@ -440,6 +440,10 @@ impl MirrorState {
                     shared.offsets.set_obstacle([id].into_iter(), error.problem());
                     error
                 }
+                CallError::Source(error @ SourceError::Temporary { .. }) => {
+                    shared.offsets.set_obstacle([id].into_iter(), error.problem());
+                    error
+                }
                 failure => source_error(&host, &shared, failure),
             });
             respond(reply, end);

@@ -1,5 +1,5 @@
-//! Reports that a broker of the source is unreachable, and why: in the log when the outage begins
-//! and ends, and in the descriptions of the partitions that it leads. Decides no retry.
+//! Reports that a broker of the source is unreachable or answers with errors, and why: in the log,
+//! and in the descriptions of the partitions that it leads. Decides no retry.
 
 use mirror::problem::Problem;
 use protocol::ids::TopicIdPartition;
@@ -21,6 +21,19 @@ impl MirrorFetcherState {
         }
         let message = source::unreachable_leader(why);
         self.shared.offsets.set_obstacle(partitions, Problem::LeaderUnreachable { message });
+    }
+
+    /// Reports an error after which these partitions are fetched again.
+    pub(super) fn report_fetch_error(
+        &self,
+        problem: &Problem,
+        partitions: impl Iterator<Item = TopicIdPartition>,
+    ) {
+        if self.shared.offsets.record_fetch_error(partitions, problem, self.host.clock.now()) {
+            let mirror = &self.shared.name;
+            let broker = self.id.broker;
+            tracing::warn!(%mirror, broker, %problem, "fetches from the source keep failing");
+        }
     }
 
     /// Reports the first response after failures.

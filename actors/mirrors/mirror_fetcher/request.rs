@@ -1,18 +1,22 @@
 //! Sends one Fetch request to a source broker, with workarounds for older sources. The caller
 //! interprets the response.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join3};
 use net::{Client, Connection};
 use protocol::api::{ApiKey, Request};
+use protocol::fetch_head::LargeRecords;
+use protocol::ids::TopicId;
 use protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochResponse};
 use tokio::time::Instant;
 
 use super::epoch_check::{self, EpochCheck};
 use super::lost_request::LostRequest;
 use super::parallel::parts::{self, PartFetch};
+use super::redirects;
 use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
 
@@ -35,6 +39,8 @@ pub(super) struct Fetch {
     /// After a broken connection, the request whose session is looked for first.
     pub(super) lost: Option<LostRequest>,
     pub(super) is_long_poll: bool,
+    /// Whether to use a version in which the broker cannot name a follower, if it has one.
+    pub(super) is_leader_only: bool,
     /// Partitions with a new position. With a source before version 12, a separate request checks
     /// that its log continues from there; later ones check that with each fetch.
     pub(super) unchecked: Vec<EpochCheck>,
@@ -63,20 +69,67 @@ pub struct SourceResponse {
     pub transferred_bytes: usize,
     /// Whether the broker still had the session of the lost request.
     pub has_session_survived: bool,
+    /// The ids of its topics, if the broker has ids but was asked by name.
+    pub topic_ids: Option<BTreeMap<String, TopicId>>,
+    /// Why nothing in it may be used, if so.
+    pub discard: Option<Discard>,
+}
+
+/// Why a whole response is discarded, although the broker works.
+#[derive(Debug)]
+pub enum Discard {
+    /// It names a follower instead of sending the records of some partition.
+    Redirected,
+    /// These records make it larger than `limit`.
+    TooLarge { records: Box<LargeRecords>, limit: usize },
 }
 
 impl Fetch {
     /// Sends the request and waits for the response.
     pub(super) async fn run(self) -> Result<SourceResponse, CallError> {
-        let Fetch {
-            client, broker, lane, client_id, mut request, unchecked, timeout, probe, ..
-        } = self;
-        let connection = client.reconnecting(broker, lane).connection(timeout).await?;
+        let link = self.client.reconnecting(self.broker, self.lane);
+        let connection = link.connection(self.timeout).await?;
+        if self.is_leader_only
+            && let Ok(leader_only) = connection.leader_only()
+        {
+            let has_topic_ids = connection.version(ApiKey::Fetch) >= Some(TOPIC_IDS_FROM);
+            return Box::pin(self.send_leader_only(&leader_only, has_topic_ids)).await;
+        }
+
+        let mut response = self.send(&connection).await?;
+        if net::is_redirected(&response.body) {
+            // Without such a version, the partitions fail with the reason.
+            connection.leader_only()?;
+            response.discard = Some(Discard::Redirected);
+        }
+        Ok(response)
+    }
+
+    async fn send_leader_only(
+        mut self,
+        connection: &Connection,
+        has_topic_ids: bool,
+    ) -> Result<SourceResponse, CallError> {
+        for part in &mut self.parts {
+            part.connection = part.connection.leader_only()?;
+        }
+        let timeout = self.timeout;
+        let mut response = self.send(connection).await?;
+
+        if has_topic_ids {
+            let ids = redirects::topic_ids(connection, &response.body, timeout).await;
+            response.topic_ids = Some(ids.map_err(link_error)?);
+        }
+        Ok(response)
+    }
+
+    async fn send(self, connection: &Connection) -> Result<SourceResponse, CallError> {
+        let Fetch { client, broker, client_id, mut request, unchecked, timeout, probe, .. } = self;
         let version = connection.version(ApiKey::Fetch).ok_or_else(|| {
             CallError::Link(format!("broker {broker} supports none of our Fetch versions"))
         })?;
         if version < LAST_FETCHED_EPOCH_FROM {
-            let compared = compare(&connection, &unchecked, timeout).await;
+            let compared = compare(connection, &unchecked, timeout).await;
             if let Some(response) = compared.map_err(link_error)? {
                 return Ok(SourceResponse { body: response, ..SourceResponse::default() });
             }
@@ -89,7 +142,7 @@ impl Fetch {
         // Without ids, a running broker can have recreated a topic with the same leader epochs.
         let has_session_survived = match self.lost.filter(|_| by_id) {
             Some(lost) => lost
-                .has_session_survived(&connection, &client_id, timeout)
+                .has_session_survived(connection, &client_id, timeout)
                 .await
                 .map_err(link_error)?,
             None => false,
@@ -105,13 +158,16 @@ impl Fetch {
             tokio::select! {
                 biased;
                 result = call => result,
-                never = client.watch_long_poll(&connection, wait) => match never {},
+                never = client.watch_long_poll(connection, wait) => match never {},
             }
         };
         let positions = parts::positions(&self.parts, by_id);
         let fetched = join_all(self.parts.into_iter().map(|part| part.run(&client_id, by_id)));
         let (round_trip, response, fetched) =
-            try_join3(probe, fetch, async { Ok(fetched.await) }).await.map_err(link_error)?;
+            match try_join3(probe, fetch, async { Ok(fetched.await) }).await {
+                Ok(results) => results,
+                Err(error) => return without_response(error),
+            };
         let mut body = FetchResponse::try_from(response).map_err(link_error)?;
         let part_bytes: usize = fetched.iter().map(|part| part.bytes).sum();
         let transferred_bytes = parts::record_bytes(&body) + part_bytes;
@@ -125,8 +181,18 @@ impl Fetch {
             is_split: !positions.is_empty(),
             transferred_bytes,
             has_session_survived,
+            ..SourceResponse::default()
         })
     }
+}
+
+/// A response that one partition has made too large is no fault of the link.
+fn without_response(error: net::Error) -> Result<SourceResponse, CallError> {
+    let net::Error::FetchTooLarge { bytes, bytes_max, cause: Some(records), .. } = error else {
+        return Err(link_error(error));
+    };
+    let discard = Some(Discard::TooLarge { records, limit: bytes_max });
+    Ok(SourceResponse { transferred_bytes: bytes, discard, ..SourceResponse::default() })
 }
 
 fn link_error(error: impl Display) -> CallError {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::problem::Problem;
 use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
 use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
@@ -127,8 +128,14 @@ impl MirrorFetcherState {
             } else {
                 continue;
             };
+            let present_ids = response.topic_ids.as_ref();
+            let is_replaced =
+                present_ids.is_some_and(|present| present.get(&topic.topic) != Some(&topic_id));
             let topic_id = self.local_ids.get(&topic_id).copied().unwrap_or(topic_id);
-            for data in topic.partitions {
+            for mut data in topic.partitions {
+                if is_replaced {
+                    data.error_code = ErrorCode::InconsistentTopicId.code();
+                }
                 let partition = PartitionIndex(data.partition_index);
                 self.on_partition_data(TopicIdPartition { topic_id, partition }, data);
             }
@@ -162,15 +169,21 @@ impl MirrorFetcherState {
             }
             ErrorCode::None => self.on_records(id, data),
             ErrorCode::OffsetOutOfRange => self.find_log_start(id),
-            ErrorCode::NotLeaderOrFollower
+            code @ (ErrorCode::NotLeaderOrFollower
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::UnknownLeaderEpoch
             | ErrorCode::UnknownTopicId
             | ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::InconsistentTopicId => self.follow(id, leader),
+            | ErrorCode::InconsistentTopicId) => {
+                self.report_fetch_error(&Problem::FetchRefused { code }, [id].into_iter());
+                self.follow(id, leader);
+            }
             ErrorCode::TopicAuthorizationFailed => self.fail_unauthorized(id),
             ErrorCode::CorruptMessage => self.fail_with_code(id, ErrorCode::CorruptMessage),
-            code if code.is_retriable() => self.hold_back(id),
+            // Kafka also reports faults that pass as unknown, such as a failed remote read.
+            code if code.is_retriable() || code == ErrorCode::UnknownServerError => {
+                self.retry_after_error(id, &Problem::FetchRefused { code });
+            }
             code => self.fail_with_code(id, code),
         }
     }
@@ -196,10 +209,23 @@ impl MirrorFetcherState {
         self.end(id, SourceEvent::Failed(SourceError::NotAuthorized { permission }));
     }
 
+    /// Tries again after a pause. Meanwhile the mirror checks who leads the partition, because a
+    /// broker with a failed disk keeps its error after another has taken over.
+    fn retry_after_error(&mut self, id: TopicIdPartition, problem: &Problem) {
+        self.report_fetch_error(problem, [id].into_iter());
+        self.report(FetcherReport::FetchFailed);
+        self.hold_back(id);
+    }
+
     /// Leaves a partition out of the fetches for `mirror.fetch.backoff.ms`.
     fn hold_back(&mut self, id: TopicIdPartition) {
+        self.hold_back_for(id, self.config.fetch.backoff);
+    }
+
+    pub(super) fn hold_back_for(&mut self, id: TopicIdPartition, pause: Duration) {
         self.session.hold(id);
-        let pause = self.config.fetch.backoff;
+        // Otherwise each response without the partition would confirm its last known end.
+        self.shared.offsets.release(id, &self.link.last_response);
         self.sizing.clear_behind(id);
         self.retry_after(id, pause);
     }
@@ -411,6 +437,7 @@ impl MirrorFetcherState {
             offsets.release(id, &self.link.last_response);
             offsets.record_queried_end(id, source_end, view.log_end(), self.host.clock.now());
         }
+        self.shared.offsets.clear_fetch_failure(id);
         self.sizing.clear_behind(id);
         self.fetch_again_after(id, DISK_FULL_PAUSE);
     }
@@ -481,7 +508,13 @@ impl MirrorFetcherState {
     /// The leader did not respond to a query about a partition.
     pub(super) fn on_query_failed(&mut self, id: TopicIdPartition, failure: CallError) {
         match failure {
-            CallError::Source(SourceError::NotLeader) => self.follow(id, None),
+            CallError::Source(error @ SourceError::NotLeader) => {
+                self.report_fetch_error(&error.problem(), [id].into_iter());
+                self.follow(id, None);
+            }
+            CallError::Source(error @ SourceError::Temporary { .. }) => {
+                self.retry_after_error(id, &error.problem());
+            }
             CallError::Source(error) => self.end(id, SourceEvent::Failed(error)),
             CallError::Link(why) => {
                 // There may be no other fetch from that broker to reveal the failure.

@@ -244,6 +244,43 @@ async fn a_leader_that_moved_is_reported_to_the_mirror() {
 }
 
 #[tokio::test]
+async fn error_that_may_pass_is_retried_while_the_mirror_checks_the_leader() {
+    for code in [ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError] {
+        let mut fetcher = Fetcher::start().await;
+        fetcher.respond(1, PartitionData { error_code: code.code(), ..Default::default() });
+        let report = next(&mut fetcher.reports).await;
+        assert!(matches!(report, FetcherReport::FetchFailed), "{report:?}");
+
+        let pause_over = MirrorFetcherMsg::PartitionTimeout(fetcher.partition.id(), 1);
+        fetcher.actor.cast(pause_over).unwrap();
+        fetcher.respond(2, records(0, 3));
+        assert_eq!(fetcher.append().await.0, Offset(0));
+    }
+}
+
+#[tokio::test]
+async fn records_fetched_by_name_are_refused_if_the_topic_has_another_id_by_then() {
+    let mut fetcher = Fetcher::start().await;
+    let respond = |fetcher: &Fetcher, number, present_id| {
+        let topic = "t".to_owned();
+        let topic_ids = Some([(topic.clone(), present_id)].into());
+        let partitions = vec![records(0, 3)];
+        let responses = vec![FetchableTopicResponse { topic, partitions, ..Default::default() }];
+        let body = FetchResponse { responses, ..FetchResponse::default() };
+        let outcome = Ok(SourceResponse { body, topic_ids, ..Default::default() });
+        fetcher.actor.cast(MirrorFetcherMsg::Responded { number, outcome }).unwrap();
+    };
+
+    respond(&fetcher, 1, TopicId(Uuid::from_u128(10)));
+    assert!(matches!(next(&mut fetcher.reports).await, FetcherReport::Moved { .. }));
+    assert!(fetcher.appends.try_recv().is_err());
+
+    fetcher.assign();
+    respond(&fetcher, 2, fetcher.partition.source_id);
+    assert_eq!(fetcher.append().await.0, Offset(0));
+}
+
+#[tokio::test]
 async fn release_waits_for_the_append_in_flight() {
     let mut fetcher = Fetcher::start().await;
     fetcher.respond(1, records(0, 3));

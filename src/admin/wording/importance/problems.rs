@@ -242,6 +242,9 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::NoSourceBroker
         | Problem::SourceElecting
         | Problem::LeaderUnreachable { .. }
+        | Problem::FetchRefused { .. }
+        | Problem::BatchExceedsMemory { .. }
+        | Problem::BatchTooLarge { .. }
         | Problem::NotAuthorized { .. }
         | Problem::NotAuthenticated { .. }
         | Problem::TopicDeleted

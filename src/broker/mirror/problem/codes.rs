@@ -256,6 +256,11 @@ codes! {
         NoSourceBroker = "no-source-broker",
         SourceElecting = "source-electing",
         LeaderUnreachable { message: String } = "leader-unreachable",
+        FetchRefused { code: ErrorCode } = "fetch-refused",
+        /// `limit` is the size of the largest response that the node's memory allows.
+        BatchExceedsMemory { bytes: usize, limit: usize } = "batch-exceeds-memory",
+        /// `limit` is the size of the largest response with any amount of memory.
+        BatchTooLarge { bytes: usize, limit: usize } = "batch-too-large",
         NotAuthorized { permission: String } = "not-authorized",
         NotAuthenticated { message: String } = "not-authenticated",
         TopicDeleted = "topic-deleted",
