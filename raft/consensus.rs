@@ -12,6 +12,9 @@
 //! Everything but a store on disk runs as tasks on the tokio runtime that called
 //! [`Consensus::start`]. When that runtime shuts down, the store closes too, and its
 //! [`StoreGuard`] reports it.
+//!
+//! A member does not repair itself. After a failure of its store or of one of its tasks it stops,
+//! closes the store, and says why in [`Leadership::stopped`]. Its owner then starts a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,6 +58,7 @@ mod server;
 mod snapshot;
 mod state_machine;
 mod store;
+mod tasks;
 mod type_config;
 
 pub use error::{Error, ProposeError};
@@ -75,6 +79,7 @@ pub use transport::{BoxFuture, Transport, TransportError};
 
 pub use member::QuorumMember;
 
+use leadership::LeadershipCell;
 use log_storage::LogStorage;
 use network::Network;
 use proposer::Proposal;
@@ -119,8 +124,8 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::InUse`] until the previous owner has closed the store, [`Error::Corrupt`],
-    /// [`Error::ForeignStore`], [`Error::Outdated`], [`Error::Io`], [`Error::Options`],
-    /// [`Error::Stopped`].
+    /// [`Error::ForeignStore`], [`Error::Outdated`], [`Error::DiskFull`], [`Error::Io`],
+    /// [`Error::Options`], [`Error::Stopped`].
     pub fn start(
         options: ConsensusOptions,
         transport: Arc<dyn Transport>,
@@ -135,27 +140,39 @@ impl Consensus {
         options: ConsensusOptions,
         transport: Arc<dyn Transport>,
     ) -> Result<Consensus, Error> {
+        let opened = StoreHandle::open(&options.store, options.progress.as_ref()).await?;
+        let guard = opened.guard.clone();
+        let store_failure = opened.failure.clone();
+
+        let cell = LeadershipCell::default();
+        let start = Box::pin(Consensus::start_on(opened, options, transport, cell.clone()));
+        let error = match tasks::owned_by(cell, start).await {
+            Ok(consensus) => return Ok(consensus),
+            Err(error) => error,
+        };
+
+        // The caller may try again at once.
+        guard.closed().await;
+        // openraft reports every failure alike, but one of the disk says nothing about the data.
+        let is_of_disk =
+            |error: &Error| matches!(error, Error::DiskFull { .. } | Error::Io { .. });
+        let disk_failure = store_failure.borrow().clone().filter(is_of_disk);
+        Err(disk_failure.unwrap_or(error))
+    }
+
+    async fn start_on(
+        opened: OpenStore,
+        options: ConsensusOptions,
+        transport: Arc<dyn Transport>,
+        cell: LeadershipCell,
+    ) -> Result<Consensus, Error> {
         let mut config = options.to_config()?;
         let dir = options.store.directory();
-        let opened = StoreHandle::open(&options.store, options.progress.as_ref()).await?;
-        let OpenStore { handle: store, guard, abort, last_progress } = opened;
+        let OpenStore { handle: store, guard, abort, failure, last_progress } = opened;
         let log =
             LogStorage::open(store.clone(), options.raft_id, dir.clone(), last_progress).await?;
-        if let (Some((last, written)), Some(progress)) = (log.lost(), &options.progress) {
-            if options.only_voter {
-                return Err(Error::Outdated {
-                    dir,
-                    last,
-                    written,
-                    progress: progress.path.clone(),
-                });
-            }
-            tracing::warn!(
-                dir = %dir.display(), ?last, written,
-                "the metadata store lost its last entries: this member does not lead until \
-                 another one has supplied them"
-            );
-        }
+        check_complete(&log, &options)?;
+
         // Unlike the log, these do not keep the store open.
         let lost = log.lost_entry();
         let accepted = log.accepted();
@@ -175,19 +192,22 @@ impl Consensus {
         let raft = Box::pin(started)
             .await
             .map_err(|fatal| Error::Corrupt { dir, reason: fatal.to_string() })?;
-        let metrics = raft.metrics();
-        let (leadership_sender, leadership) =
-            watch::channel(Leadership::from_metrics(&metrics.borrow_watched()));
+        cell.update(Leadership::from_metrics(&raft.metrics().borrow_watched()));
+
+        let leadership = cell.subscribe();
         let (proposals, queue) = mpsc::unbounded_channel();
         let (stop, stopping) = watch::channel(false);
+        let ConsensusOptions { timing, first_heartbeat, .. } = options;
         if was_outdated {
-            tokio::spawn(elect_when_complete(raft.clone(), lost.clone(), stop.subscribe()));
+            let elect = elect_when_complete(raft.clone(), lost.clone(), stop.subscribe());
+            tasks::spawn(Box::pin(elect));
         }
-        tokio::spawn(build_snapshots(raft.clone(), snapshot_due, stop.subscribe()));
-        let timing = options.timing;
-        let first = options.first_heartbeat;
-        tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, timing, first));
-        tokio::spawn(proposer::serve(raft.clone(), queue, timing));
+        tasks::spawn(Box::pin(build_snapshots(raft.clone(), snapshot_due, stop.subscribe())));
+        let track = leadership::track(raft.clone(), cell.clone(), timing, first_heartbeat);
+        tasks::spawn(Box::pin(track));
+        tasks::spawn(Box::pin(proposer::serve(raft.clone(), queue, timing)));
+        tasks::spawn(Box::pin(shut_down_when_stopped(raft.clone(), cell, failure, stopping)));
+
         let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
         let shared = Shared {
             followers: followers::track(&raft),
@@ -233,6 +253,12 @@ impl Consensus {
         self.shared.server.diverged().await;
     }
 
+    /// Whether this member has stopped for good; [`Leadership::stopped`] says why.
+    #[must_use]
+    pub fn has_stopped(&self) -> bool {
+        self.shared.leadership.borrow().stopped.is_some()
+    }
+
     /// Whether this member leads with a quorum, or a leader has called it recently.
     #[must_use]
     pub fn has_leader(&self) -> bool {
@@ -242,8 +268,9 @@ impl Consensus {
     /// For how much longer the last call of a leader counts as recent; `None` if it does not.
     #[must_use]
     pub fn leader_contact_left(&self) -> Option<Duration> {
-        let silence = self.shared.server.last_leader_call()?.elapsed();
-        self.shared.timing.election_max.checked_sub(silence)
+        // Calls still arrive at a member that has stopped, but it learns nothing from them.
+        let last_call = self.shared.server.last_leader_call().filter(|_| !self.has_stopped())?;
+        self.shared.timing.election_max.checked_sub(last_call.elapsed())
     }
 
     /// Serves the request of an [`Observer`]. Only a leader does, so that a node never starts from
@@ -440,6 +467,45 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
+/// Refuses an only voter that has lost entries, since no other member can supply them.
+fn check_complete(log: &LogStorage, options: &ConsensusOptions) -> Result<(), Error> {
+    let (Some((last, written)), Some(progress)) = (log.lost(), &options.progress) else {
+        return Ok(());
+    };
+
+    let dir = options.store.directory();
+    if options.only_voter {
+        return Err(Error::Outdated { dir, last, written, progress: progress.path.clone() });
+    }
+    tracing::warn!(
+        dir = %dir.display(), ?last, written,
+        "the metadata store lost its last entries: this member does not lead until another one \
+         has supplied them"
+    );
+    Ok(())
+}
+
+/// Shuts openraft down, and with it the store, when the member fails or is told to stop.
+async fn shut_down_when_stopped(
+    raft: Raft,
+    cell: LeadershipCell,
+    mut store_failure: watch::Receiver<Option<Error>>,
+    mut stop: watch::Receiver<bool>,
+) {
+    // openraft would hear of a failed lazy write only at its next call, which may never come.
+    let store_failed = async { store_failure.wait_for(Option::is_some).await.ok()?.clone() };
+    tokio::select! {
+        biased;
+        _stopped = stop.changed() => {}
+        Some(error) = store_failed => cell.stop(error.to_string()),
+        () = cell.until_stopped() => {}
+    }
+
+    if let Err(error) = raft.try_shutdown().await {
+        tracing::warn!(%error, "the Raft core ended abnormally");
+    }
+}
+
 /// Lets a member stand for election again once its log is complete.
 async fn elect_when_complete(
     raft: Raft,
@@ -480,6 +546,7 @@ mod test_cluster;
 #[cfg(test)]
 mod tests {
     mod cluster;
+    mod failures;
     mod golden;
     mod outdated;
     mod suite;

@@ -1,6 +1,8 @@
 //! The controller's log: [`consensus`] replicates it, and `metadata` defines its records, the
 //! decisions that create them and the image that replay builds. [`envelope`] frames stored data.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test awaits its own tasks"))]
+
 pub mod consensus;
 pub mod envelope;
 

@@ -1,6 +1,8 @@
 //! The errors of consensus. Each message says what to do; callers decide whether to retry.
 
-use std::path::PathBuf;
+use std::any::Any;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use protocol::ids::NodeId;
 
@@ -76,10 +78,16 @@ pub enum Error {
         /// The file that recorded it.
         progress: PathBuf,
     },
-    /// A disk operation failed.
-    #[error(
-        "{action} failed in {dir}: {reason}; free space or repair the disk, then restart the node"
-    )]
+    /// A disk operation failed for lack of space. The store is intact, and can be opened again.
+    #[error("{action} failed in {dir}, because the disk is full: enlarge it, or free some space")]
+    DiskFull {
+        /// The metadata directory.
+        dir: PathBuf,
+        /// The operation that failed.
+        action: &'static str,
+    },
+    /// A disk operation failed for another reason.
+    #[error("{action} failed in {dir}: {reason}; check the disk")]
     Io {
         /// The metadata directory.
         dir: PathBuf,
@@ -132,6 +140,17 @@ pub enum Error {
     },
 }
 
+impl Error {
+    /// The error for a failed disk operation.
+    pub(super) fn from_io(dir: &Path, action: &'static str, error: &io::Error) -> Error {
+        let dir = dir.to_owned();
+        if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {
+            return Error::DiskFull { dir, action };
+        }
+        Error::Io { dir, action, reason: error.to_string() }
+    }
+}
+
 /// Why a proposal was not acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
@@ -164,6 +183,12 @@ pub enum ProposeError {
         /// Why.
         reason: String,
     },
+}
+
+/// The text of a caught panic.
+pub(super) fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic without text")
 }
 
 fn index_or_none(index: Option<u64>) -> String {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::state_machine::Raft;
+use super::tasks;
 use super::type_config::TypeConfig;
 
 /// A voter as the leader sees it. A field is `None` until this leader knows it.
@@ -30,11 +31,11 @@ pub(crate) type Followers = BTreeMap<RaftId, FollowerProgress>;
 pub(crate) fn track(raft: &Raft) -> watch::Receiver<Followers> {
     let (sender, followers) = watch::channel(Followers::new());
     let mut metrics = raft.metrics();
-    tokio::spawn(async move {
+    tasks::spawn(Box::pin(async move {
         while metrics.changed().await.is_ok() {
             sender.send_modify(|known| *known = updated(known, &metrics.borrow_watched()));
         }
-    });
+    }));
     followers
 }
 

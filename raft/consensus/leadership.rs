@@ -1,12 +1,13 @@
 //! The current leader, as a value to watch. It is derived from openraft's metrics, by the task
 //! that also sends a leader's heartbeats.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant, ServerState};
 use protocol::ids::NodeId;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, interval_at};
 
 use super::options::QuorumTiming;
@@ -34,7 +35,8 @@ pub struct Leadership {
     pub ready: bool,
     /// The entry that last changed the members.
     pub members_index: Option<LogIndex>,
-    /// Set for good once consensus has stopped: shut down, crashed, or the store failed.
+    /// Why consensus has stopped: it was shut down, or its store or one of its tasks failed. It is
+    /// set for good, and the member has to be started again.
     pub stopped: Option<String>,
 }
 
@@ -56,6 +58,55 @@ impl Leadership {
             members_index: metrics.membership_config.log_id().map(|id| LogIndex(id.index)),
             stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
         }
+    }
+}
+
+/// Holds a member's leadership. Every failure of the member is reported here.
+#[derive(Clone, Default)]
+pub(crate) struct LeadershipCell {
+    sender: watch::Sender<Leadership>,
+    /// A second waiter on `sender` would wake in random order, so no simulation would repeat.
+    stopped: Arc<Notify>,
+}
+
+impl LeadershipCell {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Leadership> {
+        self.sender.subscribe()
+    }
+
+    /// Marks the member as stopped. The first reason is kept, since later ones follow from it.
+    pub(crate) fn stop(&self, reason: String) {
+        self.sender.send_if_modified(|current| {
+            if current.stopped.is_some() {
+                return false;
+            }
+            let Leadership { term, members_index, .. } = *current;
+            let stopped = Some(reason);
+            *current = Leadership { term, members_index, stopped, ..Leadership::default() };
+            true
+        });
+        self.stopped.notify_one();
+    }
+
+    /// Returns once the member has stopped. Only one task may wait for that.
+    pub(crate) async fn until_stopped(&self) {
+        self.stopped.notified().await;
+    }
+
+    /// Replaces the leadership, unless the member has stopped. Watchers see only changes.
+    pub(crate) fn update(&self, leadership: Leadership) {
+        if let Some(reason) = leadership.stopped {
+            return self.stop(reason);
+        }
+
+        self.sender.send_if_modified(|current| {
+            if current.stopped.is_some() || *current == leadership {
+                return false;
+            }
+            log_change(current, &leadership);
+            *current = leadership;
+            true
+        });
     }
 }
 
@@ -124,80 +175,56 @@ impl QuorumTracker {
     }
 }
 
-/// Keeps `sender` up to date until consensus stops; watchers see only changes. Shuts openraft down
-/// when `stop` changes or its sender is dropped.
+/// Keeps `cell` up to date until openraft's core ends.
 ///
 /// It also sends the heartbeats, because openraft's own timer drifts away from the node's other
 /// timers. A leader without other members sends none, so that an idle cluster of one node costs
 /// next to nothing.
 pub(crate) async fn track(
     raft: Raft,
-    sender: watch::Sender<Leadership>,
-    mut stop: watch::Receiver<bool>,
+    cell: LeadershipCell,
     timing: QuorumTiming,
     first_heartbeat: tokio::time::Instant,
 ) {
     let mut heartbeats = interval_at(first_heartbeat, timing.heartbeat);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut metrics = raft.metrics();
-    let mut raft = Some(raft);
     let mut quorum = QuorumTracker::default();
+
     loop {
         let has_followers = {
             let now = metrics.borrow_watched();
-            publish(&sender, quorum.leadership(&now, timing.election_max));
+            cell.update(quorum.leadership(&now, timing.election_max));
             leads_others(&now)
         };
-        let changed = tokio::select! {
+        tokio::select! {
             biased;
-            _ = stop.changed(), if raft.is_some() => {
-                if let Some(raft) = raft.take()
-                    && let Err(error) = raft.try_shutdown().await
-                {
-                    tracing::warn!(%error, "the Raft core ended abnormally");
-                }
-                true
-            }
             _ = heartbeats.tick(), if has_followers => {
-                if let Some(raft) = &raft {
-                    // If the core has ended, its metrics say so next.
-                    let _ = raft.trigger().heartbeat().await;
+                if let Err(fatal) = raft.trigger().heartbeat().await {
+                    return cell.stop(fatal.to_string());
                 }
-                true
             }
-            changed = metrics.changed() => changed.is_ok(),
-        };
-        if !changed {
-            // openraft dropped its sender: its core has ended.
-            let mut last = sender.borrow().clone();
-            last.stopped.get_or_insert_with(|| String::from("the Raft core has ended"));
-            last.am_leader = false;
-            last.ready = false;
-            publish(&sender, last);
-            return;
+            changed = metrics.changed() => {
+                if changed.is_err() {
+                    return cell.stop(String::from("the Raft core has ended"));
+                }
+            }
         }
     }
 }
 
-fn publish(sender: &watch::Sender<Leadership>, leadership: Leadership) {
-    sender.send_if_modified(|current| {
-        if *current == leadership {
-            return false;
-        }
-        if (current.leader, current.term, current.am_leader)
-            != (leadership.leader, leadership.term, leadership.am_leader)
-        {
-            let name = |leader: Option<NodeId>| leader.map_or("none".into(), |id| id.to_string());
-            tracing::info!(
-                "quorum leader {} in term {} → {} in term {}{}",
-                name(current.leader),
-                current.term,
-                name(leadership.leader),
-                leadership.term,
-                if leadership.am_leader { ", this node" } else { "" }
-            );
-        }
-        *current = leadership;
-        true
-    });
+fn log_change(old: &Leadership, new: &Leadership) {
+    if (old.leader, old.term, old.am_leader) == (new.leader, new.term, new.am_leader) {
+        return;
+    }
+
+    let name = |leader: Option<NodeId>| leader.map_or("none".into(), |id| id.to_string());
+    tracing::info!(
+        "quorum leader {} in term {} → {} in term {}{}",
+        name(old.leader),
+        old.term,
+        name(new.leader),
+        new.term,
+        if new.am_leader { ", this node" } else { "" }
+    );
 }

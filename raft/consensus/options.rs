@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
 use protocol::ids::NodeId;
+use storage::disk::Disk;
 use tokio::time::Instant;
 
 use super::error::Error;
@@ -28,6 +29,9 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// A snapshot is also built after this many records. A few entries can hold that many: each stop
 /// and start of a broker changes all its partitions.
 pub(crate) const SNAPSHOT_AFTER_RECORDS: usize = 100_000;
+
+/// The free space that a store needs to be of use. sled grows its file by 512 KiB at a time.
+const ROOM_BYTES_MIN: u64 = 4 << 20;
 
 /// How to start consensus on one node.
 #[derive(Clone, Debug)]
@@ -153,6 +157,18 @@ impl StoreLocation {
         match self {
             StoreLocation::Sled { dir, sync: _ } => dir.clone(),
             StoreLocation::Memory(_) => PathBuf::from("memory"),
+        }
+    }
+
+    /// Whether its disk has room for a store, which would otherwise fail again at once. Blocks.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        match self {
+            // If the disk cannot be measured, opening the store says what is wrong with it.
+            StoreLocation::Sled { dir, sync: _ } => {
+                Disk::os().free_bytes(dir).ok().is_none_or(|free| free >= ROOM_BYTES_MIN)
+            }
+            StoreLocation::Memory(memory) => !memory.is_full(),
         }
     }
 }

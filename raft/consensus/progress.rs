@@ -160,8 +160,8 @@ fn read_slot(bytes: &[u8]) -> Option<Slot> {
 }
 
 fn io_error(path: &Path, action: &'static str, error: &io::Error) -> Error {
-    let reason = format!("{}: {error}", path.display());
-    Error::Io { dir: path.parent().unwrap_or(Path::new(".")).to_owned(), action, reason }
+    let named = io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+    Error::from_io(path.parent().unwrap_or(Path::new(".")), action, &named)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The runtime that openraft runs on: tokio's, but with a watch channel that wakes its waiters in
 //! order. tokio's own channel wakes them in a random order that only an unstable option can seed,
-//! so a simulation would not be reproducible. It adds nothing else.
+//! so a simulation would not be reproducible. Its tasks start through `tasks`.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ impl AsyncRuntime for OrderedRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        super::tasks::spawn(Box::pin(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

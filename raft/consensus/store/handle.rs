@@ -3,9 +3,10 @@
 //! be reopened.
 //!
 //! Writes run in the order they were submitted. Queued writes share one flush, and one update of
-//! the recorded progress. After a failed write or flush nothing more is written: every later call
-//! returns [`Error::Closed`].
+//! the recorded progress. After any failure nothing more is written: every later call returns
+//! [`Error::Closed`], and the store has to be opened again. sled's own errors last that long too.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -14,6 +15,7 @@ use std::thread;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use super::super::error::panic_message;
 use super::super::options::{StoreLocation, Threading};
 use super::super::progress::{ProgressFile, ProgressPath, StoreProgress};
 use super::sled::{Durability, SledStore};
@@ -41,7 +43,6 @@ pub(crate) struct StoreHandle {
     abort: Abort,
 }
 
-#[expect(clippy::large_enum_variant, reason = "there is one for each store")]
 enum Access {
     Thread(mpsc::Sender<Command>),
     InPlace(Mutex<InPlace>),
@@ -54,6 +55,8 @@ pub(crate) struct OpenStore {
     pub(crate) guard: StoreGuard,
     /// Closes the store as a crash would.
     pub(crate) abort: Abort,
+    /// Its first failure, once there is one.
+    pub(crate) failure: watch::Receiver<Option<Error>>,
     /// The progress recorded before it was opened.
     pub(crate) last_progress: StoreProgress,
 }
@@ -110,21 +113,24 @@ struct InPlace {
 
 /// The first failure; nothing is written after it.
 #[derive(Default)]
-pub(crate) struct StoreFailure(Mutex<Option<String>>);
+pub(crate) struct StoreFailure(watch::Sender<Option<Error>>);
 
 impl StoreFailure {
     fn check(&self) -> Result<(), Error> {
-        match &*self.0.lock() {
-            Some(reason) => Err(Error::Closed { reason: reason.clone() }),
+        match &*self.0.borrow() {
+            Some(error) => Err(Error::Closed { reason: error.to_string() }),
             None => Ok(()),
         }
     }
 
     fn remember_error<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
-        if let Err(error) = &result {
-            self.0.lock().get_or_insert_with(|| error.to_string());
+        result.inspect_err(|error| self.remember(error))
+    }
+
+    fn remember(&self, error: &Error) {
+        if self.0.borrow().is_none() {
+            self.0.send_replace(Some(error.clone()));
         }
-        result
     }
 }
 
@@ -186,10 +192,12 @@ impl StoreHandle {
         let abort = Abort::default();
         let (closed, receiver) = watch::channel(false);
         let closed = CloseSignal(closed);
+        let failure = StoreFailure::default();
+        let first_failure = failure.0.subscribe();
+
         let (access, last_progress) = match store {
             StoreLocation::Memory(memory) => {
                 let store = TrackedStore::new(Box::new(memory.open()?), progress)?;
-                let failure = StoreFailure::default();
                 let last_progress = store.last_progress();
                 let in_place = InPlace { store, failure, _closed: closed };
                 (Access::InPlace(Mutex::new(in_place)), last_progress)
@@ -210,7 +218,7 @@ impl StoreHandle {
                         match store {
                             Ok(store) => {
                                 let _ = opened.send(Ok(store.last_progress()));
-                                serve(store, &queue, &thread_abort);
+                                serve_until_closed(store, &queue, &thread_abort, &failure);
                                 SledStore::wait_until_unlocked(&dir);
                                 drop(closed);
                             }
@@ -226,8 +234,10 @@ impl StoreHandle {
                 (Access::Thread(commands), last_progress)
             }
         };
+
         let handle = StoreHandle { access: Arc::new(access), abort: abort.clone() };
-        Ok(OpenStore { handle, guard: StoreGuard { closed: receiver }, abort, last_progress })
+        let guard = StoreGuard { closed: receiver };
+        Ok(OpenStore { handle, guard, abort, failure: first_failure, last_progress })
     }
 
     /// Submits writes and calls `done` when they are durable. Does not wait for a store with its
@@ -271,7 +281,7 @@ impl StoreHandle {
         receiver.await.unwrap_or_else(|_| Err(thread_lost("it has ended")))
     }
 
-    /// Submits writes that become durable some time later; a failure shows at the next call.
+    /// Submits writes that become durable some time later. [`OpenStore::failure`] has their error.
     pub(crate) fn write_lazily(&self, writes: Vec<StoreWrite>) {
         self.run(Box::new(|store, failure| {
             if failure.check().is_ok() {
@@ -288,7 +298,7 @@ impl StoreHandle {
     ) -> Result<T, Error> {
         let (sender, receiver) = oneshot::channel();
         self.run(Box::new(move |store, failure| {
-            let result = failure.check().and_then(|()| act(store));
+            let result = failure.check().and_then(|()| failure.remember_error(act(store)));
             let _ = sender.send(result);
         }));
         receiver.await.unwrap_or_else(|_| Err(thread_lost("it has ended")))
@@ -329,9 +339,25 @@ fn refuse(command: Command, error: &Error) {
     }
 }
 
-/// The store's thread: runs what is queued, flushes once, then completes all writes.
-fn serve(mut store: TrackedStore, queue: &mpsc::Receiver<Command>, abort: &Abort) {
-    let failure = StoreFailure::default();
+/// The store's thread. Its panic is a failure of the store: the writes in flight never complete.
+fn serve_until_closed(
+    store: TrackedStore,
+    queue: &mpsc::Receiver<Command>,
+    abort: &Abort,
+    failure: &StoreFailure,
+) {
+    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| serve(store, queue, abort, failure))) {
+        failure.remember(&thread_lost(panic_message(panic.as_ref())));
+    }
+}
+
+/// Runs what is queued, flushes once, then completes all writes.
+fn serve(
+    mut store: TrackedStore,
+    queue: &mpsc::Receiver<Command>,
+    abort: &Abort,
+    failure: &StoreFailure,
+) {
     while let Ok(first) = queue.recv() {
         let mut unflushed: Vec<Done> = Vec::new();
         let mut next = Some(first);
@@ -353,7 +379,7 @@ fn serve(mut store: TrackedStore, queue: &mpsc::Receiver<Command>, abort: &Abort
                         Err(error) => done(Err(error)),
                     }
                 }
-                Command::Run(task) => task(store.store.as_mut(), &failure),
+                Command::Run(task) => task(store.store.as_mut(), failure),
             }
             if unflushed.len() < GROUP_MAX {
                 next = queue.try_recv().ok();

@@ -27,6 +27,7 @@ struct Directory {
     failing_flush: Option<u64>,
     flushes: u64,
     ignore_flushes: bool,
+    is_full: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -84,6 +85,15 @@ impl MemoryStore {
         self.directory.lock().ignore_flushes = ignore;
     }
 
+    /// With `true`, the disk is full: flushes and snapshots fail, and unflushed writes are lost.
+    pub fn set_full(&self, is_full: bool) {
+        self.directory.lock().is_full = is_full;
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.directory.lock().is_full
+    }
+
     /// The number of flushes since the store was created.
     #[must_use]
     pub fn flushes(&self) -> u64 {
@@ -116,6 +126,16 @@ impl OpenMemoryStore {
         } else {
             Err(Error::Closed { reason: String::from("the node crashed") })
         }
+    }
+}
+
+impl Directory {
+    fn check_space(&mut self, action: &'static str) -> Result<(), Error> {
+        if !self.is_full {
+            return Ok(());
+        }
+        self.live = self.durable.clone();
+        Err(Error::DiskFull { dir: PathBuf::from("memory"), action })
     }
 }
 
@@ -155,6 +175,7 @@ impl MetadataStore for OpenMemoryStore {
 
     fn flush(&mut self) -> Result<(), Error> {
         self.with(|directory| {
+            directory.check_space("a flush")?;
             directory.flushes += 1;
             match directory.failing_flush {
                 Some(0) => {
@@ -178,9 +199,11 @@ impl MetadataStore for OpenMemoryStore {
 
     fn write_snapshot(&mut self, name: &str, bytes: &Bytes) -> Result<(), Error> {
         self.with(|directory| {
+            directory.check_space("writing a snapshot")?;
             directory.live.snapshots.insert(name.to_owned(), bytes.clone());
             directory.durable.snapshots.insert(name.to_owned(), bytes.clone());
-        })
+            Ok(())
+        })?
     }
 
     fn read_snapshot(&self, name: &str) -> Result<Bytes, Error> {

@@ -9,7 +9,7 @@
 //!                                          damaged files as empty ones, and a member must not
 //!                                          start from scratch
 //! <dir>/snapshots/<index>-<term>.snapshot  one envelope each
-//! <dir>/snapshots/*.tmp                    left by a crash, removed when the store opens
+//! <dir>/snapshots/*.tmp                    left by a crash, see `leftovers`
 //! ```
 //!
 //! sled's own flush is a sync_file_range, which protects against a process crash but not a power
@@ -18,7 +18,6 @@
 //! written under a temporary name, synced, renamed, and its directory synced, before sled learns
 //! its name.
 
-use std::any::Any;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,6 +26,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::super::error::panic_message;
 use super::{Error, MetadataStore, StoreKey, StoreWrite};
 
 /// sled's page cache. Entries are read from memory first, so a small one is enough.
@@ -68,15 +68,22 @@ impl SledStore {
     /// Opens or creates the store in `dir`.
     ///
     /// # Errors
-    /// [`Error::InUse`], [`Error::Corrupt`] or [`Error::Io`]; sled's panics on damaged files
-    /// become [`Error::Corrupt`] too.
+    /// [`Error::InUse`], [`Error::Corrupt`], [`Error::DiskFull`] or [`Error::Io`]; sled's panics
+    /// on damaged files become [`Error::Corrupt`] too.
     pub(crate) fn open(dir: &Path, durability: Durability) -> Result<SledStore, Error> {
-        let snapshots = dir.join("snapshots");
-        storage::disk::Disk::os()
-            .create_dir(&snapshots)
-            .map_err(|e| io_error(dir, "making the directory", &e))?;
-        remove_matching(&snapshots, |name| name.ends_with(".tmp"))
-            .map_err(|e| io_error(dir, "removing an unfinished snapshot", &e))?;
+        for name in ["snapshots", "raft"] {
+            storage::disk::Disk::os()
+                .create_dir(&dir.join(name))
+                .map_err(|error| Error::from_io(dir, "making the directory", &error))?;
+        }
+        remove_matching(&dir.join("snapshots"), |name| name.ends_with(".tmp"))
+            .map_err(|e| Error::from_io(dir, "removing an unfinished snapshot", &e))?;
+
+        // After a failure, the next attempt must not find the lock of this one.
+        SledStore::open_sled(dir, durability).inspect_err(|_| SledStore::wait_until_unlocked(dir))
+    }
+
+    fn open_sled(dir: &Path, durability: Durability) -> Result<SledStore, Error> {
         let config = ::sled::Config::new()
             .path(dir.join("raft"))
             .cache_capacity(CACHE_BYTES)
@@ -90,7 +97,7 @@ impl SledStore {
             Durability::ProcessCrash => None,
             Durability::PowerFailure => Some(
                 File::open(dir.join("raft").join("db"))
-                    .map_err(|e| io_error(dir, "opening sled's file", &e))?,
+                    .map_err(|e| Error::from_io(dir, "opening sled's file", &e))?,
             ),
         };
         let marked = dir.join(MARKER).exists();
@@ -123,7 +130,7 @@ impl SledStore {
             return Ok(());
         }
         self.create_marker()
-            .map_err(|error| io_error(&self.dir, "marking the directory", &error))?;
+            .map_err(|error| Error::from_io(&self.dir, "marking the directory", &error))?;
         self.marked = true;
         Ok(())
     }
@@ -145,11 +152,15 @@ impl SledStore {
         let temporary = self.snapshots().join(format!("{name}.tmp"));
         let path = self.snapshots().join(name);
         let mut file = File::create(&temporary)?;
-        file.write_all(bytes)?;
-        if self.survives_power_failure() {
-            file.sync_all()?;
+        let sync =
+            |file: &File| if self.survives_power_failure() { file.sync_all() } else { Ok(()) };
+        if let Err(error) = file.write_all(bytes).and_then(|()| sync(&file)) {
+            // It may have taken the last free space, without which the store is not opened again.
+            drop(fs::remove_file(&temporary));
+            return Err(error);
         }
         drop(file);
+
         fs::rename(&temporary, &path)?;
         if self.survives_power_failure() {
             File::open(self.snapshots())?.sync_all()?;
@@ -235,14 +246,14 @@ impl MetadataStore for SledStore {
     fn flush(&mut self) -> Result<(), Error> {
         self.guarded(|| self.db.flush())?;
         if let Some(file) = &self.file {
-            file.sync_data().map_err(|error| io_error(&self.dir, "a flush", &error))?;
+            file.sync_data().map_err(|error| Error::from_io(&self.dir, "a flush", &error))?;
         }
         self.ensure_marker()
     }
 
     fn write_snapshot(&mut self, name: &str, bytes: &Bytes) -> Result<(), Error> {
         self.write_snapshot_file(name, bytes)
-            .map_err(|error| io_error(&self.dir, "writing a snapshot", &error))
+            .map_err(|error| Error::from_io(&self.dir, "writing a snapshot", &error))
     }
 
     fn read_snapshot(&self, name: &str) -> Result<Bytes, Error> {
@@ -252,13 +263,13 @@ impl MetadataStore for SledStore {
                 dir: self.dir.clone(),
                 reason: format!("the snapshot {name} is missing"),
             }),
-            Err(error) => Err(io_error(&self.dir, "reading a snapshot", &error)),
+            Err(error) => Err(Error::from_io(&self.dir, "reading a snapshot", &error)),
         }
     }
 
     fn keep_only_snapshot(&mut self, name: &str) -> Result<(), Error> {
         remove_matching(&self.snapshots(), |other| other != name)
-            .map_err(|error| io_error(&self.dir, "removing an old snapshot", &error))
+            .map_err(|error| Error::from_io(&self.dir, "removing an old snapshot", &error))
     }
 }
 
@@ -272,28 +283,15 @@ fn remove_matching(dir: &Path, matches: impl Fn(&str) -> bool) -> io::Result<()>
     Ok(())
 }
 
-fn io_error(dir: &Path, action: &'static str, error: &io::Error) -> Error {
-    Error::Io { dir: dir.to_owned(), action, reason: error.to_string() }
-}
-
 /// Runs a call into sled. Its panics count as damage, because damaged files cause them.
 fn guarded<T>(dir: &Path, act: impl FnOnce() -> ::sled::Result<T>) -> Result<T, Error> {
     match catch_unwind(AssertUnwindSafe(act)) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(error)) => Err(sled_error(dir, error)),
         Err(panic) => {
-            Err(Error::Corrupt { dir: dir.to_owned(), reason: panic_message(panic.as_ref()) })
+            let reason = panic_message(panic.as_ref()).to_owned();
+            Err(Error::Corrupt { dir: dir.to_owned(), reason })
         }
-    }
-}
-
-fn panic_message(panic: &(dyn Any + Send)) -> String {
-    if let Some(text) = panic.downcast_ref::<&str>() {
-        (*text).to_owned()
-    } else if let Some(text) = panic.downcast_ref::<String>() {
-        text.clone()
-    } else {
-        String::from("sled panicked")
     }
 }
 
@@ -307,12 +305,11 @@ fn sled_error(dir: &Path, error: ::sled::Error) -> Error {
         ::sled::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
             Error::Corrupt { dir, reason: error.to_string() }
         }
-        ::sled::Error::Io(error) => {
-            Error::Io { dir, action: "a call of sled", reason: error.to_string() }
-        }
+        ::sled::Error::Io(error) => Error::from_io(&dir, "a call of sled", &error),
         ::sled::Error::CollectionNotFound(_)
         | ::sled::Error::Unsupported(_)
         | ::sled::Error::ReportableBug(_)
         | ::sled::Error::Corruption { .. } => Error::Corrupt { dir, reason: error.to_string() },
     }
 }
+
