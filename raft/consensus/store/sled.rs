@@ -29,6 +29,8 @@ use bytes::Bytes;
 use super::super::error::panic_message;
 use super::{Error, MetadataStore, StoreKey, StoreWrite};
 
+mod leftovers;
+
 /// sled's page cache. Entries are read from memory first, so a small one is enough.
 const CACHE_BYTES: u64 = 1 << 20;
 
@@ -76,8 +78,7 @@ impl SledStore {
                 .create_dir(&dir.join(name))
                 .map_err(|error| Error::from_io(dir, "making the directory", &error))?;
         }
-        remove_matching(&dir.join("snapshots"), |name| name.ends_with(".tmp"))
-            .map_err(|e| Error::from_io(dir, "removing an unfinished snapshot", &e))?;
+        leftovers::remove(dir)?;
 
         // After a failure, the next attempt must not find the lock of this one.
         SledStore::open_sled(dir, durability).inspect_err(|_| SledStore::wait_until_unlocked(dir))
@@ -313,3 +314,5 @@ fn sled_error(dir: &Path, error: ::sled::Error) -> Error {
     }
 }
 
+#[cfg(test)]
+mod tests;
