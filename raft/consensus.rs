@@ -549,5 +549,6 @@ mod tests {
     mod failures;
     mod golden;
     mod outdated;
+    mod snapshots;
     mod suite;
 }

@@ -314,15 +314,15 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         let value =
             encode_value(EnvelopeKind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
-        let (from, progress) = {
+        let progress = {
             let mut state = self.state.lock();
-            let from = next_index(state.purged);
             state.purge(log_id);
-            (from, self.progress(&mut state))
+            self.progress(&mut state)
         };
+        // From 0, because a crash may have kept the entries of an earlier purge.
         let writes = vec![
             StoreWrite::Put(StoreKey::Purged, value),
-            StoreWrite::RemoveEntries(from, log_id.index.saturating_add(1)),
+            StoreWrite::RemoveEntries(0, log_id.index.saturating_add(1)),
         ];
         self.store.write_durably(writes, Some(progress)).await.map_err(io::Error::other)
     }

@@ -2,6 +2,9 @@
 //!
 //! A new file is durable before the store's index names it, and the index is durable before older
 //! files are removed: even after a crash, the index names a complete file.
+//!
+//! The current snapshot only moves forwards. openraft may install the leader's snapshot, and purge
+//! the log up to it, while an older one is still being built.
 
 use std::io;
 use std::sync::Arc;
@@ -40,7 +43,7 @@ struct File {
 }
 
 /// Which file is the current one.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Index {
     #[serde(with = "frozen")]
     meta: SnapshotMeta,
@@ -101,7 +104,8 @@ pub(crate) async fn decode(
     }
 }
 
-/// Makes the file durable, then current, then removes older ones.
+/// Makes the file durable, then current, then removes older ones. Does nothing unless it is newer
+/// than the current one.
 pub(crate) async fn save(
     store: &StoreHandle,
     meta: &SnapshotMeta,
@@ -117,9 +121,11 @@ pub(crate) async fn save(
 }
 
 fn make_current(store: &mut dyn MetadataStore, index: &Index, bytes: &Bytes) -> Result<(), Error> {
-    if read_index(store)?.as_ref() == Some(index) {
+    let current = read_index(store)?;
+    if current.is_some_and(|current| current.meta.last_log_id >= index.meta.last_log_id) {
         return Ok(());
     }
+
     store.write_snapshot(&index.file, bytes)?;
     let value = encode_value(EnvelopeKind::SnapshotIndex, index)?;
     store.write(vec![StoreWrite::Put(StoreKey::Snapshot, value)])?;
