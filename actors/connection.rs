@@ -22,7 +22,6 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -97,7 +96,7 @@ pub enum Error {
     #[error("this broker has not been unfenced yet")]
     Starting,
     /// The broker does not learn that its partitions have moved, so clients must use another.
-    #[error("the controller cannot call this node, so its metadata is outdated")]
+    #[error("this node gets no metadata from the controller, so its own is outdated")]
     OutdatedMetadata,
     /// The consumer has to find its coordinator or leader again, probably in another cluster.
     #[error("its topics have become mirror topics")]
@@ -397,7 +396,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             // Its right to the memory for nodes may come later, with the ACLs.
             frames.set_account(cost::request_account(context));
         }
-        if has_outdated_metadata(context) && is_client(context) {
+        if context.broker.host.has_outdated_metadata() && is_client(context) {
             return Err(Error::OutdatedMetadata);
         }
         if context.connection.as_ref().is_some_and(|connection| connection.must_close()) {
@@ -438,11 +437,6 @@ async fn read_requests<R: AsyncRead + Unpin>(
     drop((queue, connected, close_guard));
     tokio::time::sleep(RESPONSES_AFTER_CLOSE).await;
     Ok(())
-}
-
-fn has_outdated_metadata(context: &RequestContext) -> bool {
-    let host = &context.broker.host;
-    host.is_unreachable.load(Ordering::Relaxed) && !host.has_quorum_leader()
 }
 
 fn is_client(context: &RequestContext) -> bool {

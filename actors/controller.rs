@@ -1,5 +1,6 @@
 //! The node's member of the metadata quorum. It holds the Raft handle and supervises two actors:
-//! one makes the decisions while this node leads, the other publishes committed metadata.
+//! one makes the decisions while this node leads, the other publishes committed metadata. It fails
+//! when Raft stops, and its next incarnation starts Raft again.
 
 mod bootstrap;
 mod callers;
@@ -7,6 +8,7 @@ mod catch_up;
 pub(crate) mod decide;
 pub(crate) mod formats;
 pub(crate) mod leader;
+mod member;
 mod membership;
 pub(crate) mod metadata_fetcher;
 mod metadata_publisher;
@@ -36,9 +38,7 @@ use protocol::messages::{
     FetchMetadataRequest, FetchMetadataResponse, QuorumHelloResponse, RaftRpcResponse,
 };
 use ractor::{ActorCell, ActorRef};
-use raft::consensus::{
-    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, StoreLocation,
-};
+use raft::consensus::{Consensus, FetchError, Leadership, ProgressPath, StoreLocation};
 use tokio::sync::Notify;
 
 use crate::error::{ActorRefusal, Error};
@@ -54,7 +54,6 @@ use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
 use membership::Membership;
 use metadata_publisher::{MetadataPublisher, MetadataPublisherArgs};
-use transport::LinkTransport;
 use voter_changes::VoterChanges;
 
 /// How long a request may wait for the leader's commit.
@@ -184,7 +183,8 @@ pub enum ControllerChild {
 /// Messages to the controller part.
 #[derive(Debug)]
 pub enum ControllerMsg {
-    /// Raft elected a leader, this node's log caught up with its election, or the members changed.
+    /// Raft elected a leader or stopped, this node's log caught up with its election, or the
+    /// members changed.
     LeadershipChanged(Leadership),
     /// A child's start has finished, or its restart is due.
     Child(ChildMsg<ControllerChild>),
@@ -237,14 +237,9 @@ impl Supervisor for ControllerState {
         let ControllerArgs { host, handle, store, progress, directory } = args;
         let store_path = store.directory().display().to_string();
         let progress_path = progress.path.clone();
-        // The Raft core is not a child: it survives a kill of this actor, and the restarted actor
-        // takes it over.
-        let consensus = match host.consensus() {
-            Some(running) => (*running).clone(),
-            None => start_consensus(&host, store, progress).await?,
-        };
-        host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
+        let consensus = member::take_over_or_start(&host, &store, &progress).await?;
+        host.set_consensus(Some(consensus.clone()));
         tasks.spawn_background(forward_leadership(consensus.clone(), myself.clone()));
         let changed = Arc::<Notify>::default();
         let membership = Membership {
@@ -297,6 +292,9 @@ impl Supervisor for ControllerState {
 
     async fn handle(&mut self, message: ControllerMsg) -> ActorResult {
         match message {
+            ControllerMsg::LeadershipChanged(Leadership { stopped: Some(why), .. }) => {
+                return self.on_raft_stopped(&why);
+            }
             ControllerMsg::LeadershipChanged(leadership) => {
                 // An observer's Raft log is empty or outdated.
                 if self.host.quorum_role() == QuorumRole::Voter {
@@ -350,28 +348,6 @@ impl Supervisor for ControllerState {
     }
 }
 
-async fn start_consensus(
-    host: &Arc<Host>,
-    store: StoreLocation,
-    progress: ProgressPath,
-) -> Result<Consensus, raft::consensus::Error> {
-    let mut options = ConsensusOptions::new(host.identity.raft_id(), host.node_id(), store);
-    options.progress = Some(progress);
-    options.only_voter = host.voters() == [host.node_id()];
-    let timing = &host.config.timing;
-    options.timing = QuorumTiming {
-        heartbeat: timing.raft_heartbeat,
-        election_min: timing.raft_election_min,
-        election_max: timing.raft_election_max,
-        call_timeout: timing.raft_election_max.max(Duration::from_millis(500)),
-    };
-    let until_first = host.clock.until_next(timing.raft_heartbeat);
-    options.first_heartbeat = tokio::time::Instant::now() + until_first;
-    options.seed = Some(host.entropy.next_u64());
-    let transport = Arc::new(LinkTransport::new(Arc::downgrade(host)));
-    Consensus::start(options, transport).await
-}
-
 /// Forwards every leadership change to the actor, until that is gone.
 async fn forward_leadership(consensus: Consensus, myself: ActorRef<ControllerMsg>) {
     let mut leadership = consensus.leadership();
@@ -387,6 +363,18 @@ async fn forward_leadership(consensus: Consensus, myself: ActorRef<ControllerMsg
 }
 
 impl ControllerState {
+    /// Fails this actor, unless the node itself has stopped Raft.
+    fn on_raft_stopped(&mut self, why: &str) -> ActorResult {
+        self.stop_deciding();
+        if self.host.stopped.is_cancelled() {
+            return Ok(());
+        }
+
+        let why = format!("its copy of the metadata is no longer updated: {why}");
+        tracing::error!("node {} is not ready, because {why}", self.host.node_id());
+        Err(why.into())
+    }
+
     /// Starts the leader actor once this node is elected and caught up, and stops it when the node
     /// loses the leadership.
     fn follow_leadership(&mut self) {

@@ -4,6 +4,8 @@
 //! Each replica has to catch up only once after the start. Otherwise one slow leader would make
 //! all other nodes unready.
 
+use std::sync::atomic::Ordering;
+
 use parking_lot::Mutex;
 use protocol::ids::{NodeId, TopicIdPartition};
 use raft::{MetadataImage, PartitionImage};
@@ -92,8 +94,33 @@ impl Host {
         (backlog.replicas > 0).then_some(backlog)
     }
 
+    /// Completes "waiting for" while this node's Raft member has stopped. It names no path,
+    /// because anyone may read `/readyz`.
+    pub(crate) fn awaited_store(&self) -> Option<&'static str> {
+        self.has_stopped_member().then_some(
+            "this node's metadata store to open again. If its disk is full, free some space",
+        )
+    }
+
+    /// Whether the metadata may change without this node learning of it. Its clients are then
+    /// better served by the other brokers.
+    pub(crate) fn has_outdated_metadata(&self) -> bool {
+        if self.has_stopped_member() {
+            // Nothing changes without the only voter.
+            return self.voters() != [self.node_id()];
+        }
+        self.is_unreachable.load(Ordering::Relaxed) && !self.has_quorum_leader()
+    }
+
+    fn has_stopped_member(&self) -> bool {
+        self.consensus.load().as_ref().is_some_and(|own| own.has_stopped())
+    }
+
     /// Why clients cannot use this node now; `None` if they can.
     pub fn why_unavailable(&self) -> Option<String> {
+        if let Some(awaited) = self.awaited_store() {
+            return Some(format!("not ready: waiting for {awaited}"));
+        }
         let image = self.image();
         // Whoever replaces machines goes on to the next when this one is ready.
         if self.quorum_role() == QuorumRole::Joining {

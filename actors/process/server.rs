@@ -155,6 +155,9 @@ async fn waiting_for(host: &Host) -> Option<String> {
     if host.why_unavailable().is_none() {
         return host.backlog().map(|backlog| backlog.awaited().to_owned());
     }
+    if let Some(awaited) = host.awaited_store() {
+        return Some(awaited.to_owned());
+    }
     if let Some(advice) = host.displacement() {
         return Some(advice);
     }

@@ -1,7 +1,8 @@
 """Servers whose logs and metadata are on small file systems. Full disks refuse new records and
-nothing else, and writes resume without a restart."""
+nothing else, until another program takes the last byte. Nodes resume without a restart."""
 
 import contextlib
+import itertools
 import os
 import shutil
 import subprocess
@@ -9,6 +10,7 @@ import subprocess
 import harness
 import pytest
 from confluent_kafka import OFFSET_END, TopicPartition
+from confluent_kafka.admin import NewTopic
 from harness.clients import confluent
 from harness.clusters import servers
 from harness.clusters.metrics import Scrape
@@ -240,6 +242,80 @@ def test_node_serves_after_another_program_took_the_last_byte(tmp_path, is_runni
         assert read_and_commit(cluster, topic, 10, "readers") == written
         other_file.unlink()
         confluent.produce(cluster, topic, 10)
+
+
+def fail_metadata_write(cluster, node):
+    """Takes the node's last byte, and creates topics until it fails to store one of them. Returns
+    the file that has the space."""
+    other_file = take_all_space(cluster, node)
+    client = harness.admin(cluster.bootstrap)
+    names = (f"while-full-{number}" for number in itertools.count())
+
+    def has_failed():
+        # The request that meets the failure may never be answered.
+        client.create_topics([NewTopic(next(names), 2, cluster.replication)], request_timeout=2)
+        status, text = cluster.nodes[node].get("/readyz")
+        return status == 503 and "metadata store" in text
+    harness.eventually(has_failed, 20, "/readyz to name the metadata store", interval=0.1)
+    cluster.processes[node].wait_output("because the disk is full")
+    cluster.processes[node].wait_output("The node then resumes by itself")
+    return other_file
+
+
+def wait_until_ready(cluster, node):
+    harness.eventually(lambda: cluster.nodes[node].get("/readyz")[0] == 200, 90,
+                       f"node {node} to be ready", interval=0.1)
+
+
+def test_single_node_whose_metadata_write_failed_resumes_once_the_disk_has_room(tmp_path):
+    with small_disks(tmp_path, 100) as cluster:
+        topic = harness.create_topic(cluster, "orders", 1)
+        written = confluent.produce(cluster, topic, 10)
+
+        other_file = fail_metadata_write(cluster, 1)
+        assert harness.is_readable(cluster.bootstrap, topic, {0: 10})
+        other_file.unlink()
+
+        wait_until_ready(cluster, 1)
+        written |= confluent.produce(cluster, topic, 10, prefix="later-")
+        harness.create_topic(cluster, "afterwards", 1)
+        cluster.kill()
+        cluster.start()
+        assert harness.knows_topic(cluster.address(1), "afterwards", 1)
+        assert read_and_commit(cluster, topic, 20, "readers") == written
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_controller", [False, True])
+def test_voter_whose_metadata_write_failed_hands_over_and_survives_a_rolling_restart(
+        tmp_path, is_controller):
+    with small_disks(tmp_path, 150, 150, 150) as cluster:
+        controller = cluster.controller()
+        victim = controller if is_controller else controller % 3 + 1
+        others = [node for node in cluster.nodes if node != victim]
+        topic = harness.create_topic(cluster, "orders", 1, [[victim, *others]])
+        written = confluent.produce(cluster, topic, 10)
+
+        other_file = fail_metadata_write(cluster, victim)
+        with pytest.raises((OSError, EOFError)):
+            servers.metadata(cluster.address(victim))
+        witness = cluster.address(others[0])
+        harness.eventually(lambda: victim not in servers.metadata(witness).brokers, 60,
+                           "the node to be fenced")
+        written |= confluent.produce(cluster, topic, 10, prefix="meanwhile-")
+        assert cluster.nodes[victim].get("/readyz")[0] == 503
+        other_file.unlink()
+
+        wait_until_ready(cluster, victim)
+        cluster.wait_in_sync()
+        # The victim comes last, so the quorum needs its vote twice before its restart.
+        for node in [*others, victim]:
+            cluster.stop(node)
+            client = harness.admin(cluster.bootstrap)
+            client.create_topics([NewTopic(f"without-{node}", 1, 2)])[f"without-{node}"].result(30)
+            cluster.start(node)
+            wait_until_ready(cluster, node)
+        assert read_and_commit(cluster, topic, 20, "readers") == written
 
 
 @pytest.mark.long
