@@ -235,6 +235,18 @@ impl Simulation {
         &self.stores[&node]
     }
 
+    /// Fills the disk of a node's Raft store for `duration`, and returns at once. The node notices
+    /// that at its next write, which takes a change of the metadata or an election.
+    pub fn fill_metadata_disk(&self, node: NodeId, duration: Duration) {
+        self.trace.note(&format!("the metadata disk of node {node} is full for {duration:?}"));
+        let store = self.stores[&node].clone();
+        store.set_full(true);
+        tokio::spawn(async move {
+            tokio::time::sleep(duration).await;
+            store.set_full(false);
+        });
+    }
+
     /// Cuts all links to and from a node.
     pub fn isolate(&self, node: NodeId) {
         for (from, to) in self.pairs() {
