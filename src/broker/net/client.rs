@@ -1,6 +1,7 @@
 //! A cluster client that discovers brokers from a bootstrap list and keeps one connection per
 //! broker and lane. The caller decides whether to retry a failed call.
 
+pub(crate) mod coordinators;
 mod merged_calls;
 pub(crate) mod peek;
 mod silence;
@@ -22,6 +23,7 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::{ApiVersionsResponse, DescribeClusterRequest, MetadataRequest};
 use tokio::time::{Instant, timeout_at};
 
+use self::coordinators::{CoordinatorKind, LookupAccess};
 use crate::connection::ConnectionOptions;
 use crate::error::Error;
 use crate::jitter::Jitter;
@@ -147,6 +149,7 @@ struct Inner {
     merged_calls: Mutex<merged_calls::MergedCalls>,
     /// Counts the bulk calls to each broker, which take its lanes in turn.
     bulk_calls: Mutex<BTreeMap<i32, u16>>,
+    lookup_access: Mutex<BTreeMap<CoordinatorKind, LookupAccess>>,
     jitter: Mutex<Jitter>,
 }
 
@@ -177,6 +180,7 @@ impl Client {
                 peeks: Mutex::default(),
                 merged_calls: Mutex::default(),
                 bulk_calls: Mutex::default(),
+                lookup_access: Mutex::default(),
                 jitter: Mutex::new(jitter),
             }),
         }
