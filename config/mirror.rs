@@ -40,6 +40,8 @@ pub struct MirrorConfig {
     pub groups_include: Vec<String>,
     /// `mirror.groups.exclude`, patterns.
     pub groups_exclude: Vec<String>,
+    /// `mirror.check.exclude`, patterns.
+    pub check_exclude: Vec<String>,
     /// `mirror.groups.sync.after.records`.
     pub offsets_wait_for_records: bool,
     /// `mirror.offset.topics`, patterns.
@@ -101,6 +103,7 @@ impl MirrorConfig {
             topics_include: list_or_default(settings, "mirror.topics.include"),
             topics_exclude: list_or_default(settings, "mirror.topics.exclude"),
             topic_properties_exclude,
+            check_exclude: list_or_default(settings, standby::CHECK_EXCLUDE),
             start_position: text(START_POSITION).parse().unwrap_or_default(),
             replication_factor: text("mirror.replication.factor").parse().ok(),
             groups_include: list_or_default(settings, "mirror.groups.include"),

@@ -7,6 +7,7 @@ pub(crate) mod behind_start;
 pub(super) mod changes;
 mod commit;
 pub(super) mod copy;
+pub(super) mod coverage;
 pub(super) mod expiry;
 pub(super) mod expiry_state;
 pub(super) mod group_parts;

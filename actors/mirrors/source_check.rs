@@ -50,6 +50,9 @@ const INSPECTOR: Reader = Reader { replica_id: -2, isolation_level: 0 };
 /// The topics to check, with their ids here.
 type Topics = BTreeMap<TopicName, TopicId>;
 
+/// A leader's responses to one kind of ListOffsets, by topic and partition.
+type ListedOffsets = BTreeMap<(String, i32), Result<i64, ErrorCode>>;
+
 /// One check of a source.
 pub struct SourceChecker<'a> {
     pub host: &'a Host,
@@ -209,10 +212,17 @@ impl SourceChecker<'_> {
         )?;
         for partition in led {
             let key = (partition.topic_name.clone(), partition.partition_index);
-            partition.log_start_offset = starts.get(&key).copied().unwrap_or(-1);
-            partition.log_end_offset = log_ends.get(&key).copied().unwrap_or(-1);
-            if let (Some(end), Some(stable)) =
+            let offset_in = |offsets: &ListedOffsets| offsets.get(&key)?.ok();
+            partition.log_start_offset = offset_in(&starts).unwrap_or(-1);
+            partition.log_end_offset = offset_in(&log_ends).unwrap_or(-1);
+            // Without the log end, the high watermark would pass for it.
+            let is_end_pending = matches!(
+                log_ends.get(&key),
+                Some(Err(code)) if temporary::is_temporary(code.code())
+            );
+            if let (Some(Ok(end)), Some(Ok(stable))) =
                 (high_watermarks.get(&key), stable_offsets.get(&key))
+                && !is_end_pending
             {
                 partition.high_watermark = *end;
                 partition.last_stable_offset = *stable;
@@ -227,14 +237,14 @@ impl SourceChecker<'_> {
         led: &[SourcePartitionStatus],
         timestamp: i64,
         reader: Reader,
-    ) -> Result<BTreeMap<(String, i32), i64>, Error> {
+    ) -> Result<ListedOffsets, Error> {
         let request = list_offsets_request(led, timestamp, reader);
         let response: ListOffsetsResponse = self.call(leader, request.into()).await?;
         let mut offsets = BTreeMap::new();
         for (topic, result) in response.results() {
-            if result.error_code == ErrorCode::None.code() {
-                offsets.insert((topic.to_owned(), result.partition_index), result.offset);
-            }
+            let code = ErrorCode::from_code(result.error_code);
+            let offset = if code.is_none() { Ok(result.offset) } else { Err(code) };
+            offsets.insert((topic.to_owned(), result.partition_index), offset);
         }
         Ok(offsets)
     }

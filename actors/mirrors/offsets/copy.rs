@@ -112,7 +112,7 @@ async fn copy(
     let waits_since = as_of.or(release.and_then(|release| release.pending_since));
     let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
     let long_holdup = holdup.clone().filter(|_| is_long);
-    if let Err(error) = join_errors([source.errors, committed.errors].concat()) {
+    if let Err(error) = join_errors([source.errors.clone(), committed.errors].concat()) {
         return Err(match long_holdup {
             Some(holdup) => {
                 Problem::Remarks { problems: List::complete([holdup, error.problem()]) }.into()
@@ -120,7 +120,7 @@ async fn copy(
             None => error,
         });
     }
-    let remarks = remarks(image, long_holdup, source.skipped, &committed.incomplete);
+    let remarks = remarks(image, long_holdup, &source, &committed.incomplete);
     let partitions = committed.incomplete;
     let groups_in_use = committed.refused;
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
@@ -233,20 +233,22 @@ fn update_topic_statuses(
     }
 }
 
-/// Describes the offsets that a copy has left out although nothing failed.
+/// Describes the offsets that a copy has left out, or may have, although nothing failed.
 fn remarks(
     image: &MetadataImage,
     holdup: Option<Problem>,
-    skipped: Vec<Item>,
+    source: &SourceGroups,
     incomplete: &BTreeSet<TopicIdPartition>,
 ) -> Option<Problem> {
     let partitions = List::abbreviated(incomplete.iter().filter_map(|id| {
         let topic = image.topics.name_of(id.topic_id)?.to_string();
         Some(Item::Partition { topic, partition: id.partition.0 })
     }));
+    let skipped = List::abbreviated(source.skipped.iter().cloned());
     let remarks = [
         holdup,
-        List::abbreviated(skipped).non_empty().map(|groups| Problem::GroupsSkipped { groups }),
+        source.is_unconfirmed.then_some(Problem::SourceCoordinatorsHidden),
+        skipped.non_empty().map(|groups| Problem::GroupsSkipped { groups }),
         partitions.non_empty().map(|partitions| Problem::PartitionsSkipped { partitions }),
     ];
     let problems = List::complete(remarks.into_iter().flatten()).non_empty()?;

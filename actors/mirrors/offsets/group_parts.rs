@@ -54,10 +54,18 @@ impl<'a> Iterator for Parts<'a> {
 }
 
 /// Removes duplicates, and groups that were not requested, from a response.
-pub(super) fn keep_requested<T>(groups: &mut Vec<T>, names: &[String], id: fn(&T) -> &String) {
+///
+/// # Errors
+/// The response leaves out a group, which would then seem to have no offsets.
+pub(super) fn keep_requested<T>(
+    groups: &mut Vec<T>,
+    names: &[String],
+    id: fn(&T) -> &String,
+) -> Result<(), Error> {
     let mut not_seen_yet: BTreeSet<_> = names.iter().collect();
     groups.retain(|group| not_seen_yet.remove(id(group)));
     groups.shrink_to_fit();
+    if not_seen_yet.is_empty() { Ok(()) } else { Err(Problem::SourceOffsetsIncomplete.into()) }
 }
 
 /// Removes duplicates and groups that are not selected, and charges the rest to the allowance.

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use futures_util::{StreamExt, stream};
 use mirror::patterns::TopicPatterns;
 use mirror::problem::{Item, Problem};
-use net::Client;
+use net::{Client, CoordinatorKind, CoordinatorListing, Coverage};
+use parking_lot::Mutex;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
@@ -26,7 +27,7 @@ use protocol::messages::{
 use raft::MetadataImage;
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
-use super::share_groups;
+use super::{coverage, share_groups};
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
@@ -88,6 +89,9 @@ pub(in crate::mirrors) struct SourceGroups {
     pub(in crate::mirrors) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
     pub(in crate::mirrors) errors: Vec<Error>,
+    /// The mirror's user may not find out whether groups are missing. Unlike an error, this does
+    /// not pass, so it must not keep a copy from ever being complete.
+    pub(super) is_unconfirmed: bool,
     /// The groups whose error is a missing permission.
     pub(in crate::mirrors) denied: Vec<String>,
     /// The patterns that selected them, unless the mirror copies no group.
@@ -104,14 +108,16 @@ pub(in crate::mirrors) async fn read(
 ) -> Result<SourceGroups, Error> {
     let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
     let mut groups = SourceGroups::default();
-    let mut sees_groups = false;
     if patterns.include.is_empty() {
         return Ok(groups);
     }
     let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
     let allowance = &Allowance::of(client);
-    let lists = brokers.iter().map(|broker| list(client, *broker, &patterns, allowance));
+    let listing = Mutex::new(CoordinatorListing::new(CoordinatorKind::Group));
+    let lists = brokers.iter().map(|id| list(client, *id, &patterns, allowance, &listing));
     let lists = query_brokers(lists.collect()).await;
+    let listing = listing.into_inner();
+
     let ids = image.by_source_id(topics.values().copied());
     let is_wanted: TopicFilter<'_> = &|topic| {
         topics.contains_key(topic.name.as_str()) || ids.contains_key(&TopicId(topic.topic_id))
@@ -119,22 +125,7 @@ pub(in crate::mirrors) async fn read(
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_record_error(listed);
-        sees_groups |= listed.has_any;
-        let mut names = Vec::new();
-        let mut shares = Vec::new();
-        for group in listed.selected {
-            if share_groups::has_offsets(client, broker, &group) {
-                groups.shares.insert(group.group_id.clone());
-                shares.push(group.group_id);
-            } else if COMMITTING_PROTOCOL_TYPES.contains(&group.protocol_type.as_str()) {
-                names.push(group.group_id);
-            } else {
-                groups.skipped.push(Item::GroupOfType {
-                    group: group.group_id.clone(),
-                    protocol: group.protocol_type.clone(),
-                });
-            }
-        }
+        let (names, shares) = groups.sort_by_type(client, broker, listed);
         fetches.push(async move {
             let is_mirrored = |name: &str| topics.contains_key(name);
             [
@@ -144,9 +135,17 @@ pub(in crate::mirrors) async fn read(
             ]
         });
     }
-    for fetched in query_brokers(fetches).await.into_iter().flatten() {
+
+    let checking = Box::pin(coverage::check(client, config, &listing, SOURCE_TIMEOUT));
+    let (fetched, coverage) = join(query_brokers(fetches), checking).await;
+    // A broker that has failed to list its groups is reason enough.
+    if groups.errors.is_empty() {
+        groups.record_coverage(coverage);
+    }
+
+    for fetched in fetched.into_iter().flatten() {
         for group in groups.or_record_error(fetched) {
-            match ErrorCode::from_code(group.error_code) {
+            match group_code(&group) {
                 ErrorCode::None => {
                     if groups.shares.contains(&group.group_id) && !group.topics.is_empty() {
                         groups.share_readers.insert(group.group_id.clone());
@@ -162,7 +161,8 @@ pub(in crate::mirrors) async fn read(
             }
         }
     }
-    if !sees_groups && groups.errors.is_empty() && are_groups_hidden(client).await? {
+
+    if listing.is_empty() && groups.errors.is_empty() && are_groups_hidden(client).await? {
         return Err(Problem::GroupsHidden.into());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
@@ -177,6 +177,40 @@ async fn query_brokers<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
 }
 
 impl SourceGroups {
+    /// Returns the names of a broker's groups that commit offsets, and those of its share groups.
+    fn sort_by_type(
+        &mut self,
+        client: &Client,
+        broker: i32,
+        listed: Vec<ListedGroup>,
+    ) -> (Vec<String>, Vec<String>) {
+        let mut names = Vec::new();
+        let mut shares = Vec::new();
+        for group in listed {
+            if share_groups::has_offsets(client, broker, &group) {
+                self.shares.insert(group.group_id.clone());
+                shares.push(group.group_id);
+            } else if COMMITTING_PROTOCOL_TYPES.contains(&group.protocol_type.as_str()) {
+                names.push(group.group_id);
+            } else {
+                self.skipped.push(Item::GroupOfType {
+                    group: group.group_id,
+                    protocol: group.protocol_type,
+                });
+            }
+        }
+        (names, shares)
+    }
+
+    fn record_coverage(&mut self, coverage: Result<Coverage, Error>) {
+        match coverage {
+            Ok(Coverage::Complete) => {}
+            Ok(Coverage::Partial) => self.errors.push(Problem::SourceCoordinatorsOffline.into()),
+            Ok(Coverage::Unknown) => self.is_unconfirmed = true,
+            Err(error) => self.errors.push(error),
+        }
+    }
+
     /// Records a broker's failure, which does not keep the other brokers' groups from being
     /// copied.
     fn or_record_error<T: Default>(&mut self, result: Result<T, Error>) -> T {
@@ -195,30 +229,24 @@ pub(in crate::mirrors) async fn are_groups_hidden(client: &Client) -> Result<boo
     Ok(groups.iter().any(|group| group.error_code == refused))
 }
 
-/// The groups that a broker coordinates.
-#[derive(Default)]
-struct Listed {
-    /// The groups that match the mirror's patterns.
-    selected: Vec<ListedGroup>,
-    has_any: bool,
-}
-
+/// The groups that a broker coordinates, as far as they match the mirror's patterns.
 async fn list(
     client: &Client,
     broker: i32,
     patterns: &TopicPatterns,
     allowance: &Allowance,
-) -> Result<Listed, Error> {
+    listing: &Mutex<CoordinatorListing>,
+) -> Result<Vec<ListedGroup>, Error> {
     let response = client.call(broker, ListGroupsRequest::default(), SOURCE_TIMEOUT).await;
     let response: ListGroupsResponse = expect(response)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => {}
         code => return Err(Problem::GroupsNotListedForSync { code }.into()),
     }
-    let has_any = !response.groups.is_empty();
+    listing.lock().add(broker, response.groups.iter().map(|group| group.group_id.as_str()));
     let mut selected = response.groups;
     keep_listed(&mut selected, |group| patterns.matches(&group.group_id), allowance)?;
-    Ok(Listed { selected, has_any })
+    Ok(selected)
 }
 
 /// Fetches the offsets that groups committed in the wanted topics, from their coordinator.
@@ -272,7 +300,7 @@ async fn fetch_part(
             Some(name) => vec![response.into_single_group(name)],
             None => response.groups,
         };
-        keep_requested(&mut found, part, |group| &group.group_id);
+        keep_requested(&mut found, part, |group| &group.group_id)?;
         for group in &mut found {
             group.topics.retain(is_wanted);
             group.topics.shrink_to_fit();
@@ -309,7 +337,20 @@ pub(in crate::mirrors) fn mirrored(
     offsets
 }
 
-fn group_error(group: String, code: ErrorCode) -> Error {
+/// The error of a group, or else that of a partition in which it would seem to have no offset. A
+/// topic that is deleted or denied does not count, because its own partitions report that.
+pub(in crate::mirrors) fn group_code(group: &OffsetFetchResponseGroup) -> ErrorCode {
+    use ErrorCode::{TopicAuthorizationFailed, UnknownTopicId, UnknownTopicOrPartition};
+    let partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    let of_partitions = partitions.map(|partition| ErrorCode::from_code(partition.error_code));
+    let of_partitions = of_partitions.filter(|code| {
+        !matches!(code, TopicAuthorizationFailed | UnknownTopicId | UnknownTopicOrPartition)
+    });
+    let mut codes = [ErrorCode::from_code(group.error_code)].into_iter().chain(of_partitions);
+    codes.find(|code| !code.is_none()).unwrap_or(ErrorCode::None)
+}
+
+pub(in crate::mirrors) fn group_error(group: String, code: ErrorCode) -> Error {
     match code {
         ErrorCode::GroupAuthorizationFailed | ErrorCode::TopicAuthorizationFailed => {
             Problem::GroupDenied { group }.into()
@@ -354,6 +395,32 @@ mod tests {
             .map(|(id, found)| (id.topic_id, id.partition.0, found.offset))
             .collect();
         assert_eq!(offsets, [(orders, 0, 7), (payments, 4, 1)]);
+    }
+
+    #[test]
+    fn error_of_a_partition_is_that_of_its_group_unless_it_concerns_the_topic() {
+        let code_with = |code: ErrorCode| {
+            let failed =
+                OffsetFetchResponsePartitions { error_code: code.code(), ..Default::default() };
+            let partitions = vec![OffsetFetchResponsePartitions::default(), failed];
+            let topics = vec![OffsetFetchResponseTopics { partitions, ..Default::default() }];
+            group_code(&OffsetFetchResponseGroup { topics, ..Default::default() })
+        };
+        assert_eq!(code_with(ErrorCode::UnknownServerError), ErrorCode::UnknownServerError);
+        assert_eq!(code_with(ErrorCode::TopicAuthorizationFailed), ErrorCode::None);
+    }
+
+    #[tokio::test]
+    async fn group_that_a_response_leaves_out_is_an_error() {
+        let respond = |request: &Request| match request {
+            Request::OffsetFetch(_) => Some(OffsetFetchResponse::default().into()),
+            _ => Some(ListGroupsResponse::default().into()),
+        };
+        let client = fake_source::start(|_| Default::default(), respond).await;
+        client.call(BROKER, ListGroupsRequest::default(), SOURCE_TIMEOUT).await.unwrap();
+        let names = ["billing".to_owned()];
+        let found = fetch(&client, BROKER, &names, &|_| true, &Allowance::of(&client)).await;
+        assert_eq!(found.unwrap_err().problem(), Problem::SourceOffsetsIncomplete);
     }
 
     /// Responds with 1,000 offsets in each of two topics for each group, and then repeats a group

@@ -148,13 +148,13 @@ pub(in crate::mirrors) async fn fetch(
         if parts.split_if_too_large(part, &first_response)? {
             continue;
         }
-        let mut response = only_requested(expect(first_response)?, part);
+        let mut response = only_requested(expect(first_response)?, part)?;
         let idle = partitions_where(&starts(&mut response, is_wanted), |start| start.lag == 0);
         let ends_before = log_ends(client, broker, &idle).await?;
         if !idle.is_empty() {
             // Describe the groups again. A lag of zero proves that a group has reached a log end
             // only if the lag was read after that log end.
-            response = only_requested(expect(describe().await)?, part);
+            response = only_requested(expect(describe().await)?, part)?;
         }
         let starts = starts(&mut response, is_wanted);
         let maybe_reset =
@@ -176,9 +176,9 @@ pub(in crate::mirrors) async fn fetch(
 fn only_requested(
     mut response: DescribeShareGroupOffsetsResponse,
     names: &[String],
-) -> DescribeShareGroupOffsetsResponse {
-    keep_requested(&mut response.groups, names, |group| &group.group_id);
-    response
+) -> Result<DescribeShareGroupOffsetsResponse, Error> {
+    keep_requested(&mut response.groups, names, |group| &group.group_id)?;
+    Ok(response)
 }
 
 /// The valid start offsets in the wanted topics, borrowed so that they can be raised in place.

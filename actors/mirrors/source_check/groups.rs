@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use bytes::{Buf, Bytes};
-use futures_util::future::try_join_all;
+use futures_util::future::{try_join, try_join_all};
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
+use net::{CoordinatorKind, CoordinatorListing, Coverage};
+use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::check_mirror_source_response::SourceGroupStatus;
@@ -29,15 +31,15 @@ use protocol::messages::{
     StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use protocol::{Message, Reader};
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
 use crate::mirrors::offsets::group_parts::keep_listed;
 use crate::mirrors::offsets::groups::fetch;
-use crate::mirrors::offsets::share_groups;
+use crate::mirrors::offsets::{coverage, share_groups};
 use crate::mirrors::source::allowance::Allowance;
-use crate::mirrors::source::temporary::{is_temporary, may_lack_leader};
+use crate::mirrors::source::temporary::is_temporary;
 
 /// The protocol type of the workers of a Kafka Connect cluster.
 const CONNECT: &str = "connect";
@@ -58,30 +60,51 @@ impl SourceChecker<'_> {
         metadata: &MetadataResponse,
         topics: &Topics,
     ) -> Result<Vec<SourceGroupStatus>, Error> {
+        let search = Box::pin(self.find_groups(metadata, topics));
+        timeout_at(self.until, search).await.map_err(|_| Problem::GroupsTimedOut)?
+    }
+
+    async fn find_groups(
+        &self,
+        metadata: &MetadataResponse,
+        topics: &Topics,
+    ) -> Result<Vec<SourceGroupStatus>, Error> {
         let config = self.host.image().mirror_config(&self.shared.name)?;
         let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
-        if lacks_coordinator(metadata) {
-            return Err(Problem::SourceCoordinatorsOffline.into());
-        }
         let allowance = Allowance::of(&self.client);
-        let queries: Vec<_> = metadata
-            .brokers
-            .iter()
-            .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics, &allowance))
-            .collect();
-        let groups = timeout_at(self.until, try_join_all(queries)).await;
-        Ok(groups.map_err(|_| Problem::GroupsTimedOut)??.concat())
+        let brokers: Vec<_> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
+
+        let listing = Mutex::new(CoordinatorListing::new(CoordinatorKind::Group));
+        let lists =
+            brokers.iter().map(|id| self.list_groups(*id, &included, &allowance, &listing));
+        let lists = try_join_all(lists.collect::<Vec<_>>()).await?;
+        let listing = listing.into_inner();
+
+        let queries = brokers.into_iter().zip(lists).map(|(broker, listed)| {
+            self.groups_of(broker, listed, &included, metadata, topics, &allowance)
+        });
+        let queries = try_join_all(queries.collect::<Vec<_>>());
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        let checking = coverage::check(&self.client, &config, &listing, time_left);
+        let (groups, coverage) = try_join(queries, checking).await?;
+
+        match coverage {
+            Coverage::Complete => Ok(groups.concat()),
+            Coverage::Partial => Err(Problem::SourceCoordinatorsOffline.into()),
+            Coverage::Unknown if listing.is_empty() => Err(Problem::GroupsHidden.into()),
+            Coverage::Unknown => Err(Problem::SourceCoordinatorsHidden.into()),
+        }
     }
 
     async fn groups_of(
         &self,
         broker: i32,
+        mut listed: Vec<ListedGroup>,
         included: &TopicPatterns,
         metadata: &MetadataResponse,
         topics: &Topics,
         allowance: &Allowance,
     ) -> Result<Vec<SourceGroupStatus>, Error> {
-        let mut listed = self.list_groups(broker, included, allowance).await?;
         let mut statuses = self.connect_groups(broker, &listed, &included.exclude).await?;
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
@@ -125,6 +148,7 @@ impl SourceChecker<'_> {
         broker: i32,
         included: &TopicPatterns,
         allowance: &Allowance,
+        listing: &Mutex<CoordinatorListing>,
     ) -> Result<Vec<ListedGroup>, Error> {
         let list: ListGroupsResponse =
             self.call(broker, ListGroupsRequest::default().into()).await?;
@@ -134,6 +158,7 @@ impl SourceChecker<'_> {
             }
             .into());
         }
+        listing.lock().add(broker, list.groups.iter().map(|group| group.group_id.as_str()));
         let mut listed = list.groups;
         let is_relevant = |group: &ListedGroup| {
             group.protocol_type == CONNECT || included.matches(&group.group_id)
@@ -249,16 +274,6 @@ fn ids_of_type(listed: &[ListedGroup], group_type: &str) -> Vec<String> {
         .filter(|group| group.group_type.eq_ignore_ascii_case(group_type))
         .map(|group| group.group_id.clone())
         .collect()
-}
-
-/// Whether a partition of the offsets topic has no leader. No broker lists the groups of such a
-/// partition.
-fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
-    let mut offsets = metadata
-        .topics
-        .iter()
-        .filter(|topic| topic.name.as_deref() == Some(raft::CONSUMER_OFFSETS));
-    offsets.any(may_lack_leader)
 }
 
 /// Whether a member may read one of the topics; `None` if this is not a classic group.

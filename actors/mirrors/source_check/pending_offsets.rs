@@ -8,7 +8,6 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
-use mirror::problem::Problem;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
@@ -21,7 +20,7 @@ use protocol::messages::{MetadataResponse, OffsetFetchRequest, OffsetFetchRespon
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
-use crate::mirrors::source::temporary::propagate_partition_error;
+use crate::mirrors::offsets::groups::{group_code, group_error};
 
 /// The maximum number of groups in one request.
 const GROUPS_MAX: usize = 100;
@@ -52,15 +51,9 @@ impl SourceChecker<'_> {
         let calls =
             queries.chunks(groups_max).map(|part| self.fetch_stable(broker, part, groups_max));
         let mut pending = BTreeSet::new();
-        for mut group in try_join_all(calls.collect::<Vec<_>>()).await?.into_iter().flatten() {
-            propagate_partition_error(&mut group);
-            let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
-            let unstable = ErrorCode::UnstableOffsetCommit.code();
-            let code = ErrorCode::from_code(group.error_code);
-            if partitions.any(|partition| partition.error_code == unstable) {
+        for group in try_join_all(calls.collect::<Vec<_>>()).await?.into_iter().flatten() {
+            if is_pending(&group)? {
                 pending.insert(group.group_id);
-            } else if code.is_retriable() {
-                return Err(Problem::GroupRefused { group: group.group_id, code }.into());
             }
         }
         Ok(pending)
@@ -85,6 +78,18 @@ impl SourceChecker<'_> {
             Some(group) => vec![response.into_single_group(&group.group_id)],
             None => response.groups,
         })
+    }
+}
+
+/// Whether a response to a request for stable offsets shows pending ones. An error is no "no".
+fn is_pending(group: &OffsetFetchResponseGroup) -> Result<bool, Error> {
+    let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+    if partitions.any(|partition| partition.error_code == ErrorCode::UnstableOffsetCommit.code()) {
+        return Ok(true);
+    }
+    match group_code(group) {
+        ErrorCode::None | ErrorCode::GroupIdNotFound => Ok(false),
+        code => Err(group_error(group.group_id.clone(), code)),
     }
 }
 
@@ -128,5 +133,21 @@ fn is_same_topic(committed: &OffsetFetchResponseTopics, topic: &OffsetFetchReque
         committed.topic_id == topic.topic_id
     } else {
         committed.name == topic.name
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_query_does_not_mean_that_nothing_is_pending() {
+        let pending_with = |code: ErrorCode| {
+            let group = OffsetFetchResponseGroup { error_code: code.code(), ..Default::default() };
+            is_pending(&group).ok()
+        };
+        assert_eq!(pending_with(ErrorCode::GroupIdNotFound), Some(false));
+        assert_eq!(pending_with(ErrorCode::UnknownServerError), None);
+        assert_eq!(pending_with(ErrorCode::GroupAuthorizationFailed), None);
     }
 }

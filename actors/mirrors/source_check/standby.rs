@@ -7,9 +7,11 @@ use futures_util::future::join_all;
 use mirror::patterns::TopicPatterns;
 use mirror::problem::Problem;
 use mirror::standby::automatic_failover::Members;
+use net::{CoordinatorKind, CoordinatorListing, Coverage};
+use parking_lot::Mutex;
 use protocol::messages::check_mirror_source_response::SourceStatus;
 use raft::acl::Operation;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use super::groups::{EMPTY, PROTOCOL_TYPES, Presumption};
 use super::{SourceChecker, Topics};
@@ -37,12 +39,13 @@ impl SourceChecker<'_> {
         let metadata = self.metadata(Some(&topics)).await?;
         let allowance = Allowance::of(&self.client);
         let brokers = metadata.brokers.iter().map(|broker| broker.node_id);
-        let queries: Vec<_> =
-            brokers.map(|id| self.members_at(id, &included, &topics, &allowance)).collect();
+        let listing = Mutex::new(CoordinatorListing::new(CoordinatorKind::Group));
+        let queries: Vec<_> = brokers
+            .map(|id| self.members_at(id, &included, &topics, &allowance, &listing))
+            .collect();
         let results = join_all(queries).await.into_iter();
         let mut found: Vec<_> =
             results.map(|result| result.unwrap_or_else(after_failure)).collect();
-        let lacks_leaders = metadata.topics.iter().any(may_lack_leader);
         let mut present = BTreeSet::new();
         for members in &mut found {
             if let Members::Present(groups) = members {
@@ -52,10 +55,17 @@ impl SourceChecker<'_> {
         if !present.is_empty() {
             return Ok(Members::Present(present));
         }
+        let lacks_leaders = metadata.topics.iter().any(may_lack_leader);
         let by_weight = [Members::SourceFailing, Members::Unknown];
         if let Some(members) = by_weight.into_iter().find(|members| found.contains(members)) {
             return Ok(if lacks_leaders { Members::SourceFailing } else { members });
         }
+
+        // The metadata lacks the coordinators if the mirror's user may not describe their topic.
+        let listing = listing.into_inner();
+        let time_left = self.until.saturating_duration_since(Instant::now());
+        let lacks_leaders =
+            lacks_leaders || self.client.coverage(&listing, time_left).await? == Coverage::Partial;
         let sees_all = timeout_at(self.until, self.sees_all_groups()).await;
         if lacks_leaders {
             let is_sure = matches!(sees_all, Ok(Ok(true)));
@@ -84,8 +94,9 @@ impl SourceChecker<'_> {
         included: &TopicPatterns,
         topics: &Topics,
         allowance: &Allowance,
+        listing: &Mutex<CoordinatorListing>,
     ) -> Result<Members, Error> {
-        let mut listed = self.list_groups(broker, included, allowance).await?;
+        let mut listed = self.list_groups(broker, included, allowance, listing).await?;
         let workers = self.connect_groups(broker, &listed, &included.exclude).await?;
         if !workers.is_empty() {
             return Ok(Members::Present(

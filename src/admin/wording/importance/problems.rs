@@ -196,6 +196,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::SettingsCopyFailed { .. }
         | Problem::GroupsDenied
         | Problem::GroupsHidden
+        | Problem::SourceCoordinatorsHidden
         | Problem::OffsetsWait { .. }
         | Problem::AwaitedUnlisted
         | Problem::AwaitedNotMirrored

@@ -139,6 +139,7 @@ codes! {
         GroupsLeftOut = "groups-left-out",
         GroupsDenied = "groups-denied",
         GroupsHidden = "groups-hidden",
+        SourceCoordinatorsHidden = "source-coordinators-hidden",
         ShareGroupsDiffer = "share-groups-differ",
         ShareGroupSettingsDenied = "share-group-settings-denied",
         OffsetSyncFailing = "offset-sync-failing",

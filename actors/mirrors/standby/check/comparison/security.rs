@@ -10,6 +10,7 @@ use mirror::problem::{Item, List, Problem};
 use mirror::standby::verdict::comparison::Comparison;
 use mirror::standby::verdict::differences::{AclFacts, Authorizer, Differences};
 use mirror::standby::verdict::facts::{LoginFacts, Mechanism};
+use net::{CoordinatorKind, CoordinatorListing, Coverage};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse,
@@ -224,24 +225,7 @@ impl Comparer<'_> {
     }
 
     pub(super) async fn transactions(&self) -> Compared {
-        let client = &self.context.client;
-        let mut ids = Vec::new();
-        let requests: Vec<_> = client
-            .view()
-            .brokers
-            .into_keys()
-            .map(|broker| client.call(broker, ListTransactionsRequest::default(), SOURCE_TIMEOUT))
-            .collect();
-        for response in join_all(requests).await {
-            let response: ListTransactionsResponse = expect(response)?;
-            if response.error_code != 0 {
-                let code = ErrorCode::from_code(response.error_code);
-                return Err(Problem::TransactionsNotListed { code }.into());
-            }
-            ids.extend(
-                response.transaction_states.into_iter().map(|state| state.transactional_id),
-            );
-        }
+        let mut ids = self.transactional_ids().await?;
         let mut probe = None;
         if self.image.has_transactional_ids(self.context.mirror()) {
             probe = Some(self.forwarded_transactions(&mut ids).await?);
@@ -250,6 +234,36 @@ impl Comparer<'_> {
         }
         ids.retain(|id| !self.ignored.matches(id));
         Ok(Differences::Transactions { probe, unforwarded_ids: ids })
+    }
+
+    /// The source's transactional ids, as far as the mirror's user may see them.
+    async fn transactional_ids(&self) -> Result<Vec<String>, Error> {
+        let client = &self.context.client;
+        let brokers: Vec<_> = client.view().brokers.into_keys().collect();
+        let requests: Vec<_> = brokers
+            .iter()
+            .map(|broker| client.call(*broker, ListTransactionsRequest::default(), SOURCE_TIMEOUT))
+            .collect();
+        let responses = join_all(requests).await;
+
+        let mut ids = Vec::new();
+        let mut listing = CoordinatorListing::new(CoordinatorKind::Transaction);
+        for (broker, response) in brokers.into_iter().zip(responses) {
+            let response: ListTransactionsResponse = expect(response)?;
+            if response.error_code != 0 {
+                let code = ErrorCode::from_code(response.error_code);
+                return Err(Problem::TransactionsNotListed { code }.into());
+            }
+            let states = response.transaction_states;
+            listing.add(broker, states.iter().map(|state| state.transactional_id.as_str()));
+            ids.extend(states.into_iter().map(|state| state.transactional_id));
+        }
+
+        if client.coverage(&listing, SOURCE_TIMEOUT).await? == Coverage::Partial {
+            let code = ErrorCode::CoordinatorNotAvailable;
+            return Err(Problem::TransactionsNotListed { code }.into());
+        }
+        Ok(ids)
     }
 
     /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits
