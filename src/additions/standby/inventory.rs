@@ -26,10 +26,11 @@ impl Inventory {
     /// Queries the cluster about `topics`, its groups and its users.
     pub async fn of(admin: &Admin, topics: &BTreeSet<String>) -> Inventory {
         let (bytes, groups, users) =
-            tokio::join!(size(admin, topics), admin.groups(), users(admin));
+            tokio::join!(size(admin, topics), admin.list_groups(), users(admin));
+        let groups = groups.ok().filter(|list| list.check_coordinators().is_ok());
         Inventory {
             bytes: bytes.ok(),
-            groups: groups.ok().map(|groups| groups.len()),
+            groups: groups.map(|list| list.groups.len()),
             users: users.ok().map(|users| users.len()),
         }
     }

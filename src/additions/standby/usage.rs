@@ -114,7 +114,12 @@ async fn has_had_no_clients(
     }
     let standby = admin.patient();
     let patterns = Box::pin(group_patterns(&standby, mirror)).await?;
-    let mut listings = standby.groups().await?;
+    let list = standby.list_groups().await?;
+    if list.coverage != net::Coverage::Complete {
+        // A group that is missing from the list may have used the standby.
+        return Ok(false);
+    }
+    let mut listings = list.groups;
     listings.retain(|listing| patterns.matches(&listing.id));
     let is_stopped =
         |id: &TopicPartition| stopped.iter().any(|row| row.topic == id.topic.as_str());

@@ -38,7 +38,10 @@ pub async fn add_groups(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 
 /// The committed offsets of every group, or a share group's start offsets.
 async fn positions(admin: &MirrorAdmin) -> Result<Vec<(String, Commits)>> {
-    let listed = admin.admin.groups().await?.into_iter().filter(GroupListing::has_offsets);
+    // A stop's summary must not wait for a coordinator that is offline.
+    let list = admin.admin.list_groups().await?;
+    list.check_coordinators()?;
+    let listed = list.groups.into_iter().filter(GroupListing::has_offsets);
     let lookups: Vec<_> = listed.map(|group| positions_of(admin, group)).collect();
     stream::iter(lookups).buffered(GROUPS_IN_FLIGHT).try_collect().await
 }

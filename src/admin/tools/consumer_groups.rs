@@ -130,16 +130,25 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let reset = reset.transpose()?;
     let timeout = arguments.timeout.map(|millis| Duration::from_millis(millis.into()));
     let admin = arguments.connection.connect("kafka-consumer-groups", timeout).await?;
-    if arguments.list {
-        say(&list(&consumer_groups(&admin).await?, arguments)?);
-        return Ok(ExitCode::SUCCESS);
+
+    let mut listed = Vec::new();
+    let mut omission = None;
+    if arguments.list || arguments.all_groups {
+        // The other groups are still served, and the exit code shows that some were not.
+        let list = admin.list_groups().await?;
+        omission = list.check_coordinators().err();
+        listed.extend(list.groups.into_iter().filter(GroupListing::is_consumer_group));
     }
     let groups: BTreeSet<String> = if arguments.all_groups {
-        consumer_groups(&admin).await?.into_iter().map(|group| group.id).collect()
+        listed.iter().map(|group| group.id.clone()).collect()
     } else {
         arguments.group.iter().cloned().collect()
     };
-    let failures = if let Some(reset) = reset {
+
+    let mut failures = if arguments.list {
+        say(&list(&listed, arguments)?);
+        Vec::new()
+    } else if let Some(reset) = reset {
         reset.apply(&admin, &groups).await
     } else if arguments.delete {
         delete::groups(&admin, &groups).await
@@ -154,14 +163,12 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
         };
         describe::print(&admin, &groups, view, arguments.verbose).await
     };
+
+    failures.extend(omission.map(anyhow::Error::from));
     for failure in &failures {
         warn(&format!("\nError: {failure:#}"));
     }
     Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
-    Ok(admin.groups().await?.into_iter().filter(GroupListing::is_consumer_group).collect())
 }
 
 fn list(groups: &[GroupListing], arguments: &Arguments) -> Result<String> {

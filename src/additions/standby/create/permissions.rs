@@ -205,7 +205,8 @@ impl Needs<'_> {
             if self.denied_groups(vec![PROBE.into()], operation).await?.is_empty() {
                 continue;
             }
-            let listed = self.source.groups().await?.into_iter().map(|group| group.id);
+            // The mirror itself reports the groups that have no coordinator.
+            let listed = self.source.list_groups().await?.groups.into_iter().map(|group| group.id);
             let listed: Vec<_> =
                 listed.filter(|id| copied.matches(id) && !ignored.matches(id)).collect();
             let count = listed.len();

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{Either, maybe_done, select, select_ok, try_join_all};
+use net::{CoordinatorKind, CoordinatorListing, Coverage};
 use protocol::api::{ApiKey, Request};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
@@ -67,6 +68,26 @@ impl GroupListing {
     }
 }
 
+/// The groups that a cluster has listed.
+#[derive(Debug)]
+pub struct GroupList {
+    /// Sorted by id.
+    pub groups: Vec<GroupListing>,
+    pub coverage: Coverage,
+}
+
+impl GroupList {
+    /// Fails if groups are missing because their coordinator is offline.
+    pub fn check_coordinators(&self) -> Result<()> {
+        if self.coverage != Coverage::Partial {
+            return Ok(());
+        }
+        let why = "Some groups have no coordinator, so they are not listed. Look for brokers that \
+                   are down.";
+        check("", ErrorCode::CoordinatorNotAvailable.code(), Some(why))
+    }
+}
+
 /// A group, which need not exist. Clones share the known coordinator and topic names.
 #[derive(Clone, Debug)]
 pub struct GroupClient {
@@ -79,13 +100,51 @@ pub struct GroupClient {
 }
 
 impl Admin {
-    /// The groups of all brokers, sorted by id.
+    /// The groups that the user may describe, sorted by id. Waits for coordinators that are
+    /// offline, and fails if they stay so.
     pub async fn groups(&self) -> Result<Vec<GroupListing>> {
-        let mut groups = self.retry(|| self.groups_once()).await?;
+        Ok(self.await_groups().await?.groups)
+    }
+
+    /// Like [`Admin::groups`], but also fails if the user may not find out whether a coordinator
+    /// is offline.
+    pub async fn all_groups(&self) -> Result<Vec<GroupListing>> {
+        let list = self.await_groups().await?;
+        if list.coverage == Coverage::Unknown {
+            let why = "Groups may be missing from the list. The user needs Describe on all \
+                       groups, or on the topic __consumer_offsets.";
+            check("", ErrorCode::GroupAuthorizationFailed.code(), Some(why))?;
+        }
+        Ok(list.groups)
+    }
+
+    /// The groups whose coordinators are running now.
+    pub async fn list_groups(&self) -> Result<GroupList> {
+        self.retry(|| self.list_groups_once()).await
+    }
+
+    async fn await_groups(&self) -> Result<GroupList> {
+        let attempt = || async {
+            let list = self.list_groups_once().await?;
+            list.check_coordinators()?;
+            Ok(list)
+        };
+        self.retry(attempt).await
+    }
+
+    async fn list_groups_once(&self) -> Result<GroupList> {
+        let mut groups = Vec::new();
+        let mut listing = CoordinatorListing::new(CoordinatorKind::Group);
+        for (broker, listed) in self.groups_by_broker().await? {
+            listing.add(broker, listed.iter().map(|group| group.id.as_str()));
+            groups.extend(listed);
+        }
+        let coverage = self.client.coverage(&listing, self.attempt_timeout()).await?;
+
         groups.sort();
         // While a coordinator moves, two brokers may list its groups.
         groups.dedup_by(|a, b| a.id == b.id);
-        Ok(groups)
+        Ok(GroupList { groups, coverage })
     }
 
     /// A handle for one group. Sends nothing yet.
@@ -114,7 +173,7 @@ impl Admin {
     }
 
     /// The brokers rarely change, so the known ones are queried while their list is checked.
-    async fn groups_once(&self) -> Result<Vec<GroupListing>> {
+    async fn groups_by_broker(&self) -> Result<Vec<(i32, Vec<GroupListing>)>> {
         let known: Vec<_> = self.client.view().brokers.into_keys().collect();
         let mut listing = Box::pin(maybe_done(self.groups_of(&known)));
         let current = match select(Box::pin(self.brokers()), listing.as_mut()).await {
@@ -128,12 +187,13 @@ impl Admin {
         listing.as_mut().take_output().expect("the listing has been awaited")
     }
 
-    async fn groups_of(&self, brokers: &[i32]) -> Result<Vec<GroupListing>> {
+    async fn groups_of(&self, brokers: &[i32]) -> Result<Vec<(i32, Vec<GroupListing>)>> {
         let mut queries = Vec::new();
         for &broker in brokers {
             queries.push(self.groups_at(broker));
         }
-        Ok(try_join_all(queries).await?.concat())
+        let lists = try_join_all(queries).await?;
+        Ok(brokers.iter().copied().zip(lists).collect())
     }
 
     async fn find_coordinator(&self, broker: i32, group: &str) -> Result<i32> {

@@ -4,6 +4,8 @@ pub mod standby;
 
 use std::collections::BTreeMap;
 
+use net::{CoordinatorKind, CoordinatorListing, Coverage};
+use protocol::error_code::ErrorCode;
 use protocol::messages::describe_transactions_response::TransactionState;
 use protocol::messages::{
     DescribeTransactionsRequest, DescribeTransactionsResponse, ListTransactionsRequest,
@@ -11,16 +13,29 @@ use protocol::messages::{
 };
 
 use super::Admin;
-use crate::{Result, check};
+use crate::{Error, Result, check};
 
-/// The transactions in one state, among those that the user may describe.
+/// The transactions in one state, among those that the user may describe. Waits for coordinators
+/// that are offline, and fails if they stay so, or if the user may not find out.
 pub async fn in_state(admin: &Admin, state: &str) -> Result<Vec<TransactionState>> {
     let state_filters = vec![state.to_owned()];
     let request = ListTransactionsRequest { state_filters, ..Default::default() };
     let attempt = || async {
         let brokers = admin.brokers().await?;
         let states = describe_listed(admin, &brokers, &request).await?;
-        Ok(states.into_values().flatten().collect())
+        let states: Vec<_> = states.into_values().flatten().collect();
+
+        let kind = CoordinatorKind::Transaction;
+        let mut listing = CoordinatorListing::new(kind);
+        for broker in brokers {
+            listing.add(broker, states.iter().map(|state| state.transactional_id.as_str()));
+        }
+        let code = match admin.client.coverage(&listing, admin.attempt_timeout()).await? {
+            Coverage::Complete => return Ok(states),
+            Coverage::Partial => ErrorCode::CoordinatorNotAvailable,
+            Coverage::Unknown => ErrorCode::TopicAuthorizationFailed,
+        };
+        Err(Error::refused(kind.topic(), code))
     };
     admin.retry(attempt).await
 }

@@ -56,7 +56,8 @@ pub async fn find_groups(
         backfilled: partitions.iter().map(|partition| &partition.id).collect(),
         active_at_source: active_at_source.map(|listing| listing.id).collect(),
     };
-    let listings = context.standby.groups().await?;
+    // A group that is overlooked here would not be moved.
+    let listings = context.standby.all_groups().await?;
     let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
     Ok(concurrently(groups).await?.into_iter().flatten().collect())
 }

@@ -186,9 +186,12 @@ async fn warn_of_other_lost_offsets(
     let mut listings = context.source.groups().await.map_err(Error::at_source)?;
     listings.retain(GroupListing::has_offsets);
     let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-        // This is only a warning, and the group may have nothing to do with these topics.
-        let theirs = context.source_groups.get(&id, &group_type).committed().await;
-        let Ok(theirs) = theirs else { return Ok(None) };
+        let theirs = match context.source_groups.get(&id, &group_type).committed().await {
+            Ok(theirs) => theirs,
+            Err(error) if error.is_retriable() => return Err(Error::at_source(error)),
+            // A failback overlooks the groups that its user may not describe.
+            Err(_) => return Ok(None),
+        };
         let known = ours.iter().find(|group| group.id == id && !group.is_local());
         let skips = partitions.iter().any(|partition| {
             !partition.is_stored
