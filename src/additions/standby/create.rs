@@ -223,6 +223,7 @@ impl From<source::Error> for Error {
     fn from(error: source::Error) -> Error {
         match error {
             source::Error::Client(cause) => Error::Standby(cause),
+            source::Error::Unreachable(cause) => Error::Source(cause),
             source::Error::OtherCluster(cause) => Error::OtherCluster(cause),
         }
     }

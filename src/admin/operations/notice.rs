@@ -182,6 +182,7 @@ codes! {
         PartitionState { state: String, cause: Box<Problem> } = "partition-state",
         ForwardingProblem { cause: Box<Problem> } = "forwarding-problem",
         SourceReplicasUnknown = "source-replicas-unknown",
+        SourceReplicasUnchecked = "source-replicas-unchecked",
         SourceLacksReplicas = "source-lacks-replicas",
         FetchUnanswered { seconds: i64 } = "fetch-unanswered",
         LastCompared { age: String, time: String } = "last-compared",

@@ -109,6 +109,8 @@ pub enum MinIsr {
     Below,
     /// The partition lacks replicas, and its minimum could not be read.
     Unknown,
+    /// The source has not said in time which replicas are in sync.
+    Unchecked,
 }
 
 /// A partition's log on the destination.

@@ -20,6 +20,8 @@ pub enum Error {
     Client(#[from] client::Error),
     #[error(transparent)]
     OtherCluster(#[from] OtherCluster),
+    #[error("the source does not respond: {0}")]
+    Unreachable(client::Error),
 }
 
 /// The client has reached a cluster that is not the mirror's source.
@@ -42,14 +44,14 @@ pub struct OtherTopic {
     pub destination: TopicId,
 }
 
-/// Refuses a cluster other than the mirror's source.
+/// Refuses a cluster other than the mirror's source, and one that does not say which it is.
 pub async fn check_cluster(
     admin: &MirrorAdmin,
     mirror: &str,
     source: &Client,
 ) -> Result<(), Error> {
-    // If the source does not respond, the caller reports that for each topic.
-    let Ok(view) = source.refresh(SOURCE_TIMEOUT).await else { return Ok(()) };
+    let view = source.refresh(SOURCE_TIMEOUT).await;
+    let view = view.map_err(|error| Error::Unreachable(error.into()))?;
     let found = view.cluster_id.unwrap_or_default();
     let known = admin.list().await?.into_iter().find(|row| row.mirror == mirror);
     let expected = known.map(|row| row.source_cluster_id).unwrap_or_default();

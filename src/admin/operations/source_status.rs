@@ -18,7 +18,8 @@ use super::rows::{MinIsr, PartitionRow, known};
 /// Time limit for querying the source. Short, because an operator is waiting.
 pub(super) const TIMEOUT_MS: i32 = 850;
 
-type MarkRow = fn(&mut PartitionRow, &SourcePartitionStatus);
+/// Marks a row with the response of its source, and the row's part of it, if it has one.
+type MarkRow = fn(&mut PartitionRow, &SourceStatus, Option<&SourcePartitionStatus>);
 
 /// Sets `source.min_isr` and `source.growth` in the affected rows.
 pub async fn mark_min_isr_and_growth(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
@@ -43,8 +44,8 @@ async fn mark_mirrors(
         let topics = TopicSelector::names(topics.into_iter().collect::<Vec<_>>());
         let request = TopicRequest::new(&first.mirror, &topics);
         let check = SourceCheck { timeout_ms: TIMEOUT_MS, ..check.clone() };
-        // The description itself reports a source that does not respond, or a missing permission.
-        // After a failover, neither is a problem.
+        // The description itself reports why a source does not respond. After a failover, that is
+        // no problem.
         let status = admin.check_source(&request, check).await.unwrap_or_default();
         mark_rows(&status, rows, mark_row);
     });
@@ -58,9 +59,8 @@ fn mark_rows(status: &SourceStatus, rows: Vec<&mut PartitionRow>, mark_row: Mark
         .map(|partition| ((&*partition.topic_name, partition.partition_index), partition));
     let found: BTreeMap<_, _> = found.collect();
     for row in rows {
-        if let Some(&source) = found.get(&(row.topic.as_str(), row.partition)) {
-            mark_row(row, source);
-        }
+        let source = found.get(&(row.topic.as_str(), row.partition)).copied();
+        mark_row(row, status, source);
     }
 }
 
@@ -71,7 +71,17 @@ fn can_query_source(row: &PartitionRow) -> bool {
 }
 
 /// Sets `source.min_isr`, and adds the records that the source holds back to the lag.
-fn mark_min_isr(row: &mut PartitionRow, source: &SourcePartitionStatus) {
+fn mark_min_isr(
+    row: &mut PartitionRow,
+    status: &SourceStatus,
+    source: Option<&SourcePartitionStatus>,
+) {
+    // A response leaves out the healthy partitions, and no response leaves out all.
+    let Some(source) = source else {
+        row.source.min_isr = if status.heard_ms < 0 { MinIsr::Unchecked } else { MinIsr::Met };
+        return;
+    };
+
     let end = known(source.log_end_offset);
     let lag = end.zip(row.destination.end_offset).map(|(end, copied)| end - copied);
     row.source.end_offset = row.source.end_offset.max(end);
@@ -94,7 +104,8 @@ fn end_at_stop(row: &PartitionRow) -> Option<i64> {
     .then(|| row.source.end_offset.unwrap_or(0).max(row.stop.mirrored_end()))
 }
 
-fn mark_growth(row: &mut PartitionRow, source: &SourcePartitionStatus) {
+fn mark_growth(row: &mut PartitionRow, _: &SourceStatus, source: Option<&SourcePartitionStatus>) {
+    let Some(source) = source else { return };
     let growth = end_at_stop(row).map(|end| source.high_watermark - end);
     row.source.growth = growth.filter(|growth| *growth > 0);
 }
@@ -118,5 +129,15 @@ mod tests {
         mark_rows(&status, vec![&mut row], mark_min_isr);
         assert_eq!((row.lag, row.is_lag_exact()), (Some(7), false));
         assert_eq!(row.source.min_isr, MinIsr::Unknown);
+    }
+
+    #[test]
+    fn lag_is_exact_only_if_the_source_has_responded() {
+        for (heard_ms, is_exact) in [(-1, false), (1, true)] {
+            let mut row = row("a", 0, 0);
+            let status = SourceStatus { heard_ms, ..SourceStatus::default() };
+            mark_rows(&status, vec![&mut row], mark_min_isr);
+            assert_eq!(row.is_lag_exact(), is_exact);
+        }
     }
 }

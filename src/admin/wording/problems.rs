@@ -111,6 +111,7 @@ pub(crate) fn of_partitions(rows: &[PartitionRow]) -> Vec<Notice> {
             None if is_silent(row) => Notice::FetchUnanswered { seconds: silent[&*row.mirror] },
             None if row.source.min_isr == MinIsr::Below => Notice::SourceLacksReplicas,
             None if row.source.min_isr == MinIsr::Unknown => Notice::SourceReplicasUnknown,
+            None if row.source.min_isr == MinIsr::Unchecked => Notice::SourceReplicasUnchecked,
             None => continue,
         };
         affected.entry((row.mirror.as_str(), cause)).or_default().push(row);

@@ -233,4 +233,4 @@ def test_verify_fails_with_a_wrong_or_unreachable_source(source, cli, unique):
         bootstrap = f"127.0.0.1:{port}"
     done = cli.run(*command(Nowhere, "verified", topic))
     assert done.returncode == 1
-    assert f"{topic}-0 was not compared: at the source: " in done.stderr, done.stderr
+    assert "Nothing was compared: the source does not respond" in done.stderr, done.stderr

@@ -169,6 +169,7 @@ impl From<source::Error> for Error {
     fn from(error: source::Error) -> Error {
         match error {
             source::Error::Client(cause) => Error::Client(cause),
+            source::Error::Unreachable(cause) => Error::SourceUnreachable(cause),
             source::Error::OtherCluster(cause) => Error::OtherCluster(cause),
         }
     }

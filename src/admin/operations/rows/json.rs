@@ -37,7 +37,8 @@ impl Serialize for PartitionRow {
         map.serialize_entry("truncationOffset", &destination.truncation_offset)?;
         map.serialize_entry("copyIncomplete", &destination.copy_incomplete)?;
         map.serialize_entry("sourceBelowMinIsr", &(source.min_isr == MinIsr::Below))?;
-        map.serialize_entry("sourceMinIsrUnknown", &(source.min_isr == MinIsr::Unknown))?;
+        let is_unknown = matches!(source.min_isr, MinIsr::Unknown | MinIsr::Unchecked);
+        map.serialize_entry("sourceMinIsrUnknown", &is_unknown)?;
         map.serialize_entry("highWatermark", &destination.high_watermark)?;
         map.serialize_entry("logStartOffset", &destination.start_offset)?;
         map.serialize_entry("sourceHeardMs", &source.heard_ms)?;

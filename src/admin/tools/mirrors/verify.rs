@@ -46,6 +46,7 @@ pub(super) async fn run(
         Ok(found) => found,
         Err(source::Error::OtherCluster(other)) => bail!(other_cluster_text(&other, config)),
         Err(source::Error::Client(error)) => return Err(error.into()),
+        Err(error @ source::Error::Unreachable(_)) => bail!("Nothing was compared: {error}"),
     };
     bar.finish();
     if complete {

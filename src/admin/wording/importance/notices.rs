@@ -141,6 +141,7 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::PartitionFailed { .. }
         | Notice::ForwardingProblem { .. }
         | Notice::SourceReplicasUnknown
+        | Notice::SourceReplicasUnchecked
         | Notice::SourceLacksReplicas
         | Notice::FetchUnanswered { .. }
         | Notice::CheckFailed { .. }
