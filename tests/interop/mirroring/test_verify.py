@@ -15,7 +15,7 @@ from harness.mirroring.mirrors import first_write
 
 pytestmark = pytest.mark.mirroring
 
-EQUAL, DIFFERENT = 0, 2
+EQUAL, FAILED, DIFFERENT = 0, 1, 2
 
 
 @pytest.fixture(scope="module")
@@ -73,6 +73,17 @@ def test_locally_written_copy_fails_verification(source, destination, cli, uniqu
     assert rows == {0: ["DIFFERENT", "0-99", "-", "0"]}
     assert "only on the destination it is a control record" in below[0], below
     assert below[0].endswith("(mirroring stopped after offset 99)"), below
+
+
+def test_verification_fails_if_it_compares_none_of_the_records(source, cli, unique):
+    topic = create_topic(source, unique("uncopied"), 1)
+    cli.start("verified", topic)
+    cli.wait_state("verified", topic, "MIRRORING", partitions=1, lag=0)
+    assert verify(cli, source, "verified", topic, EQUAL)[0] == {0: ["EMPTY", "-", "-", "0"]}
+    cli.must("--pause", "--mirror", "verified", "--topics", topic)
+    cli.wait_state("verified", topic, "PAUSED")
+    produce(source, topic, 10)
+    assert verify(cli, source, "verified", topic, FAILED)[0] == {0: ["FAILED", "-", "-", "0"]}
 
 
 def test_deleted_records_pass_verification(source, cli, unique):

@@ -14,6 +14,8 @@ pub enum Error {
     Topic(Arc<TopicError>),
     #[error("offset {offset} is in both logs but cannot be read")]
     Unreadable { offset: i64 },
+    #[error("the source has records, but none of them can be read on both sides")]
+    NothingInCommon,
 }
 
 /// Why no partition of a topic can be compared.

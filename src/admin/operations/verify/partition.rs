@@ -58,6 +58,8 @@ pub struct PartitionFindings {
     pub starts_later: bool,
     /// Offsets after the end of the copy.
     pub behind: i64,
+    /// Whether nothing was compared, although the source has records.
+    pub is_unchecked: bool,
     /// The first difference. Nothing after it was compared.
     pub difference: Option<Difference>,
 }
@@ -129,6 +131,8 @@ impl Pair {
             match pass.ended {
                 PassEnd::Complete => {
                     findings.note_uncopied(bounds);
+                    findings.is_unchecked =
+                        findings.equal.is_empty() && self.has_records(partition, bounds).await?;
                     return Ok(findings);
                 }
                 PassEnd::Unfinished => continue,
@@ -169,6 +173,15 @@ impl Pair {
                 );
         }
         Ok(differs.then(|| Difference::new(offset, extra)))
+    }
+
+    /// Whether the source has records, even behind a transaction that is still open.
+    async fn has_records(&self, partition: i32, bounds: Bounds) -> client::Result<bool> {
+        let end = match self.isolation() {
+            Isolation::Uncommitted => bounds.source_end,
+            Isolation::Committed => self.source.end(partition, Isolation::Uncommitted).await?,
+        };
+        Ok(end > bounds.source_start)
     }
 
     fn isolation(&self) -> Isolation {

@@ -1,6 +1,6 @@
 //! `--verify`: shows the progress and the result of comparing a mirror's topics with their source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
@@ -67,6 +67,7 @@ fn report(
     let mut partitions = Vec::new();
     let mut differences = String::new();
     let mut behind: BTreeMap<&str, Count> = BTreeMap::new();
+    let compared = compared_topics(verified);
     for PartitionReport { row, findings } in verified {
         let PartitionRow { topic, partition, .. } = row;
         let found = findings.as_ref().ok().cloned().unwrap_or_default();
@@ -85,6 +86,10 @@ fn report(
                 }
                 differences.push_str(&paragraph(&line, terminal));
                 "DIFFERENT"
+            }
+            (Ok(_), None) if found.is_unchecked && !compared.contains(topic.as_str()) => {
+                printout.failures.add([failure(row, &verify::Error::NothingInCommon)]);
+                "FAILED"
             }
             (Ok(_), None) if found.starts_later => {
                 printout.notes.add(found.not_copied.iter().map(|range| late_start(row, range)));
@@ -122,6 +127,15 @@ fn report(
     printout.json = json!({ "partitions": partitions });
     printout.differs = !differences.is_empty();
     printout
+}
+
+/// The topics of which some offsets were found equal. In those, a partition whose first records
+/// are still on their way is only behind.
+fn compared_topics(verified: &[PartitionReport]) -> BTreeSet<&str> {
+    let has_equal = |report: &&PartitionReport| {
+        report.findings.as_ref().is_ok_and(|found| !found.equal.is_empty())
+    };
+    verified.iter().filter(has_equal).map(|report| report.row.topic.as_str()).collect()
 }
 
 /// Known only if the comparison reached the end of the copy.
@@ -201,6 +215,25 @@ mod tests {
             report(&[PartitionReport { row: row("orders", 0, 0), findings }], Vec::new(), None);
         assert_eq!(printout.json["partitions"][0]["result"], "PARTIAL");
         assert!(printout.notes[0].contains("lacks offsets 100-139"));
+    }
+
+    #[test]
+    fn topic_fails_if_nothing_of_it_was_compared_although_the_source_has_records() {
+        let unchecked = PartitionFindings { is_unchecked: true, ..Default::default() };
+        let equal = std::iter::once(0..5).collect();
+        let equal = PartitionFindings { equal, ..Default::default() };
+        let verified = [
+            (row("behind", 0, 0), equal),
+            (row("behind", 1, 0), unchecked.clone()),
+            (row("empty", 0, 0), PartitionFindings::default()),
+            (row("uncopied", 0, 0), unchecked),
+        ];
+        let verified = verified.map(|(row, found)| PartitionReport { row, findings: Ok(found) });
+
+        let printout = report(&verified, Vec::new(), None);
+        assert_eq!(printout.json["partitions"][3]["result"], "FAILED");
+        assert_eq!(printout.failures.len(), 1);
+        assert!(printout.failures[0].starts_with("uncopied-0 was not compared"));
     }
 
     #[test]
