@@ -12,6 +12,7 @@ use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use protocol::queries::{EARLIEST_LOCAL, MAX_TIMESTAMP};
 use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
 
 use super::serving_replica::{AllowedReplicas, ServingReplica, read_error_code, serving_replica};
@@ -22,10 +23,6 @@ use crate::request::context::RequestContext;
 pub const LATEST: i64 = -1;
 /// The log's first offset.
 pub const EARLIEST: i64 = -2;
-/// The record with the largest timestamp (KIP-734).
-const MAX_TIMESTAMP: i64 = -3;
-/// The first offset on this broker's disk: the log start, as there is no tiered storage (KIP-405).
-const EARLIEST_LOCAL: i64 = -4;
 /// The last offset in tiered storage (KIP-1005).
 const LATEST_TIERED: i64 = -5;
 /// The first offset not yet in tiered storage (KIP-1023).

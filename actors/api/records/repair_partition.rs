@@ -226,6 +226,9 @@ async fn copies_from_replica(
         let Ok(Response::Fetch(response)) = link.call(request.into(), FETCH_TIMEOUT).await else {
             return None;
         };
+        if response.is_withheld() {
+            return None;
+        }
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
         let without_copy = [ErrorCode::OffsetOutOfRange, ErrorCode::CorruptMessage];
         if data.error_code != 0 && !without_copy.iter().any(|code| code.code() == data.error_code)

@@ -21,7 +21,7 @@ use protocol::messages::start_mirroring_request::CopyStart;
 use protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
-use protocol::queries::{EARLIEST, LATEST};
+use protocol::queries::{EARLIEST, EARLIEST_LOCAL, EARLIEST_LOCAL_VERSION, LATEST};
 use tokio::time::Instant;
 
 pub use self::samples::RangeSample;
@@ -35,12 +35,6 @@ const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 /// How long to wait for elections at the source, and how often to check.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
-
-/// The timestamp with which ListOffsets requests the first offset on the broker's own disk.
-const EARLIEST_LOCAL: i64 = -4;
-
-/// The first version of ListOffsets that knows [`EARLIEST_LOCAL`].
-const EARLIEST_LOCAL_VERSION: i16 = 8;
 
 /// Isolation levels.
 const UNCOMMITTED: i8 = 0;

@@ -233,8 +233,7 @@ pub async fn fetch(
         bytes_max: FETCH_BYTES_MAX,
         partition_bytes_max: FETCH_BYTES_MAX,
     };
-    let results = scan.admin.fetch(leader, std::slice::from_ref(position), options).await?;
-    client::only(&position.partition.topic, results)?.1
+    Box::pin(scan.admin.fetch_next(leader, position, options)).await
 }
 
 /// Up to `limit` records from one end of `offsets`.

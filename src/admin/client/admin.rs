@@ -3,6 +3,7 @@
 
 pub mod acls;
 pub mod configs;
+pub mod empty_fetch;
 pub mod fetch;
 pub mod group;
 pub mod leaders;

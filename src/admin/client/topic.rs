@@ -199,6 +199,10 @@ impl Topic {
         TopicPartition::new(self.name(), index)
     }
 
+    fn position(&self, index: i32, offset: i64) -> ReadPosition {
+        ReadPosition { partition: self.partition(index), topic_id: self.id, offset }
+    }
+
     fn produce_request(&self, partition: i32, batch: Bytes, timeout: Duration) -> Request {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms).into()
@@ -216,8 +220,7 @@ impl Topic {
     /// The first batches from an offset on, if they are small and nothing goes wrong.
     async fn peek(&self, index: i32, offset: i64, isolation: Isolation) -> Option<PartitionData> {
         let leader = self.leaders.borrow().get(&index).copied()?;
-        let position =
-            ReadPosition { partition: self.partition(index), topic_id: self.id, offset };
+        let position = self.position(index, offset);
         let data = self.admin.client().peek(leader, position, isolation.id(), READ_TIMEOUT).await;
         data.filter(|partition| partition.error_code == 0 && offset < partition.high_watermark)
     }
@@ -229,8 +232,7 @@ impl Topic {
         isolation: Isolation,
         bytes_max: i32,
     ) -> Result<PartitionData> {
-        let position =
-            ReadPosition { partition: self.partition(partition), topic_id: self.id, offset };
+        let position = self.position(partition, offset);
         let options = FetchOptions {
             isolation,
             wait: FETCH_WAIT,

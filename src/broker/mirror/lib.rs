@@ -33,7 +33,7 @@
 //! The other modules are what Heliograph adds for every mirror. [`overlap`], [`removal`] and
 //! `machine/diverged.rs` keep a truncation from losing records unnoticed, and [`producer_order`]
 //! keeps retried batches in order after a failover. [`problem`], [`sync_step`] and [`bootstrap`]
-//! define what `kafka-mirrors` reports.
+//! define what `kafka-mirrors` reports. [`empty_fetch`] says when a reader may skip offsets.
 //!
 //! # Decisions
 //!
@@ -133,6 +133,7 @@
 
 pub mod bootstrap;
 pub mod describe;
+pub mod empty_fetch;
 pub mod epochs;
 mod java_regex;
 pub mod keys;

@@ -21,6 +21,16 @@ pub const LATEST: i64 = -1;
 /// The timestamp with which ListOffsets requests the start of a log.
 pub const EARLIEST: i64 = -2;
 
+/// The timestamp with which ListOffsets requests the record with the highest timestamp (KIP-734).
+pub const MAX_TIMESTAMP: i64 = -3;
+
+/// The timestamp with which ListOffsets requests the first offset on the broker's own disk. Those
+/// before it are in tiered storage (KIP-405).
+pub const EARLIEST_LOCAL: i64 = -4;
+
+/// The first version of ListOffsets that knows [`EARLIEST_LOCAL`].
+pub const EARLIEST_LOCAL_VERSION: i16 = 8;
+
 /// The replica id of a caller that is not a broker.
 const CONSUMER: i32 = -1;
 

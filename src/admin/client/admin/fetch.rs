@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::empty_fetch::{Cause, EmptyFetch};
 use protocol::batch::{self, RecordBatch};
 use protocol::control::{self, ControlRecord, TransactionEnd};
 use protocol::ids::{TopicId, TopicPartition};
@@ -13,7 +14,8 @@ use protocol::messages::{FetchRequest, FetchResponse};
 use protocol::record::Record;
 
 use super::Admin;
-use crate::{Error, Result, check};
+use super::empty_fetch::EmptyFetches;
+use crate::{Error, Result, check, only};
 
 pub use net::ReadPosition;
 
@@ -35,6 +37,14 @@ impl Isolation {
         match self {
             Isolation::Uncommitted => 0,
             Isolation::Committed => 1,
+        }
+    }
+
+    /// The offset below which a response lets this reader have records.
+    pub(crate) fn limit_in(self, data: &PartitionData) -> i64 {
+        match self {
+            Isolation::Uncommitted => data.high_watermark,
+            Isolation::Committed => data.last_stable_offset,
         }
     }
 }
@@ -59,17 +69,15 @@ pub struct Fetched {
 }
 
 impl Admin {
-    /// Sends one Fetch, and returns a result for each position that the leader responded to.
+    /// Sends one Fetch, and returns a result for each position that the leader responded to. A
+    /// result without batches does not show that there are none, so the caller must poll again.
     pub async fn fetch(
         &self,
         leader: i32,
         positions: &[ReadPosition],
         options: FetchOptions,
     ) -> Result<Vec<(ReadPosition, Result<Fetched>)>> {
-        let timeout = self.attempt_timeout() + options.wait;
-        let call = self.client.call_on(leader, FETCH_LANE, request(positions, options), timeout);
-        let response = FetchResponse::try_from(Box::pin(call).await?)?;
-        check(format!("broker {leader}"), response.error_code, None)?;
+        let response = self.send_fetch(leader, positions, options).await?;
         // A response names its topics either by name or by id.
         let mut requested = BTreeMap::new();
         for position in positions {
@@ -87,6 +95,53 @@ impl Admin {
             }
         }
         Ok(results)
+    }
+
+    /// Fetches one partition. The result stays at `position` only if the readable log ends there.
+    pub async fn fetch_next(
+        &self,
+        leader: i32,
+        position: &ReadPosition,
+        options: FetchOptions,
+    ) -> Result<Fetched> {
+        let ReadPosition { partition, offset, .. } = position;
+        let mut empty_fetches = EmptyFetches::new(self.timeout);
+        loop {
+            let bytes_max = empty_fetches.fetch_bytes(options.bytes_max);
+            let options = FetchOptions { bytes_max, ..options };
+            let response =
+                self.send_fetch(leader, std::slice::from_ref(position), options).await?;
+
+            let empty = if response.is_withheld() {
+                EmptyFetch::Withheld(Cause::Throttled)
+            } else {
+                let topic = only(&partition.topic, response.responses)?;
+                let data = only(&partition.topic, topic.partitions)?;
+                check(partition, data.error_code, None)?;
+                match EmptyFetch::of(&data, *offset..options.isolation.limit_in(&data)) {
+                    Some(empty) => empty,
+                    None => return fetched(position, &data, options.isolation),
+                }
+            };
+
+            let next_offset = empty_fetches.on_empty(self, leader, position, &empty).await?;
+            if next_offset > *offset {
+                return Ok(Fetched { batches: VecDeque::new(), next_offset });
+            }
+        }
+    }
+
+    async fn send_fetch(
+        &self,
+        leader: i32,
+        positions: &[ReadPosition],
+        options: FetchOptions,
+    ) -> Result<FetchResponse> {
+        let timeout = self.attempt_timeout() + options.wait;
+        let call = self.client.call_on(leader, FETCH_LANE, request(positions, options), timeout);
+        let response = FetchResponse::try_from(Box::pin(call).await?)?;
+        check(format!("broker {leader}"), response.error_code, None)?;
+        Ok(response)
     }
 }
 

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
+use mirror::empty_fetch::EmptyFetch;
 use protocol::batch::RecordBatch;
 use protocol::messages::fetch_response::PartitionData;
 use serde::{Deserialize, Serialize};
@@ -13,15 +14,13 @@ use tokio::time::Instant;
 
 use super::standby::UnstableTail;
 use super::{ReadSlot, Topic};
+use crate::admin::empty_fetch::EmptyFetches;
 use crate::admin::fetch::{Isolation, committed, whole_batches};
 use crate::{Error, Result};
 
 /// Maximum size of a response, unless its first batch is larger.
 const FETCH_BYTES: i32 = 8 << 20;
-/// After this many empty responses below the limit, the offsets up to it are known to be empty:
-/// compaction can leave such a gap at the end of a log.
-const EMPTY_RESPONSES: u32 = 3;
-/// How long to wait for records that are there but may not be read yet.
+/// How long to wait for records that are there, but may not be read yet or are not returned.
 const HELD_BACK_MAX: Duration = Duration::from_secs(60);
 
 /// The end of a batch, with the leader epoch in which it was written. See [`Topic::has_kept`].
@@ -43,7 +42,7 @@ pub struct PartitionReader {
     ready: VecDeque<RecordBatch>,
     bytes_read: u64,
     last_fetched: Option<LogMark>,
-    empty_responses: u32,
+    empty_fetches: EmptyFetches,
     held_back_since: Option<Instant>,
 }
 
@@ -65,7 +64,7 @@ impl PartitionReader {
             ready: VecDeque::new(),
             bytes_read: 0,
             last_fetched: None,
-            empty_responses: 0,
+            empty_fetches: EmptyFetches::new(HELD_BACK_MAX),
             held_back_since: None,
         }
     }
@@ -111,11 +110,7 @@ impl PartitionReader {
         while self.ready.is_empty() && !self.range.is_empty() {
             if self.slot.try_acquire() || !Box::pin(self.prefetch()).await? {
                 self.slot.acquire().await;
-                let next = self.range.start;
-                let bytes = self.slot.share_of(self.fetch_bytes);
-                let data =
-                    self.topic.fetch(self.partition, next, self.fetch_isolation(), bytes).await?;
-                self.add(data)?;
+                Box::pin(self.fetch()).await?;
             }
         }
         Ok(self.ready.pop_front())
@@ -128,6 +123,24 @@ impl PartitionReader {
         }
         let data = self.topic.peek(self.partition, self.range.start, self.fetch_isolation()).await;
         data.map_or(Ok(false), |data| self.add(data).map(|()| true))
+    }
+
+    async fn fetch(&mut self) -> Result<()> {
+        let next = self.range.start;
+        let isolation = self.fetch_isolation();
+        let bytes = self.empty_fetches.fetch_bytes(self.slot.share_of(self.fetch_bytes));
+        let leader = self.topic.leader(self.partition);
+        let data = self.topic.fetch(self.partition, next, isolation, bytes).await?;
+        let Some(empty) = EmptyFetch::of(&data, next..isolation.limit_in(&data)) else {
+            return self.add(data);
+        };
+
+        // A later leader could have offsets on its disk that the one that responded had not.
+        let leader = leader.or_else(|_| self.topic.leader(self.partition))?;
+        let position = self.topic.position(self.partition, next);
+        let offset = self.empty_fetches.on_empty(&self.topic.admin, leader, &position, &empty);
+        self.range.start = offset.await?.min(self.range.end);
+        Ok(())
     }
 
     /// The unstable tail, if a reader of committed records is in it at this offset.
@@ -148,15 +161,12 @@ impl PartitionReader {
         let mut batches = whole_batches(records).map_err(|error| self.failure(error))?;
         let sizes = batches.iter().map(|batch| batch.bytes.len());
         self.bytes_read += u64::try_from(sizes.sum::<usize>()).unwrap_or(0);
-        let Some(last) = batches.last() else {
-            return self.nothing_there(match isolation {
-                Isolation::Uncommitted => data.high_watermark,
-                Isolation::Committed => data.last_stable_offset,
-            });
+        let Some(last) = batches.last().filter(|last| last.header.next_offset().0 > next) else {
+            return self.on_held_back();
         };
-        self.empty_responses = 0;
+        self.empty_fetches.on_batch();
         self.held_back_since = None;
-        self.range.start = last.header.next_offset().0.max(next + 1);
+        self.range.start = last.header.next_offset().0;
         batches.retain(|batch| batch.header.base_offset.0 < end);
         if let Some(RecordBatch { header, .. }) = batches.last()
             && header.leader_epoch.0 >= 0
@@ -180,15 +190,8 @@ impl PartitionReader {
         Ok(())
     }
 
-    /// Records below `limit` may be read now.
-    fn nothing_there(&mut self, limit: i64) -> Result<()> {
-        if limit > self.range.start {
-            self.empty_responses += 1;
-            if self.empty_responses >= EMPTY_RESPONSES {
-                self.range.start = limit.min(self.range.end);
-            }
-            return Ok(());
-        }
+    /// The readable part of the log ends at the position.
+    fn on_held_back(&mut self) -> Result<()> {
         let since = *self.held_back_since.get_or_insert_with(Instant::now);
         if since.elapsed() < HELD_BACK_MAX {
             return Ok(());
