@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mirror::SourceError;
+use mirror::empty_fetch::{Cause, EmptyFetch};
 use mirror::problem::Problem;
 use net::{
     BudgetOwner, Client, ClientOptions, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
@@ -47,6 +48,10 @@ pub(super) const SOURCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
+
+/// How long a sample may take to come from tiered storage. Only Kafka 3.6 and 3.7 take this limit
+/// from the request. No broker waits for new records, because a sample has no minimum size.
+const SAMPLE_WAIT_MS: i32 = 500;
 
 /// How long a broker may take to learn about a new topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
@@ -337,6 +342,7 @@ async fn query_mirrors(
 /// Requests the first batches of a partition's log that end above `from`.
 fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
     FetchRequest {
+        max_wait_ms: SAMPLE_WAIT_MS,
         max_bytes: SAMPLE_BYTES,
         topics: vec![FetchTopic {
             topic: partition.topic.to_string(),
@@ -352,16 +358,24 @@ fn sample_request(partition: &SourcePartition, from: Offset) -> FetchRequest {
     }
 }
 
-/// The batches in the response; `None` if the log does not reach the requested offset.
+/// The response to a [`sample_request`].
+enum Sample {
+    /// It has no batches only if the offset is not below the high watermark.
+    Batches(Box<PartitionData>),
+    Empty(EmptyFetch),
+    /// The log does not have the offset.
+    OutOfRange,
+}
+
 fn read_sample(
     partition: &SourcePartition,
+    from: Offset,
     response: Response,
-) -> Result<Option<PartitionData>, CallError> {
+) -> Result<Sample, CallError> {
     let response = FetchResponse::try_from(response)?;
     check_fetch(partition, response.error_code)?;
     if response.is_withheld() {
-        // The caller retries after this error.
-        return Err(CallError::Source(SourceError::NotLeader));
+        return Ok(Sample::Empty(EmptyFetch::Withheld(Cause::Throttled)));
     }
     let found = response
         .responses
@@ -369,22 +383,24 @@ fn read_sample(
         .flat_map(|topic| topic.partitions)
         .find(|found| found.partition_index == partition.partition.0)
         .ok_or_else(|| CallError::other("Fetch left the partition out".to_owned()))?;
-    check_sample(partition, found)
+    check_sample(partition, from, found)
 }
 
 fn check_sample(
     partition: &SourcePartition,
+    from: Offset,
     found: PartitionData,
-) -> Result<Option<PartitionData>, CallError> {
+) -> Result<Sample, CallError> {
     match ErrorCode::from_code(found.error_code) {
-        ErrorCode::OffsetOutOfRange => Ok(None),
+        ErrorCode::OffsetOutOfRange => Ok(Sample::OutOfRange),
         ErrorCode::TopicAuthorizationFailed => {
             let permission = format!("READ on topic {}", partition.topic);
             Err(CallError::Source(SourceError::NotAuthorized { permission }))
         }
         _ => {
             check_fetch(partition, found.error_code)?;
-            Ok(Some(found))
+            let empty = EmptyFetch::of(&found, from.0..found.high_watermark);
+            Ok(empty.map_or_else(|| Sample::Batches(Box::new(found)), Sample::Empty))
         }
     }
 }

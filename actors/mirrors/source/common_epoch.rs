@@ -5,6 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::admin::Admin;
+use client::admin::empty_fetch::EmptyFetches;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use mirror::overlap::{Conclusion, OverlapSearch, Probe, ProbeSample};
@@ -21,12 +23,16 @@ use storage::{ReadUpTo, ReadView};
 use tokio::sync::SemaphorePermit;
 
 use crate::limits::admission::SamplePermits;
-use crate::mirrors::source::{self, CallError};
+use crate::mirrors::source::{self, CallError, Sample};
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::reads::read_cached_first;
 use crate::partition::same_epochs;
 use crate::runtime::runtimes::run_blocking;
+
+/// How long a sample is requested again while the source returns nothing. It is short, because
+/// those who wait for a comparison would take the source for unreachable. They retry later.
+const EMPTY_SAMPLES_MAX: Duration = Duration::from_secs(3);
 
 /// A partition's log at the source.
 #[derive(Debug, Clone)]
@@ -126,16 +132,13 @@ impl SourcePartitionLog {
         Ok(theirs.is_some_and(|theirs| theirs.epoch == epoch && theirs.end_offset >= end))
     }
 
-    /// Some batches from `offset` on; `None` if the source's log does not have that offset.
+    /// Some batches from `offset` on; `None` if the source's log does not have that offset. There
+    /// are no batches only if the source has none to serve from there on.
     ///
     /// # Errors
     /// As [`SourcePartitionLog::common_prefix`].
     pub async fn read(&self, offset: Offset) -> Result<Option<bytes::Bytes>, CallError> {
-        let SourcePartitionLog { client, partition, leader, timeout, samples } = self;
-        let _permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
-        let request = source::sample_request(partition, offset);
-        let response = client.call_bulk(*leader, request, *timeout).await?;
-        Ok(source::read_sample(partition, response)?.and_then(|data| data.records))
+        Ok(self.next_batches(offset, true).await?.and_then(|(data, _permit)| data.records))
     }
 
     /// The high watermark at the source.
@@ -214,15 +217,49 @@ impl SourcePartitionLog {
         log: &Arc<ReadView>,
         from: Offset,
     ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
+        self.next_batches(from, has_large_batch(log, from).await).await
+    }
+
+    /// Requests samples until one has a batch, or the source is known to have none from there on.
+    async fn next_batches(
+        &self,
+        mut from: Offset,
+        is_large: bool,
+    ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
+        let mut empty_fetches = EmptyFetches::new(EMPTY_SAMPLES_MAX);
+        loop {
+            // The permit is free for other partitions while this one waits.
+            let empty = match Box::pin(self.request_sample(from, is_large)).await? {
+                (Sample::Batches(data), permit) => return Ok(Some((*data, permit))),
+                (Sample::OutOfRange, _) => return Ok(None),
+                (Sample::Empty(empty), _) => empty,
+            };
+
+            let admin = Admin::new(self.client.clone(), self.timeout);
+            let position = self.position(from);
+            let next = Box::pin(empty_fetches.on_empty(&admin, self.leader, &position, &empty));
+            from = next.await.map(Offset).map_err(|error| {
+                CallError::Source(SourceError::Temporary { reason: error.to_string() })
+            })?;
+        }
+    }
+
+    fn position(&self, offset: Offset) -> ReadPosition {
+        let SourcePartition { topic, partition, source_id, .. } = &self.partition;
+        let partition = TopicPartition::new(topic.as_str(), partition.0);
+        ReadPosition { partition, topic_id: *source_id, offset: offset.0 }
+    }
+
+    async fn request_sample(
+        &self,
+        from: Offset,
+        is_large: bool,
+    ) -> Result<(Sample, SemaphorePermit<'_>), CallError> {
         let SourcePartitionLog { client, partition, leader, timeout, samples } = self;
-        let is_large = has_large_batch(log, from).await;
         if !is_large && samples.fetches.available_permits() == 0 {
             let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
-            let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
-            let position =
-                ReadPosition { partition: id, topic_id: partition.topic_id, offset: from.0 };
-            if let Some(found) = client.peek(*leader, position, 0, *timeout).await {
-                return Ok(source::check_sample(partition, found)?.map(|sample| (sample, permit)));
+            if let Some(found) = client.peek(*leader, self.position(from), 0, *timeout).await {
+                return Ok((source::check_sample(partition, from, found)?, permit));
             }
         }
         let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
@@ -232,7 +269,7 @@ impl SourcePartitionLog {
         } else {
             client.call(*leader, request, *timeout).await?
         };
-        Ok(source::read_sample(partition, response)?.map(|sample| (sample, permit)))
+        Ok((source::read_sample(partition, from, response)?, permit))
     }
 
     /// Whether the source has other records than `log` where their leader epochs say that they
@@ -277,3 +314,6 @@ async fn is_between_batches(log: &Arc<ReadView>, offset: Offset) -> bool {
     let first = run_blocking(move || Some(log.headers(offset).ok()?.first()?.base_offset)).await;
     first.is_ok_and(|first| first >= Some(offset))
 }
+
+#[cfg(test)]
+mod tests;

@@ -12,7 +12,7 @@ use protocol::ids::Offset;
 use tokio::time::Instant;
 
 use super::CopyRange;
-use crate::mirrors::source;
+use crate::mirrors::source::{self, Sample};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Time limit for all partitions of one leader.
@@ -49,14 +49,15 @@ pub(super) async fn add(
         }
         let mut reads = Vec::new();
         for (partition, range) in round.iter() {
-            let request = source::sample_request(partition, Offset(range.start));
-            let call = client.call(leader, request, time_left);
-            reads.push(async move { source::read_sample(partition, call.await?) });
+            let from = Offset(range.start);
+            let call = client.call(leader, source::sample_request(partition, from), time_left);
+            reads.push(async move { source::read_sample(partition, from, call.await?) });
         }
         let responses = join_all(reads).await;
         for ((_, range), response) in round.iter_mut().zip(responses) {
-            let records = response.ok().flatten().and_then(|data| data.records);
-            range.sample = records.and_then(measure);
+            if let Ok(Sample::Batches(data)) = response {
+                range.sample = data.records.and_then(measure);
+            }
         }
     }
 }
