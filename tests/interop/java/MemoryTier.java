@@ -1,15 +1,19 @@
 // Tiered storage for a test's Kafka: remote.log.storage.manager.class.name=MemoryTier
+// The file in rsm.config.speed.file may hold the bytes per second of each read.
 
 import java.io.*;
 import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.*;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.server.log.remote.storage.*;
 
 public class MemoryTier implements RemoteStorageManager {
     private static final String LOG = "LOG";
     private final Map<RemoteLogSegmentId, Map<String, byte[]>> segments =
         new ConcurrentHashMap<>();
+    private Path speedFile;
 
     public Optional<RemoteLogSegmentMetadata.CustomMetadata> copyLogSegmentData(
             RemoteLogSegmentMetadata segment, LogSegmentData data) throws RemoteStorageException {
@@ -30,7 +34,27 @@ public class MemoryTier implements RemoteStorageManager {
 
     public InputStream fetchLogSegment(RemoteLogSegmentMetadata segment, int start, int last) {
         byte[] log = segments.get(segment.remoteLogSegmentId()).get(LOG);
-        return new ByteArrayInputStream(log, start, last - start + 1);
+        return new FilterInputStream(new ByteArrayInputStream(log, start, last - start + 1)) {
+            public int read(byte[] buffer, int offset, int length) throws IOException {
+                int count = super.read(buffer, offset, length);
+                delay(count);
+                return count;
+            }
+        };
+    }
+
+    // Reads the speed again and again, so that no read outlasts the limit that slowed it down.
+    private void delay(int bytes) throws IOException {
+        long began = System.nanoTime();
+        while (Files.exists(speedFile)) {
+            String speed = Files.readString(speedFile);
+            long due = speed.isEmpty() ? 0 : bytes * 1_000_000_000L / Long.parseLong(speed);
+            long left = due - (System.nanoTime() - began);
+            if (left <= 0 || Thread.currentThread().isInterrupted()) {
+                return;
+            }
+            LockSupport.parkNanos(Math.min(left, 100_000_000));
+        }
     }
 
     public InputStream fetchIndex(RemoteLogSegmentMetadata segment, IndexType type) {
@@ -42,7 +66,9 @@ public class MemoryTier implements RemoteStorageManager {
         segments.remove(segment.remoteLogSegmentId());
     }
 
-    public void configure(Map<String, ?> settings) {}
+    public void configure(Map<String, ?> settings) {
+        speedFile = Path.of((String) settings.get("speed.file"));
+    }
 
     public void close() {}
 }

@@ -5,24 +5,12 @@ import json
 import harness
 import pytest
 from harness.clusters import segments
+from harness.clusters.tiered import TieredKafka
 from harness.clusters.topics import create_topic, produce
 from harness.protocol import batches, wire
 from harness.standby.backfill import RoundTrip
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
-
-TIERED = {
-    "remote.log.storage.system.enable": "true",
-    "remote.log.storage.manager.class.name": "MemoryTier",
-    "remote.log.metadata.manager.listener.name": "PLAINTEXT",
-    "rlmm.config.remote.log.metadata.topic.replication.factor": 1,
-    "rlmm.config.remote.log.metadata.topic.min.isr": 1,
-    "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
-    "remote.log.manager.task.interval.ms": 500,
-    "remote.fetch.max.wait.ms": 4000,
-    "log.retention.check.interval.ms": 500,
-    "log.initial.task.delay.ms": 500,
-}
 
 
 def test_start_that_waits_fails_for_a_pattern_without_topics(source, single, unique):
@@ -62,7 +50,7 @@ def test_stop_while_preparing_does_not_count_backfilled_records_as_lost(single, 
 @pytest.mark.long
 def test_dry_run_estimates_the_size_of_a_tiered_topic(single):
     config = {"remote.storage.enable": "true", "local.retention.ms": 1, "segment.bytes": 1 << 20}
-    with harness.Kafka(overrides=TIERED) as kafka:
+    with TieredKafka({"remote.fetch.max.wait.ms": 4000}) as kafka:
         topic, cli = create_topic(kafka, "tiered", 1, **config), single.mirrors()
         produce(kafka, topic, 5000, size=1000, **{"batch.size": 16384})
         directory, = segments.directories(kafka.data(), topic, 0)
