@@ -4,14 +4,12 @@ each release, and commit the archive that it prints:
     HELIOGRAPH_BIN=target/release/heliograph .venv/bin/python tests/interop/save_released_data.py
 """
 
-import sys
 import tarfile
 
 import harness
 from confluent_kafka.admin import ConfigResource
 from harness.clients import confluent
-from harness.clusters import servers
-from harness.clusters.released_data import ARCHIVES, CODECS, PASSWORD, TIMESTAMP, Cluster
+from harness.clusters.released_data import CODECS, PASSWORD, TIMESTAMP, Cluster, new_archive
 from harness.protocol import wire
 
 # The controller writes a snapshot after this many entries of the metadata log.
@@ -112,9 +110,7 @@ def fill(source, standby):
 
 
 def main():
-    path = ARCHIVES / f"{servers.run('--version').stdout.split()[1]}.tar.xz"
-    if path.exists():
-        sys.exit(f"{path} exists. Never replace the archive of a published version.")
+    path = new_archive()
     with Cluster() as source, Cluster() as standby:
         settings = source.nodes[1].settings
         settings["listeners"] += f",MIRRORS://{SOURCE_ADDRESS}"

@@ -3,6 +3,7 @@
 If this fails, users could not upgrade. Fix the code, and never write an archive again.
 """
 
+import hashlib
 import shutil
 
 import harness
@@ -18,13 +19,26 @@ pytestmark = pytest.mark.mirroring
 RELEASES = ["0.1.0"]
 
 
+def test_no_archive_has_been_written_again():
+    lines = (ARCHIVES / "SHA256SUMS").read_text().splitlines()
+    recorded = {name: checksum for checksum, name in map(str.split, lines)}
+    assert recorded == {path.name: hashlib.sha256(path.read_bytes()).hexdigest()
+                        for path in ARCHIVES.glob("*.tar.xz")}
+
+
+@pytest.mark.parametrize("end", ["stopped", "killed"])
 @pytest.mark.parametrize("release", RELEASES)
-def test_data_of_a_release_is_opened_and_complete(release, tmp_path):
+def test_data_of_a_release_is_opened_and_complete(release, end, tmp_path):
     shutil.unpack_archive(ARCHIVES / f"{release}.tar.xz", tmp_path)
     with Cluster() as source, Cluster() as standby:
         for name, cluster in ("source", source), ("standby", standby):
             cluster.nodes[1].settings["log.dirs"] = tmp_path / name
             cluster.start()
+            # The archive has only a clean stop, so this build is killed once it has opened that.
+            if end == "killed":
+                cluster.kill()
+                cluster.start()
+
         check_records(standby)
         check_offsets(standby)
         check_transactions(standby)

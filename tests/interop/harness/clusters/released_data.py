@@ -1,10 +1,12 @@
 """The data directories that each release leaves for all later builds to open.
 
-An archive has two clusters of one node each, `source` and `standby`. save_released_data.py writes
-it, and server/test_released_data.py checks it.
+The archive VERSION.tar.xz has two clusters of one node each, `source` and `standby`.
+save_released_data.py writes it, and server/test_released_data.py checks it. released_quorum.py
+describes the other archive of a release.
 """
 
 import json
+import sys
 
 from confluent_kafka import KafkaError, TopicPartition
 
@@ -34,11 +36,19 @@ SETTINGS = {
 }
 
 
-class Cluster(servers.Cluster):
-    """One node that is not started yet. Users log in at `login_address`."""
+def new_archive(suffix=""):
+    """The path for an archive of the binary's version. Ends the program if that archive exists."""
+    path = ARCHIVES / f"{servers.run('--version').stdout.split()[1]}{suffix}.tar.xz"
+    if path.exists():
+        sys.exit(f"{path} exists. Never replace the archive of a published version.")
+    return path
 
-    def __init__(self):
-        super().__init__([servers.COMBINED], SETTINGS, start=False)
+
+class Cluster(servers.Cluster):
+    """Nodes that are not started yet. Users log in at `login_address`."""
+
+    def __init__(self, nodes=1, settings=SETTINGS):
+        super().__init__([servers.COMBINED] * nodes, settings, start=False)
         self.login_address = f"127.0.0.1:{harness.free_ports(1)[0]}"
         self.nodes[1].settings["listeners"] += f",SASL_PLAINTEXT://{self.login_address}"
 

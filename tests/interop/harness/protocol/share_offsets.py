@@ -63,15 +63,17 @@ class ShareGroup:
     def wait_start(self, offset):
         harness.eventually(lambda: self.start() == offset, what=f"start offset {offset}")
 
+    def idle_heartbeat(self, epoch):
+        """An idle member joins with 0, and leaves with -1. Returns the error code."""
+        body = compact_string("idle") + struct.pack(">i", epoch) + compact_string(None)
+        return self.code(HEARTBEAT, 1, body + compact_array([compact_string(self.topic)]))
+
     @contextlib.contextmanager
     def member(self):
         """One that joins, and fetches nothing."""
-        def heartbeat(epoch):
-            body = compact_string("idle") + struct.pack(">i", epoch) + compact_string(None)
-            return self.code(HEARTBEAT, 1, body + compact_array([compact_string(self.topic)]))
-        assert heartbeat(0) == 0
+        assert self.idle_heartbeat(0) == 0
         yield
-        assert heartbeat(-1) == 0
+        assert self.idle_heartbeat(-1) == 0
 
     @contextlib.contextmanager
     def worker(self, partitions):
