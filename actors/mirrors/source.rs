@@ -87,6 +87,7 @@ impl From<net::Error> for CallError {
             }
             net::Error::Unsupported { .. }
             | net::Error::Protocol { .. }
+            | net::Error::ValueTooLong { .. }
             | net::Error::Redirected { .. } => CallError::other(error.to_string()),
             error => CallError::Link(error.to_string()),
         }

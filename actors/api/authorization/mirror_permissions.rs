@@ -20,7 +20,6 @@ use protocol::messages::{
     PreviewMirrorStopRequest, StartMirrorTopicsRequest, StartMirroringRequest,
     StopMirrorTopicsRequest, StopMirroringRequest,
 };
-use protocol::reader::STRING_BYTES_MAX;
 use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
 use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 
@@ -474,7 +473,7 @@ fn check_stop_patterns(
     is_affected: impl Fn(&TopicImage) -> bool,
 ) -> Result<(), CommandRefusal> {
     // The controller refuses patterns that are too long or invalid.
-    if patterns.iter().map(String::len).sum::<usize>() > STRING_BYTES_MAX {
+    if mirror::patterns::check_length(patterns).is_err() {
         return Ok(());
     }
     let Ok(patterns) = PatternSet::new(patterns) else { return Ok(()) };

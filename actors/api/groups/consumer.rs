@@ -78,6 +78,7 @@ fn compile(regex: &str) -> Result<PatternSet, GroupError> {
         }
         Ok(pattern) => Ok(pattern),
         Err(Error::Invalid { reason, .. } | Error::TooComplex { reason }) => Err(invalid(&reason)),
+        Err(error @ Error::TooLong { .. }) => Err(invalid(&error.to_string())),
         Err(Error::Unsupported { .. }) => {
             Err(invalid("look-around and back-references are not supported"))
         }

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use config::schema::{Valid, split_list};
 use mirror::patterns::{PatternSet, TopicPatterns, ends_discovery};
-use protocol::reader::STRING_BYTES_MAX;
 
 use crate::metadata::acl::{ACL_INCLUDE, AclRules};
 use crate::metadata::configs::config_changes;
@@ -34,12 +33,8 @@ pub(crate) fn compile<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error
 /// Checks that a request's patterns fit into a mirror's list, before the controller parses each of
 /// them.
 pub(super) fn check_length(patterns: &[String]) -> Result<(), Error> {
-    let bytes = patterns.iter().map(|pattern| pattern.len() + 1).sum::<usize>();
-    if bytes <= STRING_BYTES_MAX {
-        return Ok(());
-    }
-    let reason = format!("The patterns have {bytes} bytes; a list holds {STRING_BYTES_MAX}.");
-    Err(Error::InvalidConfig { reason })
+    mirror::patterns::check_length(patterns)
+        .map_err(|error| Error::InvalidConfig { reason: error.to_string() })
 }
 
 /// Checks that brokers can use the patterns of a mirror's setting, which they compile as one.

@@ -94,6 +94,7 @@ impl Error {
                 | net::Error::Protocol { .. }
                 | net::Error::FetchTooLarge { .. }
                 | net::Error::Redirected { .. }
+                | net::Error::ValueTooLong { .. }
         )
     }
 

@@ -3,10 +3,13 @@
 
 mod cache;
 mod memo;
+mod plain;
 mod simplify;
 
 use std::cell::Cell;
+use std::sync::Arc;
 
+use protocol::reader::STRING_BYTES_MAX;
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
 use regex_syntax::ast::{self, ErrorKind};
@@ -16,9 +19,10 @@ use regex_syntax::hir::{Hir, Look};
 use crate::{java_regex, names};
 use cache::PatternCache;
 pub use memo::Memo;
+use plain::PlainNames;
 
-/// Limits on a set of patterns: for its text, its character classes, and its compiled form.
-const TEXT_BYTES_MAX: usize = 64 << 10;
+/// Limits on the patterns of a set that are not plain names: for their character classes, and for
+/// their compiled form.
 const CLASS_COST_MAX: usize = 4096;
 const COMPILED_SIZE_MAX: usize = 1 << 20;
 
@@ -61,6 +65,12 @@ pub enum Error {
         /// The refused pattern.
         pattern: String,
     },
+    /// A list that does not fit into the value of a setting.
+    #[error(
+        "the list of names and patterns has {bytes} bytes with its commas, and Kafka's protocol \
+         allows {STRING_BYTES_MAX}: replace names that begin alike by a pattern such as orders-.*"
+    )]
+    TooLong { bytes: usize },
     /// Patterns that are valid one by one, but too large when compiled together.
     #[error("the patterns are too complex together: {reason}")]
     TooComplex {
@@ -77,27 +87,31 @@ pub struct PatternSet(Form);
 enum Form {
     #[default]
     Empty,
-    Compiled(Regex),
+    Compiled(Matcher),
     Memo(Box<memo::MemoSet>),
 }
 
+/// Compiled patterns. Cheap to clone.
+#[derive(Clone, Debug)]
+struct Matcher {
+    plain: Arc<PlainNames>,
+    /// All other patterns, if there are any.
+    regex: Option<Regex>,
+}
+
 impl PatternSet {
-    /// Compiles patterns into one anchored alternation. Empty strings are ignored, and `*` matches
-    /// everything, as in several of Kafka's tools.
+    /// Compiles patterns. Empty strings are ignored, and `*` matches everything, as in several of
+    /// Kafka's tools.
     ///
     /// # Errors
-    /// If a pattern is not a regular expression, or the patterns are too complex together.
+    /// If a pattern is not a regular expression, or the patterns are too long or too complex.
     pub fn new<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
         let trimmed = patterns.iter().map(|pattern| pattern.as_ref().trim());
         let patterns: Vec<_> = trimmed.filter(|pattern| !pattern.is_empty()).collect();
         if patterns.is_empty() {
             return Ok(PatternSet(Form::Empty));
         }
-        if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > TEXT_BYTES_MAX {
-            return Err(Error::TooComplex {
-                reason: format!("the size limit is {TEXT_BYTES_MAX} bytes of text"),
-            });
-        }
+        check_length(&patterns)?;
         memo::check(&patterns)
             .unwrap_or_else(|| compile_once(&patterns).map(Form::Compiled).map(PatternSet))
     }
@@ -107,7 +121,7 @@ impl PatternSet {
     pub fn matches(&self, name: &str) -> bool {
         match &self.0 {
             Form::Empty => false,
-            Form::Compiled(regex) => is_match(regex, name),
+            Form::Compiled(matcher) => matcher.matches(name),
             Form::Memo(set) => set.matches(name),
         }
     }
@@ -147,6 +161,16 @@ impl TopicPatterns {
     }
 }
 
+/// Checks that patterns fit into the value of a setting, where commas separate them.
+///
+/// # Errors
+/// They are too long.
+pub fn check_length<S: AsRef<str>>(patterns: &[S]) -> Result<(), Error> {
+    let commas = patterns.len().saturating_sub(1);
+    let bytes = commas + patterns.iter().map(|pattern| pattern.as_ref().len()).sum::<usize>();
+    if bytes > STRING_BYTES_MAX { Err(Error::TooLong { bytes }) } else { Ok(()) }
+}
+
 /// Whether an argument is one topic's name rather than a pattern.
 ///
 /// A legal topic name is taken literally, so `orders.eu` means that topic and not `ordersXeu`.
@@ -168,27 +192,40 @@ pub fn is_everything(pattern: &str) -> bool {
     [".*", "*"].contains(&pattern.trim())
 }
 
-fn compile_once(patterns: &[&str]) -> Result<Regex, Error> {
-    if let Some(regex) = PatternCache::lock().get(patterns) {
-        return Ok(regex);
+impl Matcher {
+    fn memory_usage(&self) -> usize {
+        self.plain.memory_usage() + self.regex.as_ref().map_or(0, Regex::memory_usage)
     }
-    let regex = run_slow(|| compile(patterns))?;
-    PatternCache::lock().insert(patterns, &regex);
-    Ok(regex)
+
+    /// An upper bound for the time of a match.
+    fn match_cost(&self, name: &str) -> usize {
+        let regex_bytes = self.regex.as_ref().map_or(0, Regex::memory_usage);
+        regex_bytes.saturating_mul(name.len()).saturating_add(self.plain.memory_usage())
+    }
+
+    fn matches(&self, name: &str) -> bool {
+        let is_match = || {
+            self.plain.matches(name)
+                || self.regex.as_ref().is_some_and(|regex| regex.is_match(name))
+        };
+
+        let cost = self.match_cost(name);
+        let before = QUICK_COST.take();
+        if cost > QUICK_MATCH_MAX || before > QUICK_MATCHES_MAX {
+            return run_slow(is_match);
+        }
+        QUICK_COST.set(before + cost);
+        is_match()
+    }
 }
 
-fn match_cost(regex: &Regex, name: &str) -> usize {
-    regex.memory_usage().saturating_mul(name.len())
-}
-
-fn is_match(regex: &Regex, name: &str) -> bool {
-    let cost = match_cost(regex, name);
-    let before = QUICK_COST.take();
-    if cost > QUICK_MATCH_MAX || before > QUICK_MATCHES_MAX {
-        return run_slow(|| regex.is_match(name));
+fn compile_once(patterns: &[&str]) -> Result<Matcher, Error> {
+    if let Some(matcher) = PatternCache::lock().get(patterns) {
+        return Ok(matcher);
     }
-    QUICK_COST.set(before + cost);
-    regex.is_match(name)
+    let matcher = run_slow(|| compile(patterns))?;
+    PatternCache::lock().insert(patterns, &matcher);
+    Ok(matcher)
 }
 
 fn run_slow<T>(work: impl Fn() -> T) -> T {
@@ -197,7 +234,22 @@ fn run_slow<T>(work: impl Fn() -> T) -> T {
     result.expect("the hook calls its argument")
 }
 
-fn compile(patterns: &[&str]) -> Result<Regex, Error> {
+fn compile(patterns: &[&str]) -> Result<Matcher, Error> {
+    let mut plain = Vec::new();
+    let mut others = Vec::new();
+    for pattern in patterns {
+        match plain::parse(&translate(pattern)) {
+            Some(names) => plain.extend(names),
+            None => others.push(*pattern),
+        }
+    }
+
+    let regex = if others.is_empty() { None } else { Some(compile_regex(&others)?) };
+    Ok(Matcher { plain: Arc::new(PlainNames::new(plain)), regex })
+}
+
+/// Compiles patterns into one anchored alternation.
+fn compile_regex(patterns: &[&str]) -> Result<Regex, Error> {
     let mut class_cost = 0;
     // Parse each pattern separately, so that none can close a group that another one opened.
     let parsed = patterns.iter().map(|pattern| parse(pattern, &mut class_cost));
@@ -217,9 +269,14 @@ fn compile(patterns: &[&str]) -> Result<Regex, Error> {
     })
 }
 
+/// The pattern in the syntax of the `regex` crate.
+fn translate(pattern: &str) -> String {
+    java_regex::translate(if pattern == "*" { ".*" } else { pattern })
+}
+
 fn parse(pattern: &str, class_cost: &mut usize) -> Result<Hir, Error> {
     let invalid = |reason| Error::Invalid { pattern: pattern.to_owned(), reason };
-    let text = java_regex::translate(if pattern == "*" { ".*" } else { pattern });
+    let text = translate(pattern);
     let mut ast = ast::parse::Parser::new().parse(&text).map_err(|error| {
         let kind = error.kind();
         if matches!(kind, ErrorKind::UnsupportedLookAround | ErrorKind::UnsupportedBackreference) {
@@ -319,7 +376,7 @@ mod tests {
             CALLS.set(CALLS.get() + 1);
             work();
         });
-        let [_, set] = [(); 2].map(|()| PatternSet::new(&["hook.*"]).unwrap());
+        let [_, set] = [(); 2].map(|()| PatternSet::new(&["hook.+"]).unwrap());
         assert_eq!((set.matches("hooked"), CALLS.get()), (true, 1));
         assert_eq!((set.matches(&"hook".repeat(8000)), CALLS.get()), (true, 2));
         assert!((0..100_000).any(|_| set.matches("hooked") && CALLS.get() == 3));
@@ -360,6 +417,24 @@ mod tests {
         assert!(!is_literal("orders.*"));
         assert!(!is_literal("."));
         assert!(!is_literal(""));
+    }
+
+    #[test]
+    fn plain_names_compile_up_to_the_limit_of_a_list() {
+        for (separator, suffix) in [(",", ""), (",", ".*"), ("|", "")] {
+            let names: Vec<_> =
+                (0..2_000).map(|number| format!("a.b.{number}.v1{suffix}")).collect();
+            let list = names.join(separator) + separator;
+            let list = format!("{list}{}", "x".repeat(STRING_BYTES_MAX - list.len()));
+            let compile = |list: &str| PatternSet::new(&list.split(',').collect::<Vec<_>>());
+
+            let set = compile(&list).unwrap();
+            assert!(set.matches("a.b.1999.v1") && set.matches("a-b-0-v1"));
+            assert!(!set.matches("a.b.2000.v1") && !set.matches("a.b.1.v"));
+
+            let error = compile(&format!("{list}x")).unwrap_err();
+            assert_eq!(error, Error::TooLong { bytes: STRING_BYTES_MAX + 1 });
+        }
     }
 
     #[test]

@@ -371,7 +371,7 @@ impl Connection {
         let key = request.api_key();
         let correlation_id = inner.correlation.fetch_add(1, Ordering::Relaxed);
         let frame = request_chunks(request, version, correlation_id, Some(client_id))
-            .map_err(|source| Error::Protocol { peer: self.peer().to_owned(), source })?;
+            .map_err(|source| Error::unencodable(self.peer(), source))?;
         let (reply, result) = oneshot::channel();
         let hangs_at = until + inner.hang_timeout;
         let pending = Pending { correlation_id, key, version, hangs_at, reply, _permit: permit };

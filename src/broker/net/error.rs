@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::api::ApiKey;
 use protocol::fetch_head::LargeRecords;
+use protocol::reader::STRING_BYTES_MAX;
 
 use crate::span::rounded;
 
@@ -125,6 +126,12 @@ pub enum Error {
         /// The peer's address.
         peer: String,
     },
+    /// A string of a request is longer than the protocol allows, so nothing was sent.
+    #[error(
+        "A name, a setting or a list of patterns has {bytes} bytes, and Kafka's protocol allows \
+         {STRING_BYTES_MAX}: shorten it."
+    )]
+    ValueTooLong { bytes: usize },
     /// A response does not match the oldest request.
     #[error("{peer} answered request {got} instead of {expected}.")]
     OutOfOrder {
@@ -146,6 +153,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// The error for a request to `peer` that cannot be encoded.
+    pub(crate) fn unencodable(peer: &str, source: protocol::Error) -> Error {
+        if let protocol::Error::TooLong { length, length_max: STRING_BYTES_MAX } = source {
+            return Error::ValueTooLong { bytes: length };
+        }
+        Error::Protocol { peer: peer.to_owned(), source }
+    }
+
     /// The message without its full stop, for use inside another sentence.
     pub(crate) fn clause(&self) -> String {
         self.to_string().trim_end_matches('.').to_owned()
@@ -158,6 +173,7 @@ impl Error {
             Error::Unreachable { .. }
                 | Error::NotAuthenticated { .. }
                 | Error::Unsupported { .. }
+                | Error::ValueTooLong { .. }
                 | Error::UnknownBroker { .. }
         )
     }

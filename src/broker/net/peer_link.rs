@@ -65,9 +65,10 @@ impl From<Error> for LinkError {
             | Error::Overdue { .. }
             | Error::OutOfOrder { .. } => LinkError::Lost { reason: error.clause() },
             Error::Unsupported { key, .. } => LinkError::Unsupported { key: *key },
-            Error::Protocol { .. } | Error::FetchTooLarge { .. } | Error::Redirected { .. } => {
-                LinkError::Invalid { reason: error.clause() }
-            }
+            Error::Protocol { .. }
+            | Error::ValueTooLong { .. }
+            | Error::FetchTooLarge { .. }
+            | Error::Redirected { .. } => LinkError::Invalid { reason: error.clause() },
         }
     }
 }

@@ -8,9 +8,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use regex_automata::meta::Regex;
-
-use super::{Error, PatternSet};
+use super::{Error, Matcher, PatternSet};
 
 /// The results of earlier runs. It holds no compiled patterns, which may be large.
 #[derive(Debug, Default)]
@@ -40,7 +38,7 @@ impl Memo {
     /// a step, so that another run is needed.
     ///
     /// `admit` is called with the cost of each step that is not in the memo. A compilation costs
-    /// `usize::MAX`, and a match costs the compiled size times the length of the name.
+    /// `usize::MAX`, and a match at most the compiled size times the length of the name.
     pub fn run<T>(
         &mut self,
         admit: impl FnMut(usize) -> bool + 'static,
@@ -71,9 +69,9 @@ impl Run {
         is_admitted
     }
 
-    fn compile(&mut self, patterns: &[&str]) -> Option<Result<Regex, Error>> {
-        if let Some(regex) = super::PatternCache::lock().get(patterns) {
-            return Some(Ok(regex));
+    fn compile(&mut self, patterns: &[&str]) -> Option<Result<Matcher, Error>> {
+        if let Some(matcher) = super::PatternCache::lock().get(patterns) {
+            return Some(Ok(matcher));
         }
         self.admits(usize::MAX).then(|| super::compile_once(patterns))
     }
@@ -84,7 +82,7 @@ impl Run {
 pub(super) struct MemoSet {
     number: usize,
     patterns: Vec<String>,
-    regex: std::sync::OnceLock<Regex>,
+    matcher: std::sync::OnceLock<Matcher>,
 }
 
 /// Validates patterns through the memo. Returns `None` if no run is in progress on this thread.
@@ -102,7 +100,7 @@ pub(super) fn check(patterns: &[&str]) -> Option<Result<PatternSet, Error>> {
         }
         let checked = run.memo.sets[&owned].clone();
         Some(checked.map(|number| {
-            let set = MemoSet { number, patterns: owned, regex: Default::default() };
+            let set = MemoSet { number, patterns: owned, matcher: Default::default() };
             PatternSet(super::Form::Memo(Box::new(set)))
         }))
     })
@@ -124,17 +122,17 @@ impl MemoSet {
         if let Some(known) = run.memo.matches.get(&key) {
             return Some(*known);
         }
-        let regex = if let Some(regex) = self.regex.get() {
-            regex
+        let matcher = if let Some(matcher) = self.matcher.get() {
+            matcher
         } else {
             let patterns: Vec<_> = self.patterns.iter().map(String::as_str).collect();
             let compiled = run.compile(&patterns)?.ok()?;
-            self.regex.get_or_init(|| compiled)
+            self.matcher.get_or_init(|| compiled)
         };
-        if !run.admits(super::match_cost(regex, name)) {
+        if !run.admits(matcher.match_cost(name)) {
             return None;
         }
-        let is_match = super::is_match(regex, name);
+        let is_match = matcher.matches(name);
         run.memo.matches.insert(key, is_match);
         Some(is_match)
     }
