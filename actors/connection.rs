@@ -102,10 +102,8 @@ pub enum Error {
     #[error("its topics have become mirror topics")]
     Displaced,
     /// The principal or address has its share of the node's connections.
-    #[error(
-        "the client has its share of connections; raise the limit of open files to admit more"
-    )]
-    TooManyConnections,
+    #[error("the client has its share of connections; raise {limit} to admit more")]
+    TooManyConnections { limit: &'static str },
     /// A new connection's write would have to wait until it times out.
     #[error(transparent)]
     InDebt(#[from] InDebt),

@@ -44,6 +44,7 @@ use uuid::Uuid;
 
 use crate::error::{ActorRefusal, Error};
 use crate::limits::admission::MirrorPermits;
+use crate::limits::descriptors::NodeDescriptors;
 use crate::limits::log_limit::LogLimits;
 use crate::limits::memory::NodeMemory;
 use crate::limits::sizes;
@@ -221,7 +222,10 @@ impl Host {
             drains: drains::Drains::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
-            client_connections: net::AcceptLimits::new(settings.broker().max_connections),
+            client_connections: net::AcceptLimits::new(
+                settings.broker().max_connections,
+                NodeDescriptors::of(parts.memory).client_sockets(),
+            ),
             demotions: Demotions::default(),
             log_limits: LogLimits::default(),
             last_heartbeat_response: SharedMoment::default(),

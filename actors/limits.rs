@@ -2,6 +2,7 @@
 //! and log lines. `actors/limits/README.md` lists the limits, and what happens at each.
 
 pub(crate) mod budgets;
+pub(crate) mod descriptors;
 pub mod memory;
 pub(crate) mod sizes;
 

@@ -95,13 +95,15 @@ pub(super) fn admit_connection(
     let grant = context.broker.budgets.client_connections.account(session.owner()).try_take(1);
     let grant = grant.or_else(|| take_node_reserve(context, identity));
     grant.map(Some).ok_or_else(|| {
+        let limit = sizes::client_connections_limit(host.memory);
+        let error = Error::TooManyConnections { limit };
         host.log_limits.connections.admit(host.clock.now(), |suppressed| {
             tracing::warn!(
                 principal = ?Shortened(&session.principal), address = %session.address, suppressed,
-                "closing a connection: {}", Error::TooManyConnections
+                "closing a connection: {error}"
             );
         });
-        Error::TooManyConnections
+        error
     })
 }
 

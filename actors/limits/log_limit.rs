@@ -34,6 +34,8 @@ pub struct LogLimits {
     pub handshakes: LogLimit,
     /// A client has too many connections.
     pub connections: LogLimit,
+    /// Listeners have no file descriptor for a new connection.
+    pub full_listeners: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
     /// A commit from a mirror's source was refused.

@@ -116,9 +116,14 @@ pub(crate) struct Share {
 }
 
 impl NodeMemory {
+    /// How many nodes share the process.
+    pub(super) fn nodes(self) -> usize {
+        self.nodes.max(1)
+    }
+
     /// The node's part of the limit.
     pub(crate) fn bytes(self) -> Option<usize> {
-        self.process_bytes.map(|bytes| bytes / self.nodes.max(1))
+        self.process_bytes.map(|bytes| bytes / self.nodes())
     }
 
     /// The size of a budget on this node.

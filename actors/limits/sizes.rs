@@ -7,8 +7,8 @@
 
 use config::BrokerConfig;
 use protocol::compression::DECOMPRESSED_BYTES_MAX;
-use storage::OpenFiles;
 
+use super::descriptors::NodeDescriptors;
 use super::memory::{NodeMemory, Share};
 
 const KIB: usize = 1024;
@@ -183,11 +183,18 @@ pub(crate) fn socket_buffer_bytes(memory: NodeMemory) -> Option<usize> {
 /// Caps [`pending_logins_max`], because each connection also holds buffers.
 const PENDING_LOGINS_MAX: usize = 4_096;
 
-/// Connections of clients: 55 % of the files that the process may open. All accounts together then
-/// leave a sixth to the logs and to other nodes.
+/// The connections of one client account.
 pub(super) fn client_connections_max(memory: NodeMemory) -> usize {
-    let half = half_of_open_files();
-    memory.size(Share { divisor: 64 * KIB, max: half + half / 10 })
+    memory.size(Share { divisor: 64 * KIB, max: NodeDescriptors::of(memory).client_connections() })
+}
+
+/// The limit that an operator must raise to admit more connections of clients.
+pub(crate) fn client_connections_limit(memory: NodeMemory) -> &'static str {
+    if client_connections_max(memory) < NodeDescriptors::of(memory).client_connections() {
+        "the memory limit"
+    } else {
+        "the limit on open files"
+    }
 }
 
 /// Further connections for nodes, on a listener that they share with clients.
@@ -197,13 +204,8 @@ pub(super) fn node_connections_max(memory: NodeMemory) -> usize {
 
 /// Connections of one listener that have not authenticated yet.
 pub(super) fn pending_logins_max(memory: NodeMemory) -> usize {
-    let max = (half_of_open_files() / 8).clamp(1, PENDING_LOGINS_MAX);
+    let max = NodeDescriptors::of(memory).pending_logins().min(PENDING_LOGINS_MAX);
     memory.size(Share { divisor: 512 * KIB, max })
-}
-
-/// The logs may use half of the files that the process may open.
-fn half_of_open_files() -> usize {
-    OpenFiles::of_process().limit()
 }
 
 #[cfg(test)]
@@ -243,6 +245,18 @@ mod tests {
         let counts = [1, 4, 5, 16, 32, 4_096].map(|threads| replica_fetchers(None, threads));
         assert_eq!(counts, [1, 1, 2, 4, 8, 8]);
         assert_eq!([replica_fetchers(Some(1), 64), replica_fetchers(Some(12), 1)], [1, 12]);
+    }
+
+    #[test]
+    fn advice_for_more_connections_names_the_limit_that_applies() {
+        let mut memory = NodeMemory::default();
+        assert_eq!(client_connections_limit(memory), "the limit on open files");
+
+        memory.process_bytes = Some(64 * KIB * client_connections_max(memory));
+        assert_eq!(client_connections_limit(memory), "the limit on open files");
+
+        memory.process_bytes = memory.process_bytes.map(|bytes| bytes / 2);
+        assert_eq!(client_connections_limit(memory), "the memory limit");
     }
 
     #[test]

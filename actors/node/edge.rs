@@ -17,6 +17,7 @@ use std::sync::Arc;
 use ractor::ActorRef;
 use raft::{MetadataDelta, MirrorName};
 
+use crate::limits::descriptors::NodeDescriptors;
 use crate::request::broker::Broker;
 use crate::runtime::tasks::Tasks;
 use crate::supervision::RestartPolicy;
@@ -80,7 +81,8 @@ impl Supervisor for EdgeState {
             None => {
                 host.security.check().await?;
                 let ports = &host.peers.neighbours().ports;
-                let bound = Arc::new(Sockets::bind(&host.config, ports).await?);
+                let descriptors = NodeDescriptors::of(host.memory);
+                let bound = Arc::new(Sockets::bind(&host.config, ports, descriptors).await?);
                 slot.set(Arc::clone(&bound));
                 bound
             }

@@ -23,6 +23,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use utoipa::openapi::OpenApi;
 
 use crate::host::security::http_tls;
+use crate::limits::descriptors::NodeDescriptors;
+use crate::limits::memory::NodeMemory;
 use crate::limits::pending_logins::PendingLogins;
 use crate::node::StopScope;
 use crate::process::chaos::Chaos;
@@ -40,9 +42,6 @@ const BODY_BYTES_MAX: usize = 16 << 10;
 
 /// A development cluster also accepts the command `produce`, with its records.
 const DEV_BODY_BYTES_MAX: usize = 2 << 20;
-
-/// The most connections that have passed no access check; a further one displaces an older one.
-const PENDING_MAX: usize = 256;
 
 /// Clients that send nothing must not keep others out for long.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -126,11 +125,12 @@ pub(super) async fn open_port(
     let socket = BoundSocket::bind(&address.host, address.port).await?;
     let listener = socket.listen(config.network.listen_backlog)?;
     chaos.cluster().neighbours().ports.set_http(node, scheme, socket.local_addr());
+    let descriptors = NodeDescriptors::of(chaos.cluster().memory.for_node());
     let body_bytes_max = if chaos.has_controls() { DEV_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
     let router = LazyLock::new(move || routes(chaos, console, config));
     let too_large = |message: &str| serde_json::json!({"kind": "invalid", "message": message});
     let limits = HttpLimits { body_bytes_max, too_large, keep_alive: None };
-    Ok(serve(listener, tls, limits, Box::new(move || router.clone())))
+    Ok(serve(listener, tls, limits, descriptors, Box::new(move || router.clone())))
 }
 
 /// Serves the routes of a service on a port of its own, until the guard is dropped. When the port
@@ -142,20 +142,25 @@ pub fn serve_routes(
     routes: Router,
 ) -> DropGuard {
     let router = routes.layer(map_response(add_security_headers));
-    serve(listener, tls, limits, Box::new(move || router.clone()))
+    // A process has one such port, so it gets the shares of all nodes.
+    let descriptors = NodeDescriptors::of(NodeMemory::default());
+    serve(listener, tls, limits, descriptors, Box::new(move || router.clone()))
 }
 
 fn serve(
     listener: BoundListener,
     tls: Option<TlsContext>,
     limits: HttpLimits,
+    descriptors: NodeDescriptors,
     router: Box<dyn Fn() -> Router + Send + Sync>,
 ) -> DropGuard {
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();
-    let pending = PendingLogins::new(PENDING_MAX);
+    let sockets = descriptors.http_sockets();
+    // Connections that have passed no access check leave a third of the port to the others.
+    let pending = PendingLogins::new(sockets.min(CONNECTIONS_MAX) * 2 / 3);
     let port = Arc::new(Port { tls, threads: Arc::default(), pending, limits });
-    listener.serve(AcceptLimits::new(CONNECTIONS_MAX), closed.clone(), move |accepted| {
+    listener.serve(AcceptLimits::new(CONNECTIONS_MAX, sockets), closed.clone(), move |accepted| {
         let serving = Arc::clone(&port).serve(accepted, router());
         task::spawn(closed.clone().run_until_cancelled_owned(serving));
     });

@@ -19,6 +19,7 @@ use super::address_gate::AddressGate;
 use crate::host::Host;
 use crate::host::peers::NodeAddresses;
 use crate::host::ports::{Ports, reachable};
+use crate::limits::descriptors::NodeDescriptors;
 use crate::request::broker::Broker;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::login_threads::LoginThreads;
@@ -115,7 +116,11 @@ impl Sockets {
     ///
     /// # Errors
     /// A port cannot be bound; then none stays bound.
-    pub async fn bind(config: &BrokerConfig, ports: &Ports) -> Result<Sockets, net::Error> {
+    pub async fn bind(
+        config: &BrokerConfig,
+        ports: &Ports,
+        descriptors: NodeDescriptors,
+    ) -> Result<Sockets, net::Error> {
         let (held, released) = mpsc::channel(1);
         let mut sockets = Vec::new();
         for listener in &config.listeners {
@@ -147,8 +152,8 @@ impl Sockets {
             closed: CancellationToken::new(),
             address_gate: Arc::default(),
             login_threads: Mutex::default(),
-            broker_limits: AcceptLimits::new(max_connections),
-            controller_limits: AcceptLimits::new(max_connections),
+            broker_limits: AcceptLimits::new(max_connections, descriptors.node_sockets()),
+            controller_limits: AcceptLimits::new(max_connections, descriptors.node_sockets()),
         })
     }
 
@@ -205,9 +210,20 @@ impl Sockets {
         kind: ListenerPurpose,
         newcomer: IpAddr,
     ) -> Room {
-        let config = &broker.host.config;
+        let host = &broker.host;
+        if self.limits(host, kind).lacks_descriptors() {
+            host.log_limits.full_listeners.admit(host.clock.now(), |suppressed| {
+                tracing::warn!(
+                    listeners = ?kind, address = %newcomer, suppressed,
+                    "new connections wait, because these listeners have their share of the file \
+                     descriptors; raise the limit on open files to admit more"
+                );
+            });
+        }
+
+        let config = &host.config;
         broker.budgets.pending_logins.make_room(newcomer, |name| {
-            // Other names are those of bootstrap ports.
+            // The only other name is that of the bootstrap ports.
             let other = self.get(name).map_or(ListenerPurpose::Client, |socket| socket.kind);
             limited_as(config, other) == limited_as(config, kind)
         })
@@ -282,6 +298,11 @@ pub(super) fn kind_of(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::memory::NodeMemory;
+
+    async fn bind(config: &BrokerConfig) -> Result<Sockets, net::Error> {
+        Sockets::bind(config, &Ports::default(), NodeDescriptors::of(NodeMemory::default())).await
+    }
 
     fn config(listeners: &str) -> BrokerConfig {
         let text = format!(
@@ -296,7 +317,7 @@ mod tests {
     #[tokio::test]
     async fn ephemeral_ports_are_advertised_and_released_on_close() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
+        let sockets = bind(&settings).await.unwrap();
         let endpoints = sockets.endpoints();
         assert_eq!(endpoints.len(), 1, "the controller listener is only for the quorum");
         let port = endpoints[0].port;
@@ -307,17 +328,17 @@ mod tests {
         let listening = sockets.get("PLAINTEXT").unwrap();
         let listener = listening.listen(50).unwrap();
         let again = config(&format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"));
-        let refused = Sockets::bind(&again, &Ports::default()).await.unwrap_err();
+        let refused = bind(&again).await.unwrap_err();
         assert!(matches!(refused, net::Error::PortInUse { .. }), "{refused}");
         drop((listener, listening));
         sockets.close().await;
-        Sockets::bind(&again, &Ports::default()).await.unwrap();
+        bind(&again).await.unwrap();
     }
 
     #[tokio::test]
     async fn inter_broker_listener_defaults_to_the_first_broker_listener() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
+        let sockets = bind(&settings).await.unwrap();
         assert_eq!(sockets.get("PLAINTEXT").unwrap().kind(), ListenerPurpose::InterBroker);
         assert_eq!(sockets.get("CONTROLLER").unwrap().kind(), ListenerPurpose::Controller);
     }

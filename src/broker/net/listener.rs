@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::HostPort;
@@ -27,7 +28,7 @@ const MAKE_ROOM_INTERVAL: Duration = Duration::from_millis(100);
 /// How many free IPv4 ports to try in search of one that is free for IPv6 too.
 const PORT_ATTEMPTS_MAX: usize = 16;
 
-/// How many connections a listener keeps waiting while it lets those of other addresses overtake.
+/// How many connections listeners keep waiting while they let those of other addresses overtake.
 const OVERTAKEN_MAX: usize = 128;
 
 /// The result of trying to make room for a new connection at a full port.
@@ -46,6 +47,12 @@ pub enum Room {
 #[derive(Debug, Clone)]
 pub struct AcceptLimits {
     connections: watch::Sender<Connections>,
+    /// How many connections the file descriptors suffice for, whatever limit is set.
+    sockets_max: usize,
+    /// How many further connections may be accepted to wait for a permit.
+    overtaken_max: usize,
+    /// Each connection that waits for a permit holds a weak reference, which counts it.
+    newcomers: Arc<()>,
 }
 
 #[derive(Debug)]
@@ -55,9 +62,21 @@ struct Connections {
 }
 
 impl AcceptLimits {
-    /// At most `max` connections are served at a time; further ones wait.
-    pub fn new(max: usize) -> AcceptLimits {
-        AcceptLimits { connections: watch::Sender::new(Connections { open: 0, max }) }
+    /// At most `max` connections are served at a time; further ones wait. Those that are served
+    /// and those that were accepted to wait take no more than `descriptors` together.
+    pub fn new(max: usize, descriptors: usize) -> AcceptLimits {
+        let overtaken_max = (descriptors / 16).clamp(1, OVERTAKEN_MAX);
+        AcceptLimits {
+            connections: watch::Sender::new(Connections { open: 0, max }),
+            sockets_max: descriptors.saturating_sub(overtaken_max),
+            overtaken_max,
+            newcomers: Arc::default(),
+        }
+    }
+
+    /// Whether new connections wait for lack of file descriptors.
+    pub fn lacks_descriptors(&self) -> bool {
+        self.connections.borrow().open >= self.sockets_max
     }
 
     /// Changes the limit. Connections above it stay open.
@@ -69,7 +88,7 @@ impl AcceptLimits {
     async fn acquire(&self, make_room: impl Fn() -> Room) -> Option<ConnectionPermit> {
         let mut changes = self.connections.subscribe();
         let try_take_slot = |connections: &mut Connections| {
-            let has_room = connections.open < connections.max;
+            let has_room = connections.open < connections.max.min(self.sockets_max);
             connections.open += usize::from(has_room);
             has_room
         };
@@ -91,17 +110,19 @@ impl AcceptLimits {
     ) -> Vec<Newcomer> {
         let mut overtaken = Vec::new();
         let mut refused = BTreeSet::new();
-        for Newcomer { stream, peer } in waiting {
+        for newcomer in waiting {
+            let peer = newcomer.peer;
             if !refused.contains(&peer.ip())
                 && let Some(permit) = self.acquire(|| make_room(peer.ip())).await
             {
-                on_accept(Accepted { stream, peer, permit });
+                on_accept(Accepted { stream: newcomer.stream, peer, permit });
             } else {
                 refused.insert(peer.ip());
-                overtaken.push(Newcomer { stream, peer });
+                overtaken.push(newcomer);
             }
         }
-        if overtaken.len() > OVERTAKEN_MAX {
+
+        if Arc::weak_count(&self.newcomers) > self.overtaken_max {
             close_one(&mut overtaken);
         }
         overtaken
@@ -120,6 +141,7 @@ async fn until_next_attempt(changes: &mut watch::Receiver<Connections>) {
 struct Newcomer {
     stream: TcpStream,
     peer: SocketAddr,
+    _counted: Weak<()>,
 }
 
 /// Closes the newest connection of the address that has the most.
@@ -130,7 +152,7 @@ fn close_one(waiting: &mut Vec<Newcomer>) {
     }
     if let Some(index) = (0..waiting.len()).max_by_key(|index| counts[&waiting[*index].peer.ip()])
     {
-        let Newcomer { stream, peer } = waiting.remove(index);
+        let Newcomer { stream, peer, .. } = waiting.remove(index);
         tracing::debug!(%peer, "the port is full, and too many connections of this address wait");
         reset(stream, peer);
     }
@@ -330,7 +352,8 @@ impl BoundListener {
                         tracing::debug!(%peer, %error, "connection closed before it was accepted");
                         continue;
                     }
-                    waiting.push(Newcomer { stream, peer });
+                    let counted = Arc::downgrade(&limits.newcomers);
+                    waiting.push(Newcomer { stream, peer, _counted: counted });
                 }
                 Err(error) => {
                     tracing::warn!(local = %self.local, %error, "accept failed");
@@ -421,9 +444,10 @@ mod tests {
         let (sender, mut accepted) = mpsc::unbounded_channel();
         let token = CancellationToken::new();
         let again = socket.listen(50).unwrap();
-        let task = again.serve(AcceptLimits::new(1), token.clone(), move |connection| {
-            sender.send(connection).unwrap();
-        });
+        let task =
+            again.serve(AcceptLimits::new(1, usize::MAX), token.clone(), move |connection| {
+                sender.send(connection).unwrap();
+            });
         accepted.recv().await.unwrap();
         drop(socket);
         token.cancel();
@@ -437,9 +461,10 @@ mod tests {
         let address = ("127.0.0.1", listener.local_addr().port());
         let token = CancellationToken::new();
         let (sender, mut accepted) = mpsc::unbounded_channel();
-        let task = listener.serve(AcceptLimits::new(1), token.clone(), move |connection| {
-            sender.send(connection).unwrap();
-        });
+        let task =
+            listener.serve(AcceptLimits::new(1, usize::MAX), token.clone(), move |connection| {
+                sender.send(connection).unwrap();
+            });
         let _one = TcpStream::connect(address).await.unwrap();
         let _two = TcpStream::connect(address).await.unwrap();
         let first = accepted.recv().await.unwrap();
@@ -456,7 +481,7 @@ mod tests {
     async fn overtaken_connection_is_admitted_when_room_can_be_made_later() {
         let listener = BoundListener::bind("127.0.0.1", 0, 50).await.unwrap();
         let client = TcpStream::connect(listener.local_addr()).await.unwrap();
-        let limits = AcceptLimits::new(0);
+        let limits = AcceptLimits::new(0, usize::MAX);
         let was_asked = AtomicBool::new(false);
         // The answer changes although no connection opens or closes in between.
         let make_room = |_| {
@@ -482,9 +507,13 @@ mod tests {
             let listener = BoundListener::bind(host, 0, 50).await.unwrap();
             let port = listener.local_addr().port();
             let (sender, mut peers) = mpsc::unbounded_channel();
-            listener.serve(AcceptLimits::new(2), CancellationToken::new(), move |connection| {
-                sender.send(connection.peer).unwrap();
-            });
+            listener.serve(
+                AcceptLimits::new(2, usize::MAX),
+                CancellationToken::new(),
+                move |connection| {
+                    sender.send(connection.peer).unwrap();
+                },
+            );
             for ip in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("::1")) {
                 let client = TcpStream::connect((ip, port)).await.unwrap();
                 assert_eq!(peers.recv().await, client.local_addr().ok(), "{host} from {ip}");

@@ -27,6 +27,10 @@ const FILES_MAX: usize = 1 << 20;
 /// Only macOS does that, and it has a limit all the same.
 const OPEN_MAX: u64 = 10_240;
 
+/// The logs get one in this many of the process's descriptors. With fewer, they only reopen their
+/// files more often, whereas a connection needs its descriptor for as long as it lives.
+const LOG_SHARE_DIVISOR: usize = 5;
+
 /// Minimum interval between two checks for idle files, just below that of a directory's ticks.
 const IDLE_CHECK_MS: u64 = 4_000;
 
@@ -56,17 +60,17 @@ impl OpenFiles {
     }
 
     /// The open files of all log directories in this process. The first call raises the process's
-    /// file limit as far as the system allows; half of it is for logs, the rest for sockets.
+    /// file limit as far as the system allows; the logs get a fifth of it.
     #[must_use]
     pub fn of_process() -> Arc<Self> {
         static OF_PROCESS: OnceLock<Arc<OpenFiles>> = OnceLock::new();
-        Arc::clone(OF_PROCESS.get_or_init(|| OpenFiles::new(raised_limit() / 2)))
+        Arc::clone(OF_PROCESS.get_or_init(|| OpenFiles::new(raised_limit() / LOG_SHARE_DIVISOR)))
     }
 
-    /// How many files may be open.
+    /// How many of the process's descriptors are not for [`Self::of_process`].
     #[must_use]
-    pub fn limit(&self) -> usize {
-        self.limit
+    pub fn left_by_logs() -> usize {
+        OpenFiles::of_process().limit * (LOG_SHARE_DIVISOR - 1)
     }
 
     /// The number of open files.

@@ -227,7 +227,7 @@ def is_open(connection):
     return not select.select([connection], [], [], 0)[0]
 
 
-@pytest.mark.parametrize("settings, limit", [({}, 512 // 16), ({"max.connections": 20}, 20)],
+@pytest.mark.parametrize("settings, limit", [({}, 26), ({"max.connections": 20}, 20)],
                          ids=["its own limit", "max.connections"])
 def test_full_port_closes_connections_of_the_address_that_has_the_most(main, settings, limit):
     arguments = ["--mirror-from", main.bootstrap, "--topics", "orders", "--bootstrap-port", "0"]

@@ -162,6 +162,6 @@ def test_one_user_cannot_take_all_file_descriptors():
         with pytest.raises(ConnectionError):
             while True:
                 held.append(stack.enter_context(log_in(cluster, "nobody", 20)))
-        assert len(held) == 220
+        assert len(held) == 78
         with log_in(cluster, "admin") as connection:
             harness.eventually(lambda: write(connection) == 0, 20, "a write")

@@ -1,7 +1,10 @@
-"""Idle partitions hold no open file, and the shell's soft limit does not limit the cluster."""
+"""Idle partitions hold no open file, the shell's soft limit does not limit the cluster, and idle
+connections cannot take the file descriptors that logs need."""
 
 import contextlib
+import os
 import resource
+import socket
 
 import harness
 import pytest
@@ -38,9 +41,13 @@ def test_open_file_soft_limit_is_raised_for_many_logs(unique):
         assert "Too many open files" not in log
 
 
-def write_to_each(cluster, topic):
-    client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0})
-    for partition in range(PARTITIONS):
+def producer_of(cluster):
+    return Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0})
+
+
+def write_to_each(cluster, topic, partitions=PARTITIONS, client=None):
+    client = producer_of(cluster) if client is None else client
+    for partition in range(partitions):
         client.produce(topic, value="one", partition=partition)
     assert client.flush(30) == 0
 
@@ -75,3 +82,49 @@ def test_written_partitions_close_their_files_and_reopen_them():
         harness.eventually(lambda: not open_files(cluster, topic), 120, "no open file", 1)
         write_to_each(cluster, topic)
         assert len(load.read_all(cluster.bootstrap, topic, PARTITIONS)) == 2 * PARTITIONS
+
+
+@contextlib.contextmanager
+def node_with_hard_limit(files, **settings):
+    with servers.Cluster([servers.COMBINED], settings, start=False) as cluster:
+        cluster.nodes[1].launcher = ["sh", "-c", f'ulimit -n {files} && exec "$@"', "sh"]
+        yield cluster.start()
+
+
+def open_idle_connections(stack, address, sources, count):
+    """Opens `count` connections from each of some loopback addresses, and sends nothing."""
+    for source in range(2, 2 + sources):
+        for _ in range(count):
+            connection = stack.enter_context(socket.socket())
+            connection.bind((f"127.0.0.{source}", 0))
+            connection.setblocking(False)
+            host, port = address.split(":")
+            connection.connect_ex((host, int(port)))
+
+
+@pytest.mark.mirroring
+@pytest.mark.parametrize("ports, sources, count", [
+    (["address"], 1, 230),
+    (["address", "controller_address", "http"], 4, 150),
+], ids=["one client", "all ports"])
+def test_idle_connections_leave_logs_their_descriptors(ports, sources, count):
+    logs = 300
+    settings = {"socket.listen.backlog.size": 1_000}
+    with soft_limit(4_096), node_with_hard_limit(512, **settings) as cluster, \
+            contextlib.ExitStack() as stack:
+        process = cluster.processes[1]
+        topic = harness.create_topic(cluster, "many", logs)
+        producer = producer_of(cluster)
+        write_to_each(cluster, topic, logs, producer)
+
+        for port in ports:
+            open_idle_connections(stack, getattr(cluster.nodes[1], port), sources, count)
+        advice = "raise the limit on open files"
+        harness.eventually(lambda: advice in process.logged(), 20, "the advice")
+        for _ in range(2):
+            write_to_each(cluster, topic, logs, producer)
+
+        assert len(os.listdir(f"/proc/{process.pid}/fd")) < 480
+        assert "Too many open files" not in process.logged()
+        stack.close()
+        assert len(load.read_all(cluster.bootstrap, topic, logs)) == 3 * logs

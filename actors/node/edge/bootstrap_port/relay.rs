@@ -56,8 +56,9 @@ impl Relay {
     /// relay ends before the source is reached, the connection is returned unread.
     pub(super) async fn serve(&self, mut client: Accepted) -> Option<Accepted> {
         let host = &self.broker.host;
-        let port = Arc::from(super::name(&self.mirror));
-        // Nobody here authenticates these connections, so they count as pending logins.
+        // Nobody here authenticates these connections, so they count as pending logins. All ports
+        // share one limit, because each connection takes a second file descriptor.
+        let port = Arc::from("bootstrap-port");
         let evicted =
             self.broker.budgets.pending_logins.until_evicted(&port, client.peer.ip(), &host.clock);
         let outcome = tokio::select! {
