@@ -125,6 +125,10 @@ pub(crate) const SOURCE_FRAME_BYTES: Share = Share { divisor: 3, max: 256 * MIB 
 /// partitions.
 pub(crate) const SOURCE_PARTS_BYTES: Share = Share { divisor: 16, max: 64 * MIB };
 
+/// The offsets of the groups that a mirror copies, with all that the node keeps for each of them:
+/// enough for more than 3 million.
+pub(crate) const COPIED_OFFSETS_BYTES: Share = Share { divisor: 2, max: 1_536 * MIB };
+
 /// Samples of source logs that a node holds at a time. Each has at least one batch.
 pub(super) const SOURCE_SAMPLES: Share = Share { divisor: 16 * MIB, max: 128 };
 

@@ -3,6 +3,7 @@
 //! metadata. An idle source never rewinds consumers that have moved here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 
@@ -25,8 +26,8 @@ struct PartitionOffsets {
     /// Whether a group that is not listed may move backwards. Not if this broker has only taken
     /// over from another one, which may have copied the same offset long ago.
     rewinds_new_groups: bool,
-    /// Each group's commit, and when it was last seen.
-    groups: BTreeMap<String, (SourceOffset, TimestampMs)>,
+    /// The partitions share the name of a group.
+    groups: BTreeMap<Arc<str>, LastCommit>,
     /// Whether the current copy is the first one since the start.
     is_first: bool,
     /// The groups that could not be rewound because they had members, with their offsets here at
@@ -34,6 +35,20 @@ struct PartitionOffsets {
     deferred: BTreeMap<String, i64>,
     /// The groups whose offsets were copied, and which the source has stopped reporting.
     vanished: BTreeSet<String>,
+}
+
+/// A group's commit at the source. There is one for each copied offset, so it is kept small.
+#[derive(Debug)]
+struct LastCommit {
+    offset: i64,
+    metadata: Box<str>,
+    seen_at: TimestampMs,
+}
+
+impl LastCommit {
+    fn differs_from(&self, commit: &SourceOffset) -> bool {
+        self.offset != commit.offset || *self.metadata != *commit.metadata
+    }
 }
 
 impl OffsetChanges {
@@ -65,7 +80,10 @@ impl OffsetChanges {
         commit: &SourceOffset,
     ) -> bool {
         self.partitions.get(&id).is_some_and(|known| {
-            known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| last != commit)
+            known
+                .groups
+                .get(group)
+                .map_or(known.rewinds_new_groups, |last| last.differs_from(commit))
         })
     }
 
@@ -77,7 +95,7 @@ impl OffsetChanges {
         commit: &SourceOffset,
     ) -> bool {
         let last = self.partitions.get(&id).and_then(|known| known.groups.get(group));
-        last.is_some_and(|(last, _)| last != commit)
+        last.is_some_and(|last| last.differs_from(commit))
     }
 
     /// Postpones a rewind from `at_destination` to the source's `offset`, which was refused
@@ -92,8 +110,7 @@ impl OffsetChanges {
         at_destination: i64,
     ) {
         if let Some(known) = self.partitions.get_mut(&id)
-            && (known.is_first
-                || known.groups.get(group).is_some_and(|(last, _)| offset < last.offset))
+            && (known.is_first || known.groups.get(group).is_some_and(|last| offset < last.offset))
         {
             known.deferred.entry(group.to_owned()).or_insert(at_destination);
         }
@@ -126,12 +143,14 @@ impl OffsetChanges {
     pub(in crate::mirrors) fn record(
         &mut self,
         id: TopicIdPartition,
-        group: &str,
+        group: &Arc<str>,
         commit: &SourceOffset,
         now: TimestampMs,
     ) {
         if let Some(known) = self.partitions.get_mut(&id) {
-            known.groups.insert(group.to_owned(), (commit.clone(), now));
+            let metadata = commit.metadata.as_str().into();
+            let last = LastCommit { offset: commit.offset, metadata, seen_at: now };
+            known.groups.insert(Arc::clone(group), last);
         }
     }
 
@@ -145,8 +164,8 @@ impl OffsetChanges {
         for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
             known.rewinds_new_groups = true;
             known.is_first = false;
-            known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
-            known.deferred.retain(|group, _| known.groups.contains_key(group));
+            known.groups.retain(|_, last| now.0 - last.seen_at.0 < MEMORY_MS);
+            known.deferred.retain(|group, _| known.groups.contains_key(group.as_str()));
         }
     }
 
@@ -156,9 +175,10 @@ impl OffsetChanges {
         id: TopicIdPartition,
         is_at_source: impl Fn(&str) -> bool,
     ) -> BTreeSet<String> {
-        let known = self.partitions.get(&id).into_iter();
-        let groups = known.flat_map(|known| known.groups.keys().chain(&known.vanished));
-        groups.filter(|group| !is_at_source(group)).cloned().collect()
+        let Some(known) = self.partitions.get(&id) else { return BTreeSet::new() };
+        let copied = known.groups.keys().map(|group| &**group);
+        let groups = copied.chain(known.vanished.iter().map(String::as_str));
+        groups.filter(|group| !is_at_source(group)).map(str::to_owned).collect()
     }
 
     /// Remembers these groups, also after their offsets at the source are forgotten.
@@ -180,7 +200,7 @@ impl OffsetChanges {
     ) {
         if let Some(known) = self.partitions.get_mut(&id) {
             for group in removed.intersection(&known.vanished) {
-                known.groups.remove(group);
+                known.groups.remove(group.as_str());
             }
         }
     }
@@ -209,7 +229,7 @@ mod tests {
         changes.begin(ID, TimestampMs(1), true);
         changes.defer(ID, "drill", 5, 10);
         for group in ["drill", "moved", "reset"] {
-            changes.record(ID, group, &at(5), TimestampMs(2));
+            changes.record(ID, &group.into(), &at(5), TimestampMs(2));
         }
         changes.complete(&BTreeSet::from([ID]), TimestampMs(2));
         changes.defer(ID, "moved", 6, 10);
@@ -225,7 +245,7 @@ mod tests {
     fn vanished_group_is_remembered_for_longer_than_its_offset() {
         let mut changes = OffsetChanges::default();
         changes.begin(ID, TimestampMs::NONE, false);
-        changes.record(ID, "g", &at(5), TimestampMs(1));
+        changes.record(ID, &"g".into(), &at(5), TimestampMs(1));
         changes.set_vanished(ID, changes.vanished(ID, |_| false));
         changes.complete(&BTreeSet::from([ID]), TimestampMs(1 + MEMORY_MS));
         assert_eq!(changes.vanished(ID, |_| false).into_iter().collect::<Vec<_>>(), ["g"]);
@@ -238,7 +258,7 @@ mod tests {
         let now = TimestampMs(1);
         changes.begin(ID, TimestampMs::NONE, false);
         assert!(!changes.may_rewind(ID, "g", &at(5)));
-        changes.record(ID, "g", &at(5), now);
+        changes.record(ID, &"g".into(), &at(5), now);
         changes.complete(&BTreeSet::from([ID]), now);
         assert!(!changes.may_rewind(ID, "g", &at(5)));
         assert!(changes.may_rewind(ID, "g", &SourceOffset::new(5, "more".to_owned())));
@@ -246,7 +266,7 @@ mod tests {
 
         changes.begin(ID, now, true);
         assert!(changes.may_rewind(ID, "g", &at(5)));
-        changes.record(ID, "g", &at(5), now);
+        changes.record(ID, &"g".into(), &at(5), now);
         // The first copy is repeated because another group failed.
         changes.begin(ID, now, true);
         assert!(!changes.may_rewind(ID, "g", &at(5)) && changes.may_rewind(ID, "failed", &at(5)));

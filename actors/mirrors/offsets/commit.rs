@@ -4,6 +4,7 @@
 //! members here is left alone. A standby has exceptions to both, in `standby/`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::{TopicId, TopicIdPartition};
@@ -16,10 +17,16 @@ use raft::MetadataImage;
 
 use super::groups::{GroupOffsets, SourceOffset};
 use super::standby::rounds::Release;
-use super::stored::{Committed, GroupQuery, LocalOffsets, StoredOffsets, load_stored, send_all};
+use super::stored::{Committed, GroupQuery, LocalOffsets, LocalReader, StoredOffsets, send_all};
 use super::{expiry, metadata, standby};
+use crate::coordinators::locate::group_partition;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::locate::locate_offsets;
+
+/// Offsets that are compared and committed at a time. Each takes about 1 KiB meanwhile, and a
+/// group takes as much as a few of them.
+const BATCH_OFFSETS: usize = 10_000;
+const GROUP_OFFSETS_MIN: usize = 5;
 
 /// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
 /// move forward only as far as that allows.
@@ -34,26 +41,82 @@ pub(super) async fn commit(
     if groups.is_empty() {
         return committed;
     }
-    let names: Vec<_> =
-        groups.keys().map(|name| GroupQuery { name, is_share: shares.contains(name) }).collect();
-    let stored = load_stored(context, &names, &mut committed.errors).await;
+
+    let reader = LocalReader::open(context, &mut committed.errors).await;
+    for batch in batches(&context.host.image(), groups) {
+        let queries: Vec<_> = batch
+            .iter()
+            .map(|name| GroupQuery { name, is_share: shares.contains(*name) })
+            .collect();
+        let stored = reader.read(&queries, &mut committed.errors).await;
+
+        let offsets = batch.iter().map(|name| ((*name).clone(), groups[*name].clone())).collect();
+        let offsets = standby::versions::without_overtaken(context, offsets, &stored);
+        commit_batch(
+            context,
+            image_before_read,
+            &offsets,
+            &stored,
+            shares,
+            release,
+            &mut committed,
+        )
+        .await;
+    }
+    committed
+}
+
+/// Divides the groups into batches of about [`BATCH_OFFSETS`]. The groups of a shard stay
+/// together, so that a coordinator that does not respond delays few batches.
+fn batches<'a>(image: &MetadataImage, groups: &'a GroupOffsets) -> Vec<BTreeSet<&'a String>> {
+    let mut names: Vec<_> = groups.keys().collect();
+    names.sort_by_cached_key(|name| group_partition(image, name));
+
+    let mut batches = Vec::new();
+    let mut batch = BTreeSet::new();
+    let mut count = 0;
+    for name in names {
+        if count >= BATCH_OFFSETS {
+            batches.push(std::mem::take(&mut batch));
+            count = 0;
+        }
+        batch.insert(name);
+        count += groups[name].len().max(GROUP_OFFSETS_MIN);
+    }
+    batches.push(batch);
+    batches
+}
+
+/// Commits the offsets of some groups, and adds the results to `committed`.
+async fn commit_batch(
+    context: &MirrorContext,
+    image_before_read: &MetadataImage,
+    groups: &GroupOffsets,
+    stored: &StoredOffsets,
+    shares: &BTreeSet<String>,
+    release: Option<&Release>,
+    committed: &mut Committed,
+) {
     let known = &stored.offsets;
-    let groups = &standby::versions::without_overtaken(context, groups.clone(), &stored);
     Box::pin(expiry::reset_returned(context, groups, &stored.origins)).await;
-    let mut due = due_offsets(context, groups, shares, &stored);
+    let mut due = due_offsets(context, groups, shares, stored);
     if let Some(release) = release {
-        committed.at_log_start = standby::rounds::hold_back(&mut due, &stored, release);
+        for (topic, names) in standby::rounds::hold_back(&mut due, stored, release) {
+            committed.at_log_start.entry(topic).or_default().extend(names);
+        }
     }
     committed.errors.extend(metadata::remove_oversized(context, &mut due));
+
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, commit) in due.values().flatten() {
         wanted.entry(*id).or_default().push(commit.offset);
     }
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
+
     let mut ready = due.clone();
     remove_moved_metadata(&mut ready, &located.offsets);
-    Box::pin(metadata::set_ends(context, &mut ready, release, &mut committed)).await;
+    Box::pin(metadata::set_ends(context, &mut ready, release, committed)).await;
     Box::pin(standby::rewinds::guard(context, &mut ready, known)).await;
     let image = context.host.image();
     for offsets in ready.values_mut() {
@@ -64,18 +127,18 @@ pub(super) async fn commit(
                 && last_truncation(&image, *id) == last_truncation(image_before_read, *id)
         });
     }
+
     let commits = ready
         .iter()
         .filter_map(|(group, offsets)| {
-            let request = commit_request(group, offsets, &stored, &located.offsets);
+            let request = commit_request(group, offsets, stored, &located.offsets);
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
-    let failed = send_all(context, commits, shares, &mut committed).await;
+    let failed = send_all(context, commits, shares, committed).await;
     let failed: BTreeSet<String> = failed.into_iter().cloned().collect();
     ready.retain(|group, _| !failed.contains(group));
-    record_results(context, groups, known, &due, &ready, &mut committed);
-    committed
+    record_results(context, groups, known, &due, &ready, committed);
 }
 
 /// Removes the metadata of the commits that lie outside the copied range.
@@ -109,6 +172,7 @@ fn record_results(
     let mut changes = context.shared.syncs.offset_changes.lock();
     let now = context.host.clock.now();
     for (group, offsets) in groups {
+        let shared_name = Arc::from(group.as_str());
         let is_in_use = committed.in_use.contains(group);
         for (id, commit) in offsets {
             let is_sent = sent.get(group).is_some_and(|sent| sent.contains_key(id));
@@ -119,7 +183,7 @@ fn record_results(
                     Some(here) => changes.defer(*id, group, commit.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
-                changes.record(*id, group, commit, now);
+                changes.record(*id, &shared_name, commit, now);
                 if higher_here.is_some() && !is_due {
                     committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
                 }
@@ -210,6 +274,29 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+
+    #[test]
+    fn batches_are_bounded_and_have_each_group_once() {
+        let offsets = |count| {
+            let id = |index| TopicIdPartition {
+                topic_id: TopicId::ZERO,
+                partition: PartitionIndex(index),
+            };
+            (0..count).map(|index| (id(index), SourceOffset::new(1, String::new()))).collect()
+        };
+        for (group_count, offset_count, sizes) in
+            [(25, 1_000, vec![10, 10, 5]), (2_001, 1, vec![2_000, 1]), (2, 10_001, vec![1, 1])]
+        {
+            let groups: GroupOffsets = (0..group_count)
+                .map(|number| (number.to_string(), offsets(offset_count)))
+                .collect();
+
+            let batches = batches(&MetadataImage::default(), &groups);
+
+            assert_eq!(batches.iter().map(BTreeSet::len).collect::<Vec<_>>(), sizes);
+            assert!(batches.into_iter().flatten().eq(groups.keys()));
+        }
+    }
 
     #[test]
     fn offsets_are_clamped_to_the_copied_range() {

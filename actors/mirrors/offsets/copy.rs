@@ -12,7 +12,7 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
 use super::commit::commit;
-use super::groups::{self, SourceGroups};
+use super::groups::{self, ReadPurpose, SourceGroups};
 use super::standby::rounds::Release;
 use super::stored::{self, Committed};
 use super::{group_settings, standby};
@@ -85,7 +85,7 @@ async fn copy(
     let versions = Box::pin(standby::versions::LocalVersions::query(context, image)).await;
     let mut source = read_source_groups(context, image, &config).await?;
     if let Some(versions) = versions {
-        versions.attach(image, &mut source.offsets);
+        versions.attach(image, Arc::make_mut(&mut source.offsets));
     }
     Box::pin(group_settings::update_share_readers(context, &source)).await;
     let release =
@@ -164,8 +164,7 @@ async fn read_source_groups(
     check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())?;
     let topics: BTreeMap<&str, TopicId> =
         image.followed_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
-    let floors = Some(&context.shared.syncs.share_floors);
-    let groups = groups::read(&context.client, image, config, &topics, floors).await;
+    let groups = groups::read(context, image, config, &topics, ReadPurpose::Copy).await;
     Ok(groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() }))
 }
 

@@ -7,6 +7,7 @@
 //! coordinator responds without an error and without the offset.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
@@ -22,9 +23,9 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::expiry_state::{Expiry, MissingOffsets};
-use super::groups::GroupOffsets;
+use super::groups::{GroupOffsets, ReadPurpose};
 use super::origins::Origins;
-use super::stored::{self, Committed, GroupQuery};
+use super::stored::{self, Committed, GROUPS_PER_READ, GroupQuery, LocalReader};
 use super::{groups, rewinds};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
@@ -105,83 +106,114 @@ async fn check(
         .filter(|topic| scan.partition_count(&topic.name, topic.id).is_some())
         .map(|topic| (&*topic.name, topic.id))
         .collect();
-    let mut results = Committed::default();
-    let mut copies = load_copies(context, &image, &visible_topics, &mut results.errors).await?;
-    // A swap also translates the offsets of excluded groups, which the source has never had.
+    let listed = rewinds::local_groups(context, &image).await?;
+    // As in Kafka, the start offsets of share groups never expire.
+    let queries: Vec<_> =
+        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
+    if queries.is_empty() || visible_topics.is_empty() {
+        return Ok(());
+    }
+
     let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
-    copies.retain(|group, origins| {
-        included.matches(group) || !origins.values().any(|origin| origin.is_swapped)
-    });
-    if copies.is_empty() {
-        return join_errors(results.errors);
-    }
-    let at_source = read_source(&context.client, &image, config, &visible_topics, &copies).await;
-    let elapsed_ms = i64::try_from(previous.reachable_for.as_millis()).unwrap_or(0);
-    let mut missing = MissingOffsets::new();
-    let mut commits = Vec::new();
-    for (group, origins) in &copies {
-        let Some(source_offsets) = at_source.get(group) else { continue };
-        let mut changed: BTreeMap<i64, Vec<OffsetCommitRequestTopic>> = BTreeMap::new();
-        for (id, origin) in origins {
-            let missing_ms = if source_offsets.contains_key(id) {
-                0
-            } else {
-                missing.entry(group.clone()).or_default().insert(*id);
-                let was_missing = previous.missing.get(group).is_some_and(|ids| ids.contains(id));
-                origin.missing_ms.saturating_add(if was_missing { elapsed_ms } else { 0 })
-            };
-            if missing_ms != origin.missing_ms {
-                changed.entry(missing_ms).or_default().push(commit_entry(*id, origin));
-            }
+    let mut results = Committed::default();
+    let reader = LocalReader::open(context, &mut results.errors).await;
+    let mut listed_offsets = None;
+    let mut findings = Findings::default();
+    for queries in queries.chunks(GROUPS_PER_READ) {
+        let origins = reader.read(queries, &mut results.errors).await.origins;
+        let copies = select_copies(origins, &visible_topics, &included);
+        if copies.is_empty() {
+            continue;
         }
-        for (missing_ms, topics) in changed {
-            let group_id = group.clone();
-            let request =
-                OffsetCommitRequest { group_id, topics, missing_ms, ..Default::default() };
-            commits.push((group, request));
+
+        if listed_offsets.is_none() {
+            let purpose = ReadPurpose::Comparison;
+            let read = groups::read(context, &image, config, &visible_topics, purpose).await;
+            // Without the lists, each group is queried by its name.
+            listed_offsets = Some(Arc::unwrap_or_clone(read.unwrap_or_default().offsets));
         }
+        let listed =
+            copies.keys().filter_map(|group| listed_offsets.as_mut()?.remove_entry(group));
+        let listed = listed.collect();
+        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await;
+        findings.add(&copies, &at_source, previous);
     }
+
+    let Findings { missing, commits } = findings;
     if !missing.is_empty() {
         loss::rule_out(context).await?;
     }
     context.shared.syncs.expiry.lock().missing = missing;
+    let (groups, requests): (Vec<_>, Vec<_>) = commits.into_iter().unzip();
+    let commits = groups.iter().zip(requests).collect();
     stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
     join_errors(results.errors)
 }
 
-/// The offsets in these topics that no client has committed here. As in Kafka, the start offsets
-/// of share groups never expire.
-async fn load_copies(
-    context: &MirrorContext,
-    image: &MetadataImage,
-    topics: &BTreeMap<&str, TopicId>,
-    errors: &mut Vec<Error>,
-) -> Result<Copies, Error> {
-    let listed = rewinds::local_groups(context, image).await?;
-    let queries: Vec<_> =
-        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
-    if queries.is_empty() || topics.is_empty() {
-        return Ok(Copies::new());
-    }
-    let mut copies = stored::load_stored(context, &queries, errors).await.origins.0;
-    let topic_ids: BTreeSet<_> = topics.values().collect();
-    copies.retain(|_, origins| {
-        origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));
-        !origins.is_empty()
-    });
-    Ok(copies)
+/// What a check has found so far.
+#[derive(Default)]
+struct Findings {
+    missing: MissingOffsets,
+    /// The commits that store new missing times, each with its group.
+    commits: Vec<(String, OffsetCommitRequest)>,
 }
 
-/// The source's offsets of the groups in `copies`. A group is left out if they are not certain.
-async fn read_source(
+impl Findings {
+    fn add(&mut self, copies: &Copies, at_source: &GroupOffsets, previous: &Expiry) {
+        let elapsed_ms = i64::try_from(previous.reachable_for.as_millis()).unwrap_or(0);
+        for (group, origins) in copies {
+            let Some(source_offsets) = at_source.get(group) else { continue };
+            let mut changed: BTreeMap<i64, Vec<OffsetCommitRequestTopic>> = BTreeMap::new();
+            for (id, origin) in origins {
+                let missing_ms = if source_offsets.contains_key(id) {
+                    0
+                } else {
+                    self.missing.entry(group.clone()).or_default().insert(*id);
+                    let was_missing =
+                        previous.missing.get(group).is_some_and(|ids| ids.contains(id));
+                    origin.missing_ms.saturating_add(if was_missing { elapsed_ms } else { 0 })
+                };
+                if missing_ms != origin.missing_ms {
+                    changed.entry(missing_ms).or_default().push(commit_entry(*id, origin));
+                }
+            }
+
+            for (missing_ms, topics) in changed {
+                let group_id = group.clone();
+                let request =
+                    OffsetCommitRequest { group_id, topics, missing_ms, ..Default::default() };
+                self.commits.push((group.clone(), request));
+            }
+        }
+    }
+}
+
+/// The offsets in these topics that no client has committed here.
+fn select_copies(
+    origins: Origins,
+    topics: &BTreeMap<&str, TopicId>,
+    included: &TopicPatterns,
+) -> Copies {
+    let topic_ids: BTreeSet<_> = topics.values().collect();
+    let mut copies = origins.0;
+    copies.retain(|group, origins| {
+        origins.retain(|id, origin| origin.is_copy() && topic_ids.contains(&id.topic_id));
+        // A swap also translates the offsets of excluded groups, which the source has never had.
+        !origins.is_empty()
+            && (included.matches(group) || !origins.values().any(|origin| origin.is_swapped))
+    });
+    copies
+}
+
+/// The source's offsets of the groups in `copies`. A group for which `found` lacks an offset is
+/// queried again, and is left out if its offsets are not certain.
+async fn confirm(
     client: &Client,
     image: &MetadataImage,
-    config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
     copies: &Copies,
+    mut found: GroupOffsets,
 ) -> GroupOffsets {
-    let listed = groups::read(client, image, config, topics, None).await;
-    let mut found = listed.map(|listed| listed.offsets).unwrap_or_default();
     let mut to_query = Vec::new();
     for (group, origins) in copies {
         let offsets = found.get(group);

@@ -80,20 +80,22 @@ pub(in crate::mirrors) fn keep_listed(
     for group in groups {
         let strings =
             [&group.group_id, &group.protocol_type, &group.group_state, &group.group_type];
-        allowance.take(strings.into_iter().map(String::len).sum())?;
+        let string_bytes: usize = strings.into_iter().map(String::len).sum();
+        allowance.take_bytes(size_of::<ListedGroup>() + string_bytes)?;
     }
     Ok(())
 }
 
-/// Charges the offsets of groups to the allowance.
+/// Charges the offsets of groups to the allowance, as they are in a response.
 pub(super) fn count_offsets(
     groups: &[OffsetFetchResponseGroup],
     allowance: &Allowance,
 ) -> Result<(), Error> {
     for topic in groups.iter().flat_map(|group| &group.topics) {
-        allowance.take(topic.name.len())?;
+        allowance.take_bytes(size_of_val(topic) + topic.name.len())?;
         for partition in &topic.partitions {
-            allowance.take(partition.metadata.as_ref().map_or(0, String::len))?;
+            let metadata_bytes = partition.metadata.as_ref().map_or(0, String::len);
+            allowance.take_bytes(size_of_val(partition) + metadata_bytes)?;
         }
     }
     Ok(())
@@ -104,13 +106,16 @@ mod tests {
     use protocol::messages::offset_fetch_response::OffsetFetchResponseTopics;
 
     use super::*;
+    use crate::limits::memory::NodeMemory;
 
     #[test]
     fn offsets_are_refused_once_the_allowance_is_used_up() {
         let topics =
             vec![OffsetFetchResponseTopics { name: "t".repeat(1 << 20), ..Default::default() }];
         let groups = [OffsetFetchResponseGroup { topics, ..Default::default() }];
-        let allowance = Allowance::new(256 << 20);
+        let mut memory = NodeMemory::default();
+        memory.process_bytes = Some(512 << 20);
+        let allowance = Allowance::for_copy(memory);
         let kept = (0..1_000).take_while(|_| count_offsets(&groups, &allowance).is_ok());
         assert_eq!(kept.count(), 255);
     }

@@ -172,7 +172,8 @@ async fn changeable_groups(
         return BTreeSet::new();
     }
     let queries: Vec<_> = groups.iter().map(|name| GroupQuery { name, is_share: true }).collect();
-    let mut start_offsets = stored::load_stored(context, &queries, errors).await.offsets;
+    let reader = stored::LocalReader::open(context, errors).await;
+    let mut start_offsets = reader.read(&queries, errors).await.offsets;
     let image = context.host.image();
     let mirror = context.mirror();
     let mirrored: BTreeSet<_> = image.mirror_topics(mirror).map(|topic| topic.id).collect();

@@ -5,6 +5,7 @@
 //! overlap, because the longer a copy takes, the less often it is made.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use config::MirrorConfig;
 use futures_util::future::{join, try_join_all};
@@ -28,6 +29,7 @@ use raft::MetadataImage;
 
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
 use super::{coverage, share_groups};
+use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::source::allowance::Allowance;
@@ -45,9 +47,24 @@ const GROUPS_IN_FLIGHT: usize = 1_600;
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING_PROTOCOL_TYPES: [&str; 3] = ["", "consumer", "streams"];
 
+/// The memory of an offset that was read, and how many entries the smallest map has room for.
+const READ_OFFSET_BYTES: usize = 72;
+const READ_OFFSETS_MIN: usize = 11;
+
+/// The memory of a copied offset: as it was read, in a standby's round, in the record of changes,
+/// and at its coordinator. A group with fewer offsets than the minimum costs no less.
+const COPIED_OFFSET_BYTES: usize = 400;
+const COPIED_OFFSETS_MIN: usize = 5;
+
+/// How many of those places also hold the offset's metadata and its group's name.
+const STRING_COPIES: usize = 4;
+
 /// Selects the topics whose offsets are kept.
 pub(in crate::mirrors) type TopicFilter<'a> =
     &'a (dyn Fn(&OffsetFetchResponseTopics) -> bool + Sync);
+
+/// Turns a group of a response into what is kept of it, and charges for that.
+type Conversion<'a, T> = &'a (dyn Fn(OffsetFetchResponseGroup) -> Result<T, Error> + Sync);
 
 /// An offset that a group committed at the source.
 #[derive(Debug, Clone, Eq)]
@@ -80,7 +97,7 @@ pub(in crate::mirrors) type GroupOffsets =
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
 pub(in crate::mirrors) struct SourceGroups {
-    pub(in crate::mirrors) offsets: GroupOffsets,
+    pub(in crate::mirrors) offsets: Arc<GroupOffsets>,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
     /// The share groups. Their entries in `offsets` are start offsets.
@@ -98,21 +115,66 @@ pub(in crate::mirrors) struct SourceGroups {
     pub(super) patterns: Option<TopicPatterns>,
 }
 
+/// Why offsets are read, which decides what they cost.
+#[derive(Clone, Copy)]
+pub(in crate::mirrors) enum ReadPurpose {
+    /// They are committed here, and remembered.
+    Copy,
+    /// They are dropped after a comparison.
+    Comparison,
+}
+
+/// What is kept of one group of a response.
+struct ReadGroup {
+    name: String,
+    code: ErrorCode,
+    reads_topics: bool,
+    offsets: BTreeMap<TopicIdPartition, SourceOffset>,
+}
+
+impl ReadGroup {
+    fn bytes(&self, purpose: ReadPurpose) -> usize {
+        let count = self.offsets.len();
+        if count == 0 {
+            return 0;
+        }
+
+        let metadata = self.offsets.values().map(|commit| commit.metadata.len());
+        let string_bytes = self.name.len() + metadata.sum::<usize>();
+        match purpose {
+            ReadPurpose::Copy => {
+                count.max(COPIED_OFFSETS_MIN) * COPIED_OFFSET_BYTES + string_bytes * STRING_COPIES
+            }
+            ReadPurpose::Comparison => {
+                count.max(READ_OFFSETS_MIN) * READ_OFFSET_BYTES + string_bytes
+            }
+        }
+    }
+}
+
 /// Reads what the groups have committed in these topics.
 pub(in crate::mirrors) async fn read(
-    client: &Client,
+    context: &MirrorContext,
     image: &MetadataImage,
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
-    floors: Option<&share_groups::Floors>,
+    purpose: ReadPurpose,
 ) -> Result<SourceGroups, Error> {
+    let client = &context.client;
     let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
     let mut groups = SourceGroups::default();
     if patterns.include.is_empty() {
         return Ok(groups);
     }
+
+    let (allowance, floors) = match purpose {
+        ReadPurpose::Copy => {
+            (Allowance::for_copy(context.host.memory), Some(&context.shared.syncs.share_floors))
+        }
+        ReadPurpose::Comparison => (Allowance::of(client), None),
+    };
+    let allowance = &allowance;
     let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
-    let allowance = &Allowance::of(client);
     let listing = Mutex::new(CoordinatorListing::new(CoordinatorKind::Group));
     let lists = brokers.iter().map(|id| list(client, *id, &patterns, allowance, &listing));
     let lists = query_brokers(lists.collect()).await;
@@ -122,17 +184,26 @@ pub(in crate::mirrors) async fn read(
     let is_wanted: TopicFilter<'_> = &|topic| {
         topics.contains_key(topic.name.as_str()) || ids.contains_key(&TopicId(topic.topic_id))
     };
+    let convert: Conversion<'_, ReadGroup> = &|group| {
+        let group = ReadGroup {
+            code: group_code(&group),
+            name: group.group_id,
+            reads_topics: !group.topics.is_empty(),
+            offsets: mirrored(group.topics, topics, &ids),
+        };
+        allowance.take_bytes(group.bytes(purpose))?;
+        Ok(group)
+    };
     let mut fetches = Vec::new();
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_record_error(listed);
         let (names, shares) = groups.sort_by_type(client, broker, listed);
         fetches.push(async move {
             let is_mirrored = |name: &str| topics.contains_key(name);
-            [
-                fetch(client, broker, &names, is_wanted, allowance).await,
-                share_groups::fetch(client, broker, &shares, &is_mirrored, floors, allowance)
-                    .await,
-            ]
+            let commits = fetch_as(client, broker, &names, is_wanted, convert).await;
+            let starts =
+                share_groups::fetch(client, broker, &shares, &is_mirrored, floors, allowance);
+            [commits, starts.await.and_then(|starts| starts.into_iter().map(convert).collect())]
         });
     }
 
@@ -145,27 +216,13 @@ pub(in crate::mirrors) async fn read(
 
     for fetched in fetched.into_iter().flatten() {
         for group in groups.or_record_error(fetched) {
-            match group_code(&group) {
-                ErrorCode::None => {
-                    if groups.shares.contains(&group.group_id) && !group.topics.is_empty() {
-                        groups.share_readers.insert(group.group_id.clone());
-                    }
-                    groups.offsets.insert(group.group_id, mirrored(group.topics, topics, &ids));
-                }
-                code => {
-                    groups.errors.push(group_error(group.group_id.clone(), code));
-                    if code == ErrorCode::GroupAuthorizationFailed {
-                        groups.denied.push(group.group_id);
-                    }
-                }
-            }
+            groups.add(group);
         }
     }
 
     if listing.is_empty() && groups.errors.is_empty() && are_groups_hidden(client).await? {
         return Err(Problem::GroupsHidden.into());
     }
-    groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups.skipped.sort_unstable();
     groups.patterns = Some(patterns);
     Ok(groups)
@@ -178,6 +235,7 @@ async fn query_brokers<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
 
 impl SourceGroups {
     /// Returns the names of a broker's groups that commit offsets, and those of its share groups.
+    /// Records the others as skipped.
     fn sort_by_type(
         &mut self,
         client: &Client,
@@ -208,6 +266,23 @@ impl SourceGroups {
             Ok(Coverage::Partial) => self.errors.push(Problem::SourceCoordinatorsOffline.into()),
             Ok(Coverage::Unknown) => self.is_unconfirmed = true,
             Err(error) => self.errors.push(error),
+        }
+    }
+
+    fn add(&mut self, group: ReadGroup) {
+        if group.code != ErrorCode::None {
+            self.errors.push(group_error(group.name.clone(), group.code));
+            if group.code == ErrorCode::GroupAuthorizationFailed {
+                self.denied.push(group.name);
+            }
+            return;
+        }
+
+        if group.reads_topics && self.shares.contains(&group.name) {
+            self.share_readers.insert(group.name.clone());
+        }
+        if !group.offsets.is_empty() {
+            Arc::make_mut(&mut self.offsets).insert(group.name, group.offsets);
         }
     }
 
@@ -257,15 +332,30 @@ pub(in crate::mirrors) async fn fetch(
     is_wanted: TopicFilter<'_>,
     allowance: &Allowance,
 ) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
+    let keep: Conversion<'_, OffsetFetchResponseGroup> = &|group| {
+        count_offsets(std::slice::from_ref(&group), allowance)?;
+        Ok(group)
+    };
+    fetch_as(client, broker, names, is_wanted, keep).await
+}
+
+/// Like [`fetch`], but converts each response as it arrives.
+async fn fetch_as<T>(
+    client: &Client,
+    broker: i32,
+    names: &[String],
+    is_wanted: TopicFilter<'_>,
+    convert: Conversion<'_, T>,
+) -> Result<Vec<T>, Error> {
     let connection = client.reconnecting(broker, 0).open_connection();
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
     let groups_per_request =
         if version >= Some(OffsetFetchRequest::MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
     for round in names.chunks(GROUPS_IN_FLIGHT) {
-        let parts = round.chunks(groups_per_request).map(|part| {
-            fetch_part(client, broker, part, groups_per_request, is_wanted, allowance)
-        });
+        let parts = round
+            .chunks(groups_per_request)
+            .map(|part| fetch_part(client, broker, part, groups_per_request, is_wanted, convert));
         groups.extend(try_join_all(parts).await?.into_iter().flatten());
     }
     Ok(groups)
@@ -273,14 +363,14 @@ pub(in crate::mirrors) async fn fetch(
 
 /// Sends one request to a broker that accepts `groups_per_request` groups. If the response is too
 /// large, splits the request.
-async fn fetch_part(
+async fn fetch_part<T>(
     client: &Client,
     broker: i32,
     names: &[String],
     groups_per_request: usize,
     is_wanted: TopicFilter<'_>,
-    allowance: &Allowance,
-) -> Result<Vec<OffsetFetchResponseGroup>, Error> {
+    convert: Conversion<'_, T>,
+) -> Result<Vec<T>, Error> {
     let mut groups = Vec::new();
     let mut parts = Parts::new(names, groups_per_request);
     while let Some(part) = parts.next() {
@@ -301,13 +391,12 @@ async fn fetch_part(
             None => response.groups,
         };
         keep_requested(&mut found, part, |group| &group.group_id)?;
-        for group in &mut found {
+        for mut group in found {
             group.topics.retain(is_wanted);
             group.topics.shrink_to_fit();
-            propagate_partition_error(group);
+            propagate_partition_error(&mut group);
+            groups.push(convert(group)?);
         }
-        count_offsets(&found, allowance)?;
-        groups.extend(found);
     }
     Ok(groups)
 }
@@ -318,7 +407,7 @@ pub(in crate::mirrors) fn mirrored(
     topics: &BTreeMap<&str, TopicId>,
     by_source_id: &BTreeMap<TopicId, TopicId>,
 ) -> BTreeMap<TopicIdPartition, SourceOffset> {
-    let mut offsets = BTreeMap::new();
+    let mut offsets = Vec::new();
     for topic in found {
         // Newer sources name topics by their ids.
         let by_id = by_source_id.get(&TopicId(topic.topic_id));
@@ -330,11 +419,12 @@ pub(in crate::mirrors) fn mirrored(
                 let index = PartitionIndex(partition.partition_index);
                 let id = TopicIdPartition { topic_id, partition: index };
                 let metadata = partition.metadata.unwrap_or_default();
-                offsets.insert(id, SourceOffset::new(partition.committed_offset, metadata));
+                offsets.push((id, SourceOffset::new(partition.committed_offset, metadata)));
             }
         }
     }
-    offsets
+    // A map that is built at once has full nodes. Inserting in order would leave them half empty.
+    offsets.into_iter().collect()
 }
 
 /// The error of a group, or else that of a partition in which it would seem to have no offset. A

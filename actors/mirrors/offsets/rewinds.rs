@@ -3,6 +3,7 @@
 //! committed on this cluster are considered, since a copied offset just follows the source.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
@@ -11,8 +12,8 @@ use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use raft::MetadataImage;
 
-use super::groups::GroupOffsets;
-use super::stored::{self, GroupQuery, StoredOffsets};
+use super::groups::{GroupOffsets, ReadPurpose};
+use super::stored::{GROUPS_PER_READ, GroupQuery, LocalReader, StoredOffsets};
 use super::{groups, standby};
 use crate::host::leader_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
@@ -36,23 +37,59 @@ pub(crate) async fn predict(
     start: &PlannedStart,
 ) -> Result<Rewinds, Error> {
     let image = context.host.image();
-    let StoredOffsets { mut offsets, origins, .. } = local_offsets(context, &image).await?;
-    for (group, offsets) in &mut offsets {
+    let listed = local_groups(context, &image).await?;
+    let mut rewinds = Rewinds::new();
+    if listed.is_empty() {
+        return Ok(rewinds);
+    }
+
+    let queries: Vec<_> = listed.iter().map(GroupQuery::of).collect();
+    let mut errors = Vec::new();
+    let reader = LocalReader::open(context, &mut errors).await;
+    let mut source = None;
+    for queries in queries.chunks(GROUPS_PER_READ) {
+        let mut stored = reader.read(queries, &mut errors).await;
+        // Leave out the details: they may name groups that the caller is not allowed to see.
+        if !errors.is_empty() {
+            return Err(Problem::LocalOffsetsIncomplete.into());
+        }
+        keep_own_commits(&mut stored, start);
+        if stored.offsets.values().all(BTreeMap::is_empty) {
+            continue;
+        }
+
+        let source = match &source {
+            Some(source) => source,
+            None => &*source.insert(source_offsets(context, &image, start).await?),
+        };
+        add_rewinds(&mut rewinds, context.mirror(), &image, start, &stored, source);
+    }
+    Ok(rewinds)
+}
+
+/// Keeps the offsets that clients have committed here in the topics that start.
+fn keep_own_commits(stored: &mut StoredOffsets, start: &PlannedStart) {
+    for (group, offsets) in &mut stored.offsets {
         offsets.retain(|id, _| {
             start.topics.contains(&id.topic_id)
-                && origins.get(group, *id).is_some_and(|origin| !origin.is_copy())
+                && stored.origins.get(group, *id).is_some_and(|origin| !origin.is_copy())
         });
     }
-    if offsets.values().all(BTreeMap::is_empty) {
-        return Ok(Rewinds::new());
-    }
-    let source = source_offsets(context, &image, start).await?;
-    let mut rewinds = Rewinds::new();
-    for (group, offsets) in &offsets {
+}
+
+fn add_rewinds(
+    rewinds: &mut Rewinds,
+    mirror: &str,
+    image: &MetadataImage,
+    start: &PlannedStart,
+    stored: &StoredOffsets,
+    source: &GroupOffsets,
+) {
+    for (group, offsets) in &stored.offsets {
         for (&id, &current) in offsets {
             let Some(topic) = image.topics.by_id(id.topic_id) else { continue };
-            let keeps_progress = topic.is_active_in(context.mirror())
-                || standby::rewinds::keeps_progress(&image, context.mirror(), &origins, group, id);
+            let keeps_progress = topic.is_active_in(mirror)
+                || standby::rewinds::keeps_progress(image, mirror, &stored.origins, group, id);
             let truncated = start.truncations.get(&id).map_or(current, |end| current.min(*end));
             let predicted = match source.get(group).and_then(|offsets| offsets.get(&id)) {
                 None => truncated,
@@ -68,26 +105,6 @@ pub(crate) async fn predict(
             }
         }
     }
-    Ok(rewinds)
-}
-
-/// The offsets of all groups of this cluster.
-async fn local_offsets(
-    context: &MirrorContext,
-    image: &MetadataImage,
-) -> Result<StoredOffsets, Error> {
-    let listed = local_groups(context, image).await?;
-    if listed.is_empty() {
-        return Ok(StoredOffsets::default());
-    }
-    let queries: Vec<_> = listed.iter().map(GroupQuery::of).collect();
-    let mut errors = Vec::new();
-    let stored = stored::load_stored(context, &queries, &mut errors).await;
-    // Leave out the details: they may name groups that the caller is not allowed to see.
-    if !errors.is_empty() {
-        return Err(Problem::LocalOffsetsIncomplete.into());
-    }
-    Ok(stored)
 }
 
 /// All groups of this cluster.
@@ -125,12 +142,12 @@ async fn source_offsets(
     context: &MirrorContext,
     image: &MetadataImage,
     start: &PlannedStart,
-) -> Result<GroupOffsets, Error> {
+) -> Result<Arc<GroupOffsets>, Error> {
     let config = image.mirror_config(context.mirror())?;
     context.client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
     let topics = start.topics.iter().filter_map(|id| image.topics.by_id(*id));
     let topics: BTreeMap<&str, TopicId> = topics.map(|topic| (&*topic.name, topic.id)).collect();
-    let source = groups::read(&context.client, image, &config, &topics, None).await?;
+    let source = groups::read(context, image, &config, &topics, ReadPurpose::Comparison).await?;
     if !source.errors.is_empty() {
         return Err(Problem::SourceOffsetsIncomplete.into());
     }

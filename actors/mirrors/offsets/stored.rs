@@ -31,6 +31,10 @@ const LOADING_PAUSE: Duration = Duration::from_millis(100);
 /// Commits in progress at a time. They leave room for other requests on a link.
 const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
 
+/// Groups of unknown size whose offsets are read at a time. [`StoredOffsets`] takes too much
+/// memory to be read for all groups at once.
+pub(super) const GROUPS_PER_READ: usize = 50;
+
 /// The offsets that groups have committed here.
 pub(in crate::mirrors) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
 
@@ -126,26 +130,41 @@ pub(super) async fn send_all<'a>(
     failed
 }
 
-/// Like [`read_stored`], but waits for coordinators that are loading.
-pub(super) async fn load_stored(
-    context: &MirrorContext,
-    groups: &[GroupQuery<'_>],
-    errors: &mut Vec<Error>,
-) -> StoredOffsets {
-    let host = &context.host;
-    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_TIMEOUT).await {
-        errors.push(refusal.into());
-        return StoredOffsets::default();
-    }
-    let until = Instant::now() + LOADING_TIMEOUT;
-    loop {
-        let mut refused = Refused::default();
-        let known = read_stored(context, groups.to_vec(), &mut refused).await;
-        if !refused.is_loading || Instant::now() >= until {
-            errors.append(&mut refused.errors);
-            return known;
+/// Reads offsets in one or more steps. These share the time for which they wait for coordinators
+/// that are loading.
+pub(super) struct LocalReader<'a> {
+    context: &'a MirrorContext,
+    /// `None` if the offsets topic could not be created, so that nothing can be read.
+    until: Option<Instant>,
+}
+
+impl<'a> LocalReader<'a> {
+    /// Creates the offsets topic if it is missing.
+    pub(super) async fn open(context: &'a MirrorContext, errors: &mut Vec<Error>) -> Self {
+        let created = locate::ensure_topic(&context.host, ShardKind::Group, CALL_TIMEOUT).await;
+        if let Err(refusal) = created {
+            errors.push(refusal.into());
+            return LocalReader { context, until: None };
         }
-        tokio::time::sleep(LOADING_PAUSE).await;
+        LocalReader { context, until: Some(Instant::now() + LOADING_TIMEOUT) }
+    }
+
+    /// Like [`read_stored`], but waits for coordinators that are loading.
+    pub(super) async fn read(
+        &self,
+        groups: &[GroupQuery<'_>],
+        errors: &mut Vec<Error>,
+    ) -> StoredOffsets {
+        let Some(until) = self.until else { return StoredOffsets::default() };
+        loop {
+            let mut refused = Refused::default();
+            let known = read_stored(self.context, groups.to_vec(), &mut refused).await;
+            if !refused.is_loading || Instant::now() >= until {
+                errors.append(&mut refused.errors);
+                return known;
+            }
+            tokio::time::sleep(LOADING_PAUSE).await;
+        }
     }
 }
 
@@ -168,11 +187,16 @@ pub(super) async fn current_offsets(
     context: &MirrorContext,
     groups: &BTreeSet<String>,
 ) -> LocalOffsets {
-    let groups = groups
-        .iter()
-        .flat_map(|name| [false, true].map(|is_share| GroupQuery { name, is_share }))
-        .collect();
-    read_stored(context, groups, &mut Refused::default()).await.offsets
+    let groups: Vec<_> = groups.iter().collect();
+    let mut offsets = LocalOffsets::new();
+    for names in groups.chunks(GROUPS_PER_READ) {
+        let queries = names
+            .iter()
+            .flat_map(|name| [false, true].map(|is_share| GroupQuery { name, is_share }))
+            .collect();
+        offsets.extend(read_stored(context, queries, &mut Refused::default()).await.offsets);
+    }
+    offsets
 }
 
 /// Reads the offsets that the groups have committed here. A group whose coordinator does not

@@ -1,6 +1,7 @@
 //! A round of offsets, as it is kept from one copy to the next. `rounds.rs` reads and releases it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::standby::watermarks::Watermarks;
@@ -14,7 +15,7 @@ use crate::mirrors::offsets::groups::GroupOffsets;
 pub(in crate::mirrors) struct OffsetRound {
     /// The wall time before the offsets were read.
     pub began_at: TimestampMs,
-    pub offsets: GroupOffsets,
+    pub offsets: Arc<GroupOffsets>,
     /// Whether all groups could be read.
     pub is_complete: bool,
     /// The ends of the partitions of `mirror.offset.topics`.
@@ -40,7 +41,7 @@ impl OffsetRound {
     /// Lowers each offset that is above its `newer` value. A group that was reset at the source
     /// must not get its old offset here.
     pub fn lower_to(&mut self, newer: &GroupOffsets) {
-        for (group, offsets) in &mut self.offsets {
+        for (group, offsets) in Arc::make_mut(&mut self.offsets) {
             for (id, pending) in offsets {
                 let latest = newer.get(group).and_then(|offsets| offsets.get(id));
                 if let Some(latest) = latest.filter(|latest| latest.offset < pending.offset) {
@@ -60,7 +61,7 @@ mod tests {
         let duration_ms = |is_repeat, query_ms| {
             let round = OffsetRound {
                 began_at: TimestampMs::NONE,
-                offsets: GroupOffsets::default(),
+                offsets: Arc::default(),
                 is_complete: true,
                 offset_topic_ends: Watermarks::default(),
                 watermarks: Watermarks::default(),

@@ -13,6 +13,7 @@
 //! ends, and once it is released, these topics may be copied up to those ends.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use config::MirrorConfig;
@@ -261,7 +262,7 @@ impl OffsetRound {
             && Instant::now() < last.repeatable_until
             && !last.was_truncated(&image)
         {
-            let offsets = groups.offsets.clone();
+            let offsets = Arc::clone(&groups.offsets);
             return Ok(OffsetRound { began_at, offsets, is_complete, is_repeat: true, ..last });
         }
 
@@ -287,7 +288,7 @@ impl OffsetRound {
         let count = u32::try_from(watermarks.0.len()).unwrap_or(u32::MAX);
         Ok(OffsetRound {
             began_at,
-            offsets: groups.offsets.clone(),
+            offsets: Arc::clone(&groups.offsets),
             is_complete,
             offset_topic_ends,
             watermarks,
@@ -310,7 +311,7 @@ impl OffsetRound {
 
     /// Leaves out the offsets in topics that a drain does not stop.
     fn restricted(mut self, image: &MetadataImage, purpose: &OffsetSyncReason) -> OffsetRound {
-        for offsets in self.offsets.values_mut() {
+        for offsets in Arc::make_mut(&mut self.offsets).values_mut() {
             offsets.retain(|id, _| {
                 image.topics.by_id(id.topic_id).is_some_and(|topic| purpose.covers(&topic.name))
             });

@@ -196,13 +196,20 @@ impl Comparer<'_> {
         };
         let topics = self.image.protected_topics(self.context.mirror());
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
-        let at_source =
-            match groups::read(&self.context.client, self.image, &all, &topics, None).await {
-                Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
-                    return Ok(Differences::Groups(None));
-                }
-                result => result?,
-            };
+        let at_source = match groups::read(
+            self.context,
+            self.image,
+            &all,
+            &topics,
+            groups::ReadPurpose::Comparison,
+        )
+        .await
+        {
+            Err(Error::Problem(Problem::GroupsHidden)) if !copied.include.is_empty() => {
+                return Ok(Differences::Groups(None));
+            }
+            result => result?,
+        };
         // The errors may name groups, which not every caller may see.
         if at_source.errors.len() > at_source.denied.len() {
             return Err(Problem::SourceOffsetsIncomplete.into());

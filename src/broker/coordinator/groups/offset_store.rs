@@ -37,7 +37,8 @@ impl CommittedOffset {
 /// Holds no group without offsets.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct OffsetStore {
-    groups: BTreeMap<String, BTreeMap<OffsetPlace, CommittedOffset>>,
+    /// The offsets are boxed, because about half of a map's slots are empty.
+    groups: BTreeMap<String, BTreeMap<OffsetPlace, Box<CommittedOffset>>>,
     /// Not committed yet, and so not part of what the methods below return.
     pub transactional: TransactionalOffsets,
 }
@@ -66,20 +67,21 @@ impl OffsetStore {
         group_id: &str,
     ) -> impl Fn(&OffsetPlace) -> Option<&'a CommittedOffset> + use<'a> {
         let offsets = self.groups.get(group_id);
-        move |place| offsets?.get(place)
+        move |place| offsets?.get(place).map(Box::as_ref)
     }
 
     pub(super) fn of(
         &self,
         group_id: &str,
     ) -> impl Iterator<Item = (&OffsetPlace, &CommittedOffset)> {
-        self.groups.get(group_id).into_iter().flatten()
+        let offsets = self.groups.get(group_id).into_iter().flatten();
+        offsets.map(|(place, committed)| (place, &**committed))
     }
 
     /// Every offset, with its group.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &OffsetPlace, &CommittedOffset)> {
         self.groups.iter().flat_map(|(group_id, offsets)| {
-            offsets.iter().map(move |(place, committed)| (group_id, place, committed))
+            offsets.iter().map(move |(place, committed)| (group_id, place, &**committed))
         })
     }
 
@@ -92,14 +94,14 @@ impl OffsetStore {
         if !self.transactional.is_empty() {
             self.transactional.supersede(&name_of(group_id, &place));
         }
-        self.groups.entry(group_id.to_owned()).or_default().insert(place, committed);
+        self.groups.entry(group_id.to_owned()).or_default().insert(place, Box::new(committed));
     }
 
     /// Applies a marker.
     pub(super) fn end_transaction(&mut self, producer_id: ProducerId, end: TransactionEnd) {
         let committed = self.transactional.end(producer_id, end);
         for ((group_id, topic, partition), offset) in committed {
-            self.groups.entry(group_id).or_default().insert((topic, partition), offset);
+            self.groups.entry(group_id).or_default().insert((topic, partition), Box::new(offset));
         }
     }
 

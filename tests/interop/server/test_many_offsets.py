@@ -1,0 +1,94 @@
+"""A mirror copies the offsets of many groups within its node's memory limit, or says why not."""
+
+import struct
+
+import harness
+import pytest
+from confluent_kafka import Producer
+from harness.clusters import servers
+from harness.protocol import wire
+from harness.protocol.group_offsets import coordinator, stored_offsets
+
+MIB = 1 << 20
+OFFSET_COMMIT = 8
+TOPIC = "search.billing.events"
+
+
+def string(text):
+    return struct.pack(">h", len(text)) + text.encode()
+
+
+def commit(source, groups, partitions, offset, metadata=""):
+    """Commits one offset in each partition for each group, with OffsetCommit v2."""
+    rows = b"".join(struct.pack(">iq", partition, offset) + string(metadata)
+                    for partition in range(partitions))
+    topics = struct.pack(">i", 1) + string(TOPIC) + struct.pack(">i", partitions)
+    accepted = topics + b"".join(struct.pack(">ih", index, 0) for index in range(partitions))
+
+    with wire.Connection(coordinator(source, groups[0]), 60) as connection:
+        def is_accepted(group):
+            body = string(group) + struct.pack(">i", -1) + string("") + struct.pack(">q", -1)
+            reader, _ = connection.call(OFFSET_COMMIT, 2, body + topics + rows, flexible=False)
+            return reader.take(len(accepted)) == accepted
+        for group in groups:
+            harness.eventually(lambda group=group: is_accepted(group))
+
+
+def node(**settings):
+    return servers.Cluster([servers.COMBINED], settings, timeouts=servers.DEFAULT_TIMEOUTS)
+
+
+def create_source_topic(source, partitions):
+    harness.create_topic(source, TOPIC, partitions)
+    producer = Producer({"bootstrap.servers": source.bootstrap})
+    for partition in list(range(partitions)) * 2:
+        producer.produce(TOPIC, "record", partition=partition)
+    assert producer.flush(30) == 0
+
+
+def group_names(count):
+    return [f"search.billing.consumer-{number}" for number in range(count)]
+
+
+def wait_copied(cluster, groups, partitions, offset, timeout):
+    expected = dict.fromkeys(range(partitions), offset)
+    for group in groups:
+        harness.eventually(lambda group=group: stored_offsets(cluster, group, TOPIC) == expected,
+                           timeout, f"the copy of {group}", 0.5)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("group_count, partitions", [(1_000, 300), (30_000, 10)])
+def test_300_000_offsets_are_copied_within_256_mib(group_count, partitions):
+    groups = group_names(group_count)
+    # The check for expired offsets reads all of them too, so it runs all the time.
+    settings = {"memory.limit.bytes": 256 * MIB, "mirror.metadata.refresh.interval.ms": 2_000,
+                "offsets.retention.check.interval.ms": 2_000, "offsets.retention.minutes": 10}
+    with node() as source, node(**settings) as cluster:
+        create_source_topic(source, partitions)
+        commit(source, groups, partitions, 1)
+        mirrors = cluster.mirrors()
+        mirrors.create("m", source.bootstrap, **{"mirror.groups.sync.after.records": "true"})
+        mirrors.start("m", TOPIC)
+        wait_copied(cluster, groups, partitions, 1, 300)
+
+        commit(source, groups, partitions, 2)
+        wait_copied(cluster, groups, partitions, 2, 300)
+
+        peak = cluster.processes[1].memory("VmHWM")
+        print(f"the peak was {peak // MIB} MiB")
+        assert peak < 256 * MIB
+
+
+def test_offsets_beyond_half_of_the_memory_are_refused_with_a_remedy():
+    # Metadata reaches the limit with few offsets: 20 MB of it, of which a node keeps copies.
+    with node() as source, node(**{"memory.limit.bytes": 128 * MIB}) as cluster:
+        create_source_topic(source, 10)
+        commit(source, group_names(500), 10, 1, "m" * 4_000)
+        mirrors = cluster.mirrors()
+        mirrors.create("m", source.bootstrap)
+        mirrors.start("m", TOPIC)
+
+        reason = "need more than 64 MiB of memory: select fewer groups"
+        harness.eventually(lambda: reason in mirrors.notes("--describe"), 60, "the reason", 0.5)
