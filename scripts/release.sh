@@ -79,10 +79,15 @@ heliograph() {
   $emulator "$binary" "$@"
 }
 
+# Copies a page of the repository to a file of a package.
+copy_page() {
+  "$root/scripts/package-page.sh" "$root/$1" >"$2"
+}
+
 # Each of these leaves its package in $built, and may use the empty directory $work.
 
 build_archive() {
-  local name="heliograph-$version-$system-$processor" tool
+  local name="heliograph-$version-$system-$processor" tool page
   local top="$work/$name"
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
@@ -93,8 +98,10 @@ build_archive() {
   completions bash "$top/share/bash-completion/completions/heliograph"
   completions zsh "$top/share/zsh/site-functions/_heliograph"
   completions fish "$top/share/fish/vendor_completions.d/heliograph.fish"
-  cp "$root/LICENSE" "$notices" "$root/README.md" "$top/share/doc/heliograph"
-  cp "$root"/src/guides/reference/{changelog,stability}.md "$top/share/doc/heliograph"
+  cp "$root/LICENSE" "$notices" "$top/share/doc/heliograph"
+  for page in README.md src/guides/reference/{changelog,stability}.md; do
+    copy_page "$page" "$top/share/doc/heliograph/${page##*/}"
+  done
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
   pack "$name" "$name.tar.gz"
@@ -126,7 +133,7 @@ completions() {
 build_wheel() {
   cp -R "$root/src/testing/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} \
     "$notices" "$work"
-  cp "$root/src/guides/testing/reference/test-api.md" "$work/README.md"
+  copy_page src/guides/testing/reference/test-api.md "$work/README.md"
   cat >"$work/pyproject.toml" <<END
 [build-system]
 requires = ["maturin>=1.16,<2"]
@@ -168,7 +175,7 @@ build_npm() {
   platform=$(node -p process.platform)
   cpu=$(node -p process.arch)
   cp -R "$root/src/testing/packages/javascript/." "$root/LICENSE" "$notices" "$work"
-  cp "$root/src/guides/testing/reference/test-api.md" "$work/README.md"
+  copy_page src/guides/testing/reference/test-api.md "$work/README.md"
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
   cd "$work"
@@ -210,6 +217,7 @@ build_chart() {
   done
   cp -R "$root/scripts/chart" "$work/heliograph"
   cp "$root/LICENSE" "$work/heliograph"
+  copy_page scripts/chart/README.md "$work/heliograph/README.md"
   pack heliograph "heliograph-$version.chart.tgz"
 }
 
