@@ -536,11 +536,12 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
         .collect()
 }
 
-/// Public items here need no caller outside of tests: disks and stores in memory that tests break,
+/// Public items here need no caller outside of tests: disks, stores and tasks that tests break,
 /// golden files, and the library for the tests of users.
-const SEAMS: [&str; 4] = [
+const SEAMS: [&str; 5] = [
     "src/testing/embedded/",
     "tests/golden/",
+    "src/broker/net/task/injection.rs",
     "src/broker/storage/disk/memory.rs",
     "raft/consensus/store/memory.rs",
 ];

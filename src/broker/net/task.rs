@@ -3,8 +3,9 @@
 //! This is for connections, requests and the commands of a tool. An actor starts its tasks through
 //! its `Tasks`, which builds on [`spawn_watched`].
 
+mod injection;
+
 use std::any::Any;
-use std::cell::RefCell;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, Location, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,21 +15,15 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use crate::BoxFuture;
+pub use injection::inject_panics;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
 
 /// The place in the source that started a task.
 pub type Origin = &'static Location<'static>;
 
-/// Decides before each poll of a task whether it panics instead.
-pub type PanicInjector = Box<dyn FnMut(Origin) -> bool>;
-
 /// Receives the description of a task's panic.
 type PanicHandler = Box<dyn FnOnce(&str) + Send>;
-
-thread_local! {
-    static INJECTOR: RefCell<Option<PanicInjector>> = const { RefCell::new(None) };
-}
 
 /// Runs `work` on the current runtime.
 #[track_caller]
@@ -61,9 +56,8 @@ pub fn spawn_watched<T: Send + 'static>(
 
 async fn watch<T>(origin: Origin, mut work: BoxFuture<'static, T>, on_panic: PanicHandler) -> T {
     let polled = poll_fn(|context| {
-        if cfg!(debug_assertions) && must_panic(origin) {
-            // Unwinds like `panic!`, but skips the hook that prints a backtrace.
-            resume_unwind(Box::new("a panic was injected"));
+        if cfg!(debug_assertions) {
+            injection::panic_if_injected(origin);
         }
         work.as_mut().poll(context)
     });
@@ -91,16 +85,6 @@ fn report(origin: Origin, panic: &(dyn Any + Send), on_panic: PanicHandler) {
 /// How many tasks of this process have panicked.
 pub fn panic_count() -> u64 {
     PANICS.load(Ordering::Relaxed)
-}
-
-/// Sets or removes the injector for the tasks of this thread, which in a simulation are all tasks.
-/// It has no effect in a release build.
-pub fn inject_panics(injector: Option<PanicInjector>) {
-    INJECTOR.set(injector);
-}
-
-fn must_panic(origin: Origin) -> bool {
-    INJECTOR.with_borrow_mut(|injector| injector.as_mut().is_some_and(|inject| inject(origin)))
 }
 
 #[cfg(test)]
