@@ -1,5 +1,5 @@
-//! Tasks panic while a mirror starts, copies and stops. Afterwards the mirror catches up and the
-//! stop ends, and nothing but a node that has ended itself needs a restart.
+//! Tasks panic and metadata disks are full while a mirror starts, copies and stops. Afterwards the
+//! mirror catches up and the stop ends. Only a node that has ended itself is started again.
 
 use std::time::Duration;
 
@@ -49,9 +49,27 @@ fn stop_ends_after_a_panic_in_each_of_its_steps() {
     });
 }
 
-/// Runs `command` under a fault. Returns whether it was acknowledged before the fault ended.
+/// Fills the metadata disk of each of the standby's nodes with one chance in two.
+fn fill_metadata_disks(pair: &Pair) {
+    let cluster = &pair.standby.cluster;
+    for node in cluster.nodes() {
+        if pair.below(2) == 0 {
+            cluster.fill_metadata_disk(node, FAULT);
+        }
+    }
+}
+
+/// Runs `command` under faults. Returns whether it was acknowledged before they ended.
 async fn under_fault(pair: &mut Pair, command: impl AsyncFnOnce(&Pair)) -> bool {
-    let panics = TaskPanics::at_random(&pair.random, 2 + pair.below(8));
+    let (has_panics, has_full_disks) = match pair.below(4) {
+        0 => (false, true),
+        1 => (true, true),
+        _ => (true, false),
+    };
+    if has_full_disks {
+        fill_metadata_disks(pair);
+    }
+    let panics = has_panics.then(|| TaskPanics::at_random(&pair.random, 2 + pair.below(8)));
     let (outcome, ()) = tokio::join!(timeout(FAULT, Box::pin(command(pair))), sleep(FAULT));
     drop(panics);
 
@@ -118,7 +136,7 @@ fn run(seed: u64) {
 
 #[test]
 fn mirror_catches_up_and_stops_after_random_faults() {
-    check_seeds(seeds(1), run);
+    check_seeds(2..6, run);
 }
 
 #[test]
