@@ -7,6 +7,7 @@ use client::Result;
 use mirror::MirroringState;
 use mirror::problem::Problem;
 use operations::admin::MirrorAdmin;
+use operations::count::Count;
 use operations::outcome::OperationError;
 use operations::request::{TopicRequest, TopicSelector};
 use operations::rows::PartitionRow;
@@ -41,6 +42,8 @@ pub struct RemovalPlan {
     /// The topics in which retention would delete records at once. It is suspended while a topic
     /// is mirrored.
     pub expiring: BTreeSet<String>,
+    /// The running topics for which that could not be found out.
+    uncounted: BTreeSet<String>,
     pub writers: Writers,
     bootstrap_port: Option<u16>,
     is_failing_back: bool,
@@ -104,10 +107,17 @@ impl RemovalPlan {
             return Err(client::Error::Failed(message));
         }
         let expiring = rows.iter().filter(|row| removals.expired(row).minimum() > 0);
+        let uncounted = rows.iter().filter(|row| {
+            !removals.errors.is_empty()
+                && running.contains(row.topic.as_str())
+                && !matches!(removals.expired(row), Count::Exact(_))
+        });
+        let uncounted = uncounted.map(|row| row.topic.clone()).collect();
         Ok(RemovalPlan {
             mirror: mirror.to_owned(),
             copies,
             expiring: expiring.map(|row| row.topic.clone()).collect(),
+            uncounted,
             writers,
             bootstrap_port: config::bootstrap_port(&settings),
             is_failing_back: rows.iter().any(PartitionRow::is_failing_back),
@@ -124,11 +134,16 @@ impl RemovalPlan {
     pub fn refusals(&self) -> Vec<StandbyNotice> {
         let mut topics =
             [Surplus::LostAtSource, Surplus::Unknown].map(|surplus| self.topics(surplus)).concat();
+        let mut unchecked = topics.clone();
         topics.retain(|topic| self.expiring.contains(topic));
+        unchecked.retain(|topic| self.uncounted.contains(topic) && !self.expiring.contains(topic));
+
         let reasons = [
             self.bootstrap_port.map(|port| StandbyNotice::RemovalClosesPort { port: port.into() }),
             self.is_failing_back.then_some(StandbyNotice::RemovalEndsFailback),
             (!topics.is_empty()).then_some(StandbyNotice::RemovalExpiresLastCopy { topics }),
+            (!unchecked.is_empty())
+                .then_some(StandbyNotice::RemovalUnchecked { topics: unchecked }),
         ];
         self.writers.refusals().into_iter().chain(reasons.into_iter().flatten()).collect()
     }

@@ -61,7 +61,8 @@ Unless you add --force, the command refuses to run in these cases:
 - Consumer groups are running on the standby, and commit through it.
 - The standby has a bootstrap port, which clients may still use.
 - A failback or a restore has begun.
-- Retention would at once delete records that Kafka may have lost.
+- Retention would at once delete records that Kafka may have lost, or the
+  command cannot find out whether it would.
 
 Exit codes:
   0  the standby is removed; also a dry run

@@ -36,6 +36,7 @@ codes! {
         RemovalClosesPort { port: i32 } = "removal-closes-port",
         RemovalEndsFailback = "removal-ends-failback",
         RemovalExpiresLastCopy { topics: Vec<String> } = "removal-expires-last-copy",
+        RemovalUnchecked { topics: Vec<String> } = "removal-unchecked",
         /// `logins` and `acls` are set if only Kafka has that protection.
         StandbyUnprotected { logins: bool, acls: bool, forwards: bool } = "standby-unprotected",
         StartRequestFailed { message: String } = "start-request-failed",
