@@ -24,6 +24,7 @@ mod responses;
 mod sending;
 mod sizing;
 mod splitting;
+mod stalls;
 mod standby;
 
 use std::collections::BTreeMap;
@@ -68,6 +69,7 @@ use parallel::plan::Backlogs;
 use request::{Discard, SourceResponse};
 use responses::Outstanding;
 use sizing::Sizing;
+use stalls::{LocalStarts, Stalls};
 use standby::{FetchedPartitionStandby, FetcherStandby, FetcherStandbyMsg};
 
 /// Pauses after failed appends to a partition.
@@ -151,6 +153,8 @@ pub enum MirrorFetcherMsg {
     },
     /// A comparison of logs has found that another broker leads the partition now.
     LeaderReplaced { partition: TopicIdPartition, query: u64, leader: SourceLeader },
+    /// The source has said where the local logs of stalled partitions begin.
+    LocalStartsFound(LocalStarts),
     /// The pause after a request is over.
     BackoffTimeout(u64),
     /// A partition's pause is over.
@@ -245,6 +249,7 @@ pub struct MirrorFetcherState {
     /// Requests other than fetches.
     tasks: Tasks<MirrorFetcherMsg>,
     history: HistoryQueries,
+    stalls: Stalls,
     standby: FetcherStandby,
 }
 
@@ -365,6 +370,7 @@ impl Worker for MirrorFetcherState {
             contacts: ContactReports::default(),
             tasks,
             history: HistoryQueries::new(),
+            stalls: Stalls::default(),
             standby: FetcherStandby::default(),
         })
     }
@@ -383,6 +389,9 @@ impl Worker for MirrorFetcherState {
             }
             MirrorFetcherMsg::HistoryCompared { partition, query, obstacle } => {
                 self.on_history_compared(partition, query, obstacle);
+            }
+            MirrorFetcherMsg::LocalStartsFound(starts) => {
+                stalls::on_local_starts_found(self, starts)
             }
             MirrorFetcherMsg::BackoffTimeout(number) => self.on_backoff_timeout(number),
             MirrorFetcherMsg::PartitionTimeout(id, valid_from) => {
@@ -515,7 +524,9 @@ impl MirrorFetcherState {
         if std::mem::take(&mut self.link.was_interrupted) {
             self.compare_again(self.link.lost_request.filter(|_| response.has_session_survived));
         }
+        let is_throttled = response.body.throttle_time_ms > 0;
         self.dispatch_and_measure(response);
+        stalls::check_for_stall(self, is_throttled);
         self.report_contacts();
         self.link.retries.reset();
         self.send_request();

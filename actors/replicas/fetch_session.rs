@@ -118,6 +118,12 @@ impl FetchSession {
         self.elsewhere = ids;
     }
 
+    /// Repeats a partition in the next request, because its size limit has changed.
+    pub fn resize(&mut self, id: TopicIdPartition) {
+        self.resized.insert(id);
+        self.changed.insert(id);
+    }
+
     /// The position of a partition.
     pub fn position(&self, id: TopicIdPartition) -> Option<&FetchPosition> {
         self.positions.get(&id)

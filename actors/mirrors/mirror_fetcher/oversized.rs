@@ -46,7 +46,7 @@ pub(super) fn on_too_large(
         let pause = assigned.oversized.next_pause(offset);
         fetcher.hold_back_for(id, pause);
     }
-    fetcher.shared.offsets.record_oversized_batch(id, offset, problem);
+    fetcher.shared.offsets.record_blocked_offset(id, offset, problem);
 
     fetcher.send_request();
 }

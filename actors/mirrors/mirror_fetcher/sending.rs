@@ -90,6 +90,7 @@ impl MirrorFetcherState {
     /// The session's next request, with the topic ids that the source knows.
     fn next_request(&mut self, limits: FetchLimits) -> FetchRequest {
         let mut request = self.session.next_request(limits);
+        self.stalls.limit(&mut request);
         let fetched = request.topics.iter_mut().map(|topic| &mut topic.topic_id);
         let forgotten = request.forgotten_topics_data.iter_mut().map(|topic| &mut topic.topic_id);
         for id in fetched.chain(forgotten) {

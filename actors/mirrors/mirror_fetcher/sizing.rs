@@ -113,6 +113,10 @@ impl Sizing {
         self.behind.remove(&id);
     }
 
+    pub(super) fn behind(&self) -> impl Iterator<Item = TopicIdPartition> {
+        self.behind.iter().copied()
+    }
+
     /// Whether the source has more records of any partition than it has sent.
     pub(super) fn is_behind(&self) -> bool {
         !self.behind.is_empty()

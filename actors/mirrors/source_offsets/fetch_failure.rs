@@ -16,8 +16,8 @@ const RECURRING_MS: i64 = 1_000;
 pub(super) enum FetchFailure {
     /// All responses since that time had errors. `shown` is the last one, if they have recurred.
     Errors { since: TimestampMs, shown: Option<Arc<Problem>> },
-    /// The batch at this offset is too large.
-    OversizedBatch { offset: Offset, problem: Arc<Problem> },
+    /// The batch at this offset is too large, or tiered storage does not return it.
+    BlockedOffset { offset: Offset, problem: Arc<Problem> },
 }
 
 impl FetchFailure {
@@ -26,7 +26,7 @@ impl FetchFailure {
     pub(super) fn is_over(&self, high_watermark: Offset, log_end: Offset) -> bool {
         match self {
             FetchFailure::Errors { .. } => true,
-            FetchFailure::OversizedBatch { offset, .. } => {
+            FetchFailure::BlockedOffset { offset, .. } => {
                 log_end > *offset || high_watermark <= *offset
             }
         }
@@ -57,14 +57,14 @@ impl SourceOffsets {
         is_new
     }
 
-    /// Records that the batch at `offset` is too large to be copied.
-    pub(crate) fn record_oversized_batch(
+    /// Records that the batch at `offset` cannot be copied now.
+    pub(crate) fn record_blocked_offset(
         &self,
         partition: TopicIdPartition,
         offset: Offset,
         problem: Problem,
     ) {
-        let failure = FetchFailure::OversizedBatch { offset, problem: Arc::new(problem) };
+        let failure = FetchFailure::BlockedOffset { offset, problem: Arc::new(problem) };
         self.seen.lock().entry(partition).or_default().fetch_failure = Some(failure);
     }
 
@@ -77,7 +77,7 @@ impl SourceOffsets {
     pub(crate) fn fetch_failure(&self, partition: TopicIdPartition) -> Option<Problem> {
         match self.seen.lock().get(&partition)?.fetch_failure.as_ref()? {
             FetchFailure::Errors { shown, .. } => shown.as_deref().cloned(),
-            FetchFailure::OversizedBatch { problem, .. } => Some(Problem::clone(problem)),
+            FetchFailure::BlockedOffset { problem, .. } => Some(Problem::clone(problem)),
         }
     }
 }
@@ -116,7 +116,7 @@ mod tests {
     fn oversized_batch_is_shown_until_the_copy_has_passed_it_or_the_source_has_lost_it() {
         for (high_watermark, log_end, is_shown) in [(9, 5, true), (9, 6, false), (5, 5, false)] {
             let offsets = SourceOffsets::default();
-            offsets.record_oversized_batch(AT, Offset(5), Problem::other("too large"));
+            offsets.record_blocked_offset(AT, Offset(5), Problem::other("too large"));
             observe(&offsets, high_watermark, log_end);
             assert_eq!(offsets.fetch_failure(AT).is_some(), is_shown);
         }

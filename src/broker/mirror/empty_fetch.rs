@@ -51,6 +51,14 @@ pub enum Cause {
     Unexplained,
 }
 
+impl Cause {
+    /// The sentence for a reader that has stopped at `offset`.
+    #[must_use]
+    pub fn describe(self, offset: i64) -> String {
+        format!("records from offset {offset} on cannot be read: {self}")
+    }
+}
+
 /// A response without a batch, for an offset that may have one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EmptyFetch {
@@ -137,6 +145,35 @@ pub enum Step {
     Fail(Cause),
 }
 
+/// Scales a reader's fetches. A remote read that is too slow may succeed if it is smaller.
+#[derive(Clone, Debug, Default)]
+pub struct FetchSize {
+    halvings: u32,
+    successes: u32,
+}
+
+impl FetchSize {
+    /// The size of the next fetch.
+    #[must_use]
+    pub fn of(&self, wanted: i32) -> i32 {
+        (wanted >> self.halvings).max(FETCH_BYTES_MIN).min(wanted)
+    }
+
+    /// Takes a response without a batch.
+    pub fn shrink(&mut self) {
+        self.halvings = (self.halvings + HALVINGS_PER_RESPONSE).min(HALVINGS_MAX);
+        self.successes = 0;
+    }
+
+    /// Takes a response with a batch.
+    pub fn on_batch(&mut self) {
+        self.successes = (self.successes + 1) % SUCCESSES_PER_DOUBLING;
+        if self.successes == 0 {
+            self.halvings = self.halvings.saturating_sub(1);
+        }
+    }
+}
+
 /// The empty responses that one reader has had.
 #[derive(Clone, Debug)]
 pub struct EmptyFetchRule {
@@ -145,31 +182,27 @@ pub struct EmptyFetchRule {
     count: u32,
     /// The end of the log in the previous one, if that was [`EmptyFetch::Silent`].
     previous_end: Option<i64>,
-    halvings: u32,
-    successes: u32,
+    size: FetchSize,
 }
 
 impl EmptyFetchRule {
     /// The reader fails once an offset has had only empty responses for `patience`.
     #[must_use]
     pub fn new(patience: Duration) -> EmptyFetchRule {
-        EmptyFetchRule { patience, count: 0, previous_end: None, halvings: 0, successes: 0 }
+        EmptyFetchRule { patience, count: 0, previous_end: None, size: FetchSize::default() }
     }
 
-    /// The size of the next fetch. A remote read that is too slow may succeed if it is smaller.
+    /// The size of the next fetch.
     #[must_use]
     pub fn fetch_bytes(&self, wanted: i32) -> i32 {
-        (wanted >> self.halvings).max(FETCH_BYTES_MIN).min(wanted)
+        self.size.of(wanted)
     }
 
     /// Takes a response with a batch.
     pub fn on_batch(&mut self) {
         self.count = 0;
         self.previous_end = None;
-        self.successes = (self.successes + 1) % SUCCESSES_PER_DOUBLING;
-        if self.successes == 0 {
-            self.halvings = self.halvings.saturating_sub(1);
-        }
+        self.size.on_batch();
     }
 
     /// The offsets that [`LogFacts`] could let the reader skip. They were in the log before this
@@ -207,8 +240,7 @@ impl EmptyFetchRule {
 
         let pause = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(self.count)).min(PAUSE_MAX);
         self.count = self.count.saturating_add(1);
-        self.halvings = (self.halvings + HALVINGS_PER_RESPONSE).min(HALVINGS_MAX);
-        self.successes = 0;
+        self.size.shrink();
         self.previous_end = match empty {
             EmptyFetch::Silent(offsets) => Some(offsets.end),
             EmptyFetch::Withheld(_) => None,

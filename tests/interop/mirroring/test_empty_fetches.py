@@ -52,6 +52,14 @@ def verify(trip):
                         "--mirror-config", trip.config, timeout=300)
 
 
+def shows_reason(trip):
+    return "tiered storage" in str(trip.cli.rows(trip.topic, trip.topic))
+
+
+def wait_for_reason(trip):
+    harness.eventually(lambda: shows_reason(trip), 40, "the reason")
+
+
 @pytest.mark.parametrize("limit", LIMITS)
 def test_failback_saves_every_record_of_a_limited_tier(trip, kafka, limit):
     trip.fail_over()
@@ -107,11 +115,26 @@ def test_resumed_mirror_waits_with_the_reason_until_it_can_compare_the_logs(trip
     kafka.set_speed(1)
 
     trip.must("--resume")
-    harness.eventually(lambda: "tiered storage" in str(trip.cli.rows(trip.topic, trip.topic)),
-                       40, "the reason")
+    wait_for_reason(trip)
     assert trip.cli.describe(trip.topic)[0]["destinationOffset"] == 10
     kafka.set_speed(None)
     trip.wait_copied()
+
+
+def test_first_copy_shows_the_reason_and_asks_for_less_until_the_tier_responds(trip, kafka):
+    trip.partitions = 1
+    harness.create_topic(kafka, trip.topic, 1)
+    trip.write(kafka, 1500, SIZE, **{"batch.size": 16384})
+    kafka.move_to_tier(trip.topic)
+    kafka.set_speed(1)
+
+    trip.cli.create(trip.topic, kafka.bootstrap)
+    trip.must("--start")
+    wait_for_reason(trip)
+    # Too slow for the default size of a mirror's fetches.
+    kafka.set_speed(1_000_000)
+    trip.wait_copied()
+    harness.eventually(lambda: not shows_reason(trip), what="the end of the reason")
 
 
 def remove_last_records(kafka, topic, first):

@@ -87,9 +87,7 @@ impl EmptyFetches {
 fn failure(position: &ReadPosition, cause: Cause, query_error: Option<Error>) -> Error {
     let ReadPosition { partition, offset, .. } = position;
     let detail = query_error.map(|error| format!(" ({error})")).unwrap_or_default();
-    Error::Failed(format!(
-        "{partition}: records from offset {offset} on cannot be read: {cause}{detail}"
-    ))
+    Error::Failed(format!("{partition}: {}{detail}", cause.describe(*offset)))
 }
 
 impl Admin {
