@@ -12,7 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use coordinator::standby::StandbyCall;
 use coordinator::{CoordinatorEffect, EffectToken, Machine, Markers, RequestId};
+use futures_util::FutureExt;
+use futures_util::future::Either;
 use net::Grant;
+use net::task;
+
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
@@ -31,7 +35,7 @@ use super::timers::Timers;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest, PartitionHandle};
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::runtime::mailbox::respond;
 use crate::runtime::retries::Retries;
 use crate::runtime::tasks::{AbortOnDrop, Tasks};
@@ -490,19 +494,22 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let LoadSource { partitions, partition, .. } = &self.source;
         let appending = partitions.get(partition).map(|found| found.append(append));
         let to_sync = partitions.get(partition).filter(|_| serving.machine.needs_sync(token));
-        let host = Arc::clone(&self.host);
-        let generation = self.generation;
-        self.tasks.spawn(async move {
-            let result = match appending {
+        let appended = async move {
+            match appending {
                 Some(appending) => appending.await,
                 None => Err(Error::NoReply { what: "the coordinator's partition" }),
-            };
-            let outcome = match to_sync.filter(|_| result.is_ok()) {
-                Some(partition) => sync_log(&host, &partition).await,
-                None => AppendEnd::of(&result),
-            };
-            CoordinatorShardMsg::AppendEnded { generation, token, outcome }
-        });
+            }
+        };
+        let ended = match to_sync {
+            None => Either::Left(appended.map(|result| AppendEnd::of(&result))),
+            Some(partition) => Either::Right(sync_after(appended, &self.source, partition)),
+        };
+        let generation = self.generation;
+        self.tasks.spawn(ended.map(move |outcome| CoordinatorShardMsg::AppendEnded {
+            generation,
+            token,
+            outcome,
+        }));
     }
 
     fn write_markers(&mut self, markers: Markers, token: EffectToken) {
@@ -564,10 +571,26 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
     }
 }
 
-/// Makes a committed append durable on the leader, whose log then wins after a power cut.
-async fn sync_log(host: &Host, partition: &PartitionHandle) -> AppendEnd {
-    match partition.shared().sync_log(host, Offset(i64::MAX)).await {
-        Ok(_) => AppendEnd::Committed,
-        Err(error) => AppendEnd::Unknown(error.code()),
-    }
+/// Makes a committed append durable on the leader, whose log then wins after a power cut. That
+/// goes on if the shard ends, because its successor must not serve what is not durable yet.
+fn sync_after<F: Future<Output = Result<AppendResult, Error>> + Send + 'static>(
+    appended: F,
+    source: &LoadSource,
+    partition: PartitionHandle,
+) -> impl Future<Output = AppendEnd> + use<F> {
+    let host = Arc::clone(&source.host);
+    let in_flight = source.in_flight.begin();
+    let syncing = task::spawn(async move {
+        let _in_flight = in_flight;
+        let result = appended.await;
+        if result.is_err() {
+            return AppendEnd::of(&result);
+        }
+        match partition.shared().sync_log(&host, Offset(i64::MAX)).await {
+            Ok(_) => AppendEnd::Committed,
+            Err(error) => AppendEnd::Unknown(error.code()),
+        }
+    });
+    let lost = Error::NoReply { what: "the coordinator's partition" };
+    syncing.map(move |ended| ended.unwrap_or(AppendEnd::Unknown(lost.code())))
 }
