@@ -375,15 +375,19 @@ impl Simulation {
         self.running.lock().unwrap().insert(node, broker);
     }
 
-    /// Like [`Simulation::heal`], after faults by which nodes may have ended themselves.
-    pub async fn heal_ended_nodes(&mut self) {
+    /// Like [`Simulation::heal`], after faults by which nodes may have ended themselves. Returns
+    /// their reasons.
+    pub async fn heal_ended_nodes(&mut self) -> Vec<String> {
+        let mut reasons = Vec::new();
         let running = self.running.lock().unwrap().clone();
         for (node, broker) in running {
             if broker.host.stopped.is_cancelled() {
+                reasons.push(self.why_ended(node).await.expect("the node has said why it ended"));
                 self.crash(&[node], Crash::Kill).await;
             }
         }
         self.heal().await;
+        reasons
     }
 
     /// Restores every link and starts every node.

@@ -74,8 +74,13 @@ async fn under_fault(pair: &mut Pair, command: impl AsyncFnOnce(&Pair)) -> bool 
     drop(panics);
 
     sleep(PAUSE_MAX).await;
-    pair.source.cluster.heal_ended_nodes().await;
-    pair.standby.cluster.heal_ended_nodes().await;
+    for site in [&mut pair.source, &mut pair.standby] {
+        for why in site.cluster.heal_ended_nodes().await {
+            let is_expected =
+                why.contains("a panic was injected") || why.contains("ended too often");
+            assert!(has_panics && is_expected, "a node ended: {why}");
+        }
+    }
     outcome.is_ok()
 }
 
