@@ -99,7 +99,9 @@ pub async fn run_blocking<T: Send + 'static>(
     if Handle::current().runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
-    match tokio::task::spawn_blocking(work).await {
+    #[expect(clippy::disallowed_methods, reason = "the calling task reports the panic")]
+    let running = tokio::task::spawn_blocking(work);
+    match running.await {
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
         result => result,
     }

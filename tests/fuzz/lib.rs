@@ -10,9 +10,12 @@ mod vectors;
 #[path = "../../actors/mirrors/batches.rs"]
 mod batches;
 #[path = "../../src/broker/net/sasl/scram.rs"]
+#[expect(clippy::disallowed_methods, reason = "the fuzzer notices every panic")]
 mod scram;
 
 use bytes::Bytes;
+// Stands in for `net::task`, which `scram` imports from its crate.
+use tokio::task;
 
 /// One entry point for the fuzzer.
 pub struct Target {

@@ -197,7 +197,7 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
     let turn = take_turn(&THREADS).await?;
-    let thread = tokio::task::spawn_blocking(move || {
+    let thread = net::task::spawn_blocking(move || {
         let _turn = turn;
         work()
     });

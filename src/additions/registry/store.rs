@@ -258,7 +258,7 @@ impl Store {
         work: impl FnOnce(&mut Cache) -> T + Send + 'static,
     ) -> T {
         let mut cache = Box::new(std::mem::take(&mut self.cache));
-        match tokio::task::spawn_blocking(move || (work(&mut cache), cache)).await {
+        match net::task::spawn_blocking(move || (work(&mut cache), cache)).await {
             Ok((result, cache)) => {
                 self.cache = *cache;
                 result

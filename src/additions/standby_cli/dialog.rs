@@ -208,7 +208,7 @@ impl Dialog {
             return Err(Halt::Refused(format!("{question}\n{refusal}")));
         }
         eprint!("{} ", fit_text(&format!("{question} [y/N]")).trim_end());
-        let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
+        let answer = net::task::spawn_blocking(|| std::io::stdin().lines().next()).await?;
         let answer = answer.transpose()?.unwrap_or_default();
         if ["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
             return Ok(());

@@ -307,15 +307,21 @@ impl BoundListener {
     }
 
     /// Accepts until the token is cancelled, and passes each connection to `on_accept`, which must
-    /// not block. The socket is closed when the task ends.
+    /// not block. A panic there loses only that connection. The socket closes with the task.
     pub fn serve(
         self,
         limits: AcceptLimits,
         token: CancellationToken,
-        on_accept: impl FnMut(Accepted) + Send + 'static,
+        mut on_accept: impl FnMut(Accepted) + Send + 'static,
     ) -> JoinHandle<()> {
+        let accepting = async move {
+            loop {
+                let accept = self.accept(limits.clone(), |_| Room::Unavailable, &mut on_accept);
+                task::survive_panic(accept).await;
+            }
+        };
         task::spawn(async move {
-            token.run_until_cancelled(self.accept(limits, |_| Room::Unavailable, on_accept)).await;
+            let _never: Option<Infallible> = token.run_until_cancelled(accepting).await;
         })
     }
 
@@ -370,7 +376,7 @@ impl BoundListener {
 /// # Errors
 /// The system reports no name.
 pub async fn host_name() -> io::Result<String> {
-    tokio::task::spawn_blocking(host_name_blocking).await?
+    task::spawn_blocking(host_name_blocking).await?
 }
 
 /// [`host_name`] for callers outside a runtime.
@@ -498,6 +504,23 @@ mod tests {
             admitted = tokio::time::timeout(Duration::from_secs(30), peers.recv()) => admitted,
         };
         assert_eq!(admitted, Ok(client.local_addr().ok()));
+    }
+
+    #[tokio::test]
+    async fn port_stays_open_after_a_panic_while_accepting() {
+        let listener = BoundListener::bind("127.0.0.1", 0, 50).await.unwrap();
+        let address = listener.local_addr();
+        let (sender, mut peers) = mpsc::unbounded_channel();
+        let on_accept = move |connection: Accepted| {
+            sender.send(connection.peer).unwrap();
+            panic!("a bug");
+        };
+        listener.serve(AcceptLimits::new(1, usize::MAX), CancellationToken::new(), on_accept);
+
+        for _ in 0..2 {
+            let client = TcpStream::connect(address).await.unwrap();
+            assert_eq!(peers.recv().await, client.local_addr().ok());
+        }
     }
 
     #[tokio::test]

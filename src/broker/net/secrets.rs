@@ -4,11 +4,12 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use crate::task::spawn_blocking;
+
 use config::{
     DIRECTORY_PROVIDER, FILE_PROVIDER, WithPlaceholders, has_file_placeholder,
     replace_placeholders,
 };
-use tokio::task::spawn_blocking;
 
 /// The largest file that is read: the system's truststore is a quarter of that.
 const FILE_BYTES_MAX: u64 = 1 << 20;

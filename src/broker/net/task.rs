@@ -7,7 +7,7 @@ mod injection;
 
 use std::any::Any;
 use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, Location, resume_unwind};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::FutureExt;
@@ -54,6 +54,29 @@ pub fn spawn_watched<T: Send + 'static>(
     runtime.spawn(watched)
 }
 
+/// Runs `work` on a blocking thread of the current runtime.
+#[track_caller]
+pub fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> JoinHandle<T> {
+    let origin = Location::caller();
+    let watched = move || {
+        catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
+            report(origin, &*panic);
+            resume_unwind(panic)
+        })
+    };
+    #[expect(clippy::disallowed_methods, reason = "this is the way that reports a panic")]
+    tokio::task::spawn_blocking(watched)
+}
+
+/// Runs `work` in the current task, which continues after a panic in it.
+pub(crate) async fn survive_panic(work: impl Future) {
+    if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
+        report(Location::caller(), &*panic);
+    }
+}
+
 async fn watch<T>(origin: Origin, mut work: BoxFuture<'static, T>, on_panic: PanicHandler) -> T {
     let polled = poll_fn(|context| {
         if cfg!(debug_assertions) {
@@ -65,13 +88,14 @@ async fn watch<T>(origin: Origin, mut work: BoxFuture<'static, T>, on_panic: Pan
     match AssertUnwindSafe(polled).catch_unwind().await {
         Ok(output) => output,
         Err(panic) => {
-            report(origin, &*panic, on_panic);
+            on_panic(&report(origin, &*panic));
             resume_unwind(panic)
         }
     }
 }
 
-fn report(origin: Origin, panic: &(dyn Any + Send), on_panic: PanicHandler) {
+/// Logs and counts a panic, and returns its description.
+fn report(origin: Origin, panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message =
         message.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
@@ -79,7 +103,7 @@ fn report(origin: Origin, panic: &(dyn Any + Send), on_panic: PanicHandler) {
 
     PANICS.fetch_add(1, Ordering::Relaxed);
     tracing::error!("{why}");
-    on_panic(&why);
+    why
 }
 
 /// How many tasks of this process have panicked.
@@ -103,6 +127,13 @@ mod tests {
         assert!(task.await.is_err_and(|error| error.is_panic()));
         let why = reported.await.unwrap();
         assert!(why.contains("net/task.rs:") && why.ends_with("panicked: bug 7"), "{why}");
+        assert!(panic_count() > before);
+    }
+
+    #[tokio::test]
+    async fn panic_on_a_blocking_thread_is_counted() {
+        let before = panic_count();
+        assert!(spawn_blocking(|| panic!("a bug")).await.is_err_and(|error| error.is_panic()));
         assert!(panic_count() > before);
     }
 

@@ -26,11 +26,11 @@ use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
 use tokio::io::AsyncWriteExt;
-use tokio::task::spawn_blocking;
 
 use crate::peer_link::BoxFuture;
 use crate::secrets::{SecretAccess, SecretError};
 use crate::stream::{BoxedStream, Connector};
+use crate::task::spawn_blocking;
 use stores::StoreError;
 use stream::{TlsStream, buffered};
 use trust::Trust;

@@ -74,7 +74,7 @@ impl<'a> Shell<'a> {
             .spawn()
             .with_context(|| format!("cannot run `{command}`"))?;
         let mut child = KillOnDrop(child);
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = net::task::spawn_blocking(move || {
             let mut output = String::new();
             reader.read_to_string(&mut output).map(|_| output)
         });

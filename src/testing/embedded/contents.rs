@@ -13,8 +13,8 @@ use actors::process::chaos::test_client::TestClient;
 use actors::process::chaos::{Chaos, InitialState};
 use chaos_api::ErrorKind;
 use futures_util::future::BoxFuture;
+use net::task::spawn_blocking;
 use protocol::messages::create_topics_request::CreatableTopic;
-use tokio::task::spawn_blocking;
 
 use self::ledger::Ledger;
 use crate::additions::registry::{self, Registry, Subject};

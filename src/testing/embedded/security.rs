@@ -224,7 +224,7 @@ impl Security {
         // A request may name a user only once.
         for mechanism in ScramMechanism::ALL {
             let users = self.users.clone();
-            let upsertions = tokio::task::spawn_blocking(move || {
+            let upsertions = net::task::spawn_blocking(move || {
                 users.iter().map(|user| upsertion(user, mechanism)).collect()
             })
             .await?;
@@ -252,7 +252,7 @@ impl Security {
         // Only now, because after a crash these files show whom to revoke.
         let files = self.former_users.iter().map(|name| ClientFiles::named(&self.directory, name));
         let files: Vec<_> = files.collect();
-        tokio::task::spawn_blocking(move || files.iter().try_for_each(ClientFiles::remove))
+        net::task::spawn_blocking(move || files.iter().try_for_each(ClientFiles::remove))
             .await?
             .context("cannot remove a former user's files")?;
         cluster.chaos().execute(Command::UndoAll { timeout_ms: None }).await?;

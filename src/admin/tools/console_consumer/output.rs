@@ -11,7 +11,7 @@ use tokio::net::unix::pipe::Sender;
 /// Writes on another thread, so that heartbeats continue while the receiver is slow. Returns how
 /// many bytes were written, and why not all.
 pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
-    let writing = tokio::task::spawn_blocking(move || write_blocking(&text));
+    let writing = net::task::spawn_blocking(move || write_blocking(&text));
     writing.await.unwrap_or_else(|error| (0, Err(error.into())))
 }
 

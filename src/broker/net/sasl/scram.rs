@@ -6,7 +6,8 @@ use base64::prelude::BASE64_STANDARD;
 use config::{Credentials, SCRAM_SALT_BYTES, SaltedPassword, ScramMechanism, Secret};
 use ring::rand::{SecureRandom, SystemRandom};
 use subtle::ConstantTimeEq;
-use tokio::task::spawn_blocking;
+
+use crate::task::spawn_blocking;
 
 /// Fewer would make the password easy to guess for whoever reads the exchange.
 const ITERATIONS_MIN: u32 = 4_096;

@@ -15,7 +15,6 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 
 use super::client_verifier::client_verifier;
 use super::stores::{self, StoreError};
@@ -25,6 +24,7 @@ use super::validity::Validity;
 use super::{client_config, connect, provider, server_verifier, trust, versions};
 use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector, Stream};
+use crate::task::spawn_blocking;
 
 /// How much [`TlsContext::check`] verifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -48,7 +48,7 @@ impl Ledger {
     pub async fn load(path: Option<&Path>) -> Result<Ledger> {
         let Some(path) = path else { return Ok(Ledger::default()) };
         let owned = path.to_owned();
-        let reading = tokio::task::spawn_blocking(move || match std::fs::read(owned) {
+        let reading = net::task::spawn_blocking(move || match std::fs::read(owned) {
             Err(error) if error.kind() == ErrorKind::NotFound => anyhow::Ok(Ledger::default()),
             bytes => Ok(serde_json::from_slice(&bytes?)?),
         });
@@ -62,8 +62,7 @@ impl Ledger {
         let owned = path.to_owned();
         let bytes = serde_json::to_vec(self)?;
         let written =
-            tokio::task::spawn_blocking(move || Disk::os().write_atomically(&owned, &bytes))
-                .await?;
+            net::task::spawn_blocking(move || Disk::os().write_atomically(&owned, &bytes)).await?;
         written.with_context(|| format!("cannot write {}", path.display()))
     }
 

@@ -11,12 +11,12 @@ use hyper::{Request, Response};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, Error, FileRead, HttpSend, OsEnv, Result};
 use ring::{digest, hmac};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::sasl::endpoint::HttpEndpoint;
 use crate::secrets::read_file;
 use crate::stream::Connector;
+use crate::task::spawn_blocking;
 
 /// Outside of AWS, the instance's metadata service never responds. This is shorter than a login
 /// may take, so that the error can say why it failed.

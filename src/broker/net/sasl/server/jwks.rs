@@ -121,7 +121,7 @@ impl Cache {
 async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
     match location {
         JwksLocation::File(path) => {
-            tokio::task::spawn_blocking(move || {
+            crate::task::spawn_blocking(move || {
                 let file = std::fs::File::open(path)?;
                 let mut text = Vec::new();
                 file.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut text).map(|_| text)
