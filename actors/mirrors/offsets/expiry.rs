@@ -135,7 +135,7 @@ async fn check(
         let listed =
             copies.keys().filter_map(|group| listed_offsets.as_mut()?.remove_entry(group));
         let listed = listed.collect();
-        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await;
+        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await?;
         findings.add(&copies, &at_source, previous);
     }
 
@@ -213,7 +213,7 @@ async fn confirm(
     topics: &BTreeMap<&str, TopicId>,
     copies: &Copies,
     mut found: GroupOffsets,
-) -> GroupOffsets {
+) -> Result<GroupOffsets, Error> {
     let mut to_query = Vec::new();
     for (group, origins) in copies {
         let offsets = found.get(group);
@@ -226,8 +226,7 @@ async fn confirm(
     let allowance = Allowance::of(client);
     let ids = image.by_source_id(topics.values().copied());
     for broker in client.view().brokers.into_keys() {
-        let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await;
-        let Ok(fetched) = fetched else { continue };
+        let fetched = groups::fetch(client, broker, &to_query, &|_| true, &allowance).await?;
         to_query.clear();
         for group in fetched {
             let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
@@ -238,7 +237,7 @@ async fn confirm(
             }
         }
     }
-    found
+    Ok(found)
 }
 
 /// Names the copied offset too, so that the coordinator can tell if it has been replaced since.

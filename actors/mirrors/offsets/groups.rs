@@ -27,8 +27,9 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
+use super::coverage::{self, NeededGroups, UNSELECTED_EXAMPLES};
 use super::group_parts::{Parts, count_offsets, keep_listed, keep_requested};
-use super::{coverage, share_groups};
+use super::share_groups;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, expect};
 use crate::mirrors::source::SOURCE_TIMEOUT;
@@ -207,7 +208,8 @@ pub(in crate::mirrors) async fn read(
         });
     }
 
-    let checking = Box::pin(coverage::check(client, config, &listing, SOURCE_TIMEOUT));
+    let needed = NeededGroups::Copied;
+    let checking = Box::pin(coverage::check(client, config, &listing, needed, SOURCE_TIMEOUT));
     let (fetched, coverage) = join(query_brokers(fetches), checking).await;
     // A broker that has failed to list its groups is reason enough.
     if groups.errors.is_empty() {
@@ -318,9 +320,11 @@ async fn list(
         ErrorCode::None => {}
         code => return Err(Problem::GroupsNotListedForSync { code }.into()),
     }
-    listing.lock().add(broker, response.groups.iter().map(|group| group.group_id.as_str()));
+    let examples = response.groups.iter().take(UNSELECTED_EXAMPLES);
+    listing.lock().add(broker, examples.map(|group| group.group_id.as_str()));
     let mut selected = response.groups;
     keep_listed(&mut selected, |group| patterns.matches(&group.group_id), allowance)?;
+    listing.lock().add(broker, selected.iter().map(|group| group.group_id.as_str()));
     Ok(selected)
 }
 

@@ -151,5 +151,8 @@ async fn source_offsets(
     if !source.errors.is_empty() {
         return Err(Problem::SourceOffsetsIncomplete.into());
     }
+    if source.is_unconfirmed {
+        return Err(Problem::SourceCoordinatorsHidden.into());
+    }
     Ok(source.offsets)
 }

@@ -35,9 +35,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::error::Error;
+use crate::mirrors::offsets::coverage::{self, NeededGroups, UNSELECTED_EXAMPLES};
 use crate::mirrors::offsets::group_parts::keep_listed;
 use crate::mirrors::offsets::groups::fetch;
-use crate::mirrors::offsets::{coverage, share_groups};
+use crate::mirrors::offsets::share_groups;
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::temporary::is_temporary;
 
@@ -85,7 +86,8 @@ impl SourceChecker<'_> {
         });
         let queries = try_join_all(queries.collect::<Vec<_>>());
         let time_left = self.until.saturating_duration_since(Instant::now());
-        let checking = coverage::check(&self.client, &config, &listing, time_left);
+        let checking =
+            coverage::check(&self.client, &config, &listing, NeededGroups::All, time_left);
         let (groups, coverage) = try_join(queries, checking).await?;
 
         match coverage {
@@ -158,12 +160,14 @@ impl SourceChecker<'_> {
             }
             .into());
         }
-        listing.lock().add(broker, list.groups.iter().map(|group| group.group_id.as_str()));
+        let examples = list.groups.iter().take(UNSELECTED_EXAMPLES);
+        listing.lock().add(broker, examples.map(|group| group.group_id.as_str()));
         let mut listed = list.groups;
         let is_relevant = |group: &ListedGroup| {
             group.protocol_type == CONNECT || included.matches(&group.group_id)
         };
         keep_listed(&mut listed, is_relevant, allowance)?;
+        listing.lock().add(broker, listed.iter().map(|group| group.group_id.as_str()));
         Ok(listed)
     }
 

@@ -17,7 +17,7 @@ use crate::mirrors::fake_source::{self, BROKER};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const PARTITIONS: i32 = 50;
 
-/// The one group that the source lists.
+/// A group that the source lists, behind many that the user may not look up.
 const LISTED: &str = "shop-orders";
 
 fn topic_error(code: ErrorCode) -> MetadataResponseTopic {
@@ -48,12 +48,22 @@ async fn secured(allows: fn(&str) -> bool, offline: Option<i32>) -> Client {
 }
 
 async fn coverage(client: &Client, settings: &[(&str, &str)]) -> Coverage {
+    coverage_for(client, settings, NeededGroups::Copied).await
+}
+
+async fn coverage_for(
+    client: &Client,
+    settings: &[(&str, &str)],
+    needed: NeededGroups,
+) -> Coverage {
     let all = [("bootstrap.servers", "127.0.0.1:1")].iter().chain(settings);
     let all: ExplicitSettings =
         all.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let mut listing = CoordinatorListing::new(CoordinatorKind::Group);
-    listing.add(BROKER, [LISTED]);
-    check(client, &MirrorConfig::from_settings(&all).unwrap(), &listing, TIMEOUT).await.unwrap()
+    let denied: Vec<_> = (0..100).map(|number| format!("audit-{number}")).collect();
+    listing.add(BROKER, denied.iter().map(String::as_str).chain([LISTED]));
+    let config = MirrorConfig::from_settings(&all).unwrap();
+    check(client, &config, &listing, needed, TIMEOUT).await.unwrap()
 }
 
 #[tokio::test]
@@ -78,12 +88,30 @@ async fn permissions_for_single_groups_suffice_if_the_mirror_names_its_groups() 
 }
 
 #[tokio::test]
-async fn waiver_passes_a_check_that_cannot_run_but_not_one_that_fails() {
+async fn check_that_cannot_run_or_fails_passes_only_with_a_waiver() {
     let waiver = [("mirror.check.exclude", "__consumer_offsets")];
     let client = secured(|group| group == LISTED, None).await;
     assert_eq!(coverage(&client, &[]).await, Coverage::Unknown);
     assert_eq!(coverage(&client, &waiver).await, Coverage::Complete);
-    assert_eq!(coverage(&secured(|_| true, Some(0)).await, &waiver).await, Coverage::Partial);
+    assert_eq!(coverage(&secured(|_| true, Some(0)).await, &waiver).await, Coverage::Complete);
+}
+
+#[tokio::test]
+async fn offline_coordinator_of_other_groups_matters_only_to_a_drain() {
+    let other = (partition_for("billing", PARTITIONS).0 + 1) % PARTITIONS;
+    let client = secured(|_| true, Some(other)).await;
+    for names in ["billing", ""] {
+        let named = [("mirror.groups.include", names)];
+        assert_eq!(coverage(&client, &named).await, Coverage::Complete);
+        assert_eq!(coverage_for(&client, &named, NeededGroups::All).await, Coverage::Partial);
+    }
+}
+
+#[test]
+fn pattern_is_a_name_unless_it_has_an_operator() {
+    assert_eq!(plain_name("app:prod").as_deref(), Some("app:prod"));
+    assert_eq!(plain_name(r"a\.b").as_deref(), Some("a.b"));
+    assert_eq!([plain_name("app.*"), plain_name(r"a\d")], [None, None]);
 }
 
 #[tokio::test]

@@ -197,6 +197,9 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::GroupsDenied
         | Problem::GroupsHidden
         | Problem::SourceCoordinatorsHidden
+        | Problem::TransactionCoordinatorsHidden
+        | Problem::SourceMirrorsHidden
+        | Problem::LoopsUnchecked { .. }
         | Problem::OffsetsWait { .. }
         | Problem::AwaitedUnlisted
         | Problem::AwaitedNotMirrored

@@ -225,19 +225,21 @@ impl Comparer<'_> {
     }
 
     pub(super) async fn transactions(&self) -> Compared {
-        let mut ids = self.transactional_ids().await?;
+        let (mut ids, coverage) = self.transactional_ids().await?;
         let mut probe = None;
         if self.image.has_transactional_ids(self.context.mirror()) {
             probe = Some(self.forwarded_transactions(&mut ids).await?);
         } else if ids.is_empty() && self.are_transactions_hidden().await? {
             return Err(Problem::TransactionsHidden.into());
+        } else if ids.is_empty() && coverage == Coverage::Unknown {
+            return Err(Problem::TransactionCoordinatorsHidden.into());
         }
         ids.retain(|id| !self.ignored.matches(id));
         Ok(Differences::Transactions { probe, unforwarded_ids: ids })
     }
 
     /// The source's transactional ids, as far as the mirror's user may see them.
-    async fn transactional_ids(&self) -> Result<Vec<String>, Error> {
+    async fn transactional_ids(&self) -> Result<(Vec<String>, Coverage), Error> {
         let client = &self.context.client;
         let brokers: Vec<_> = client.view().brokers.into_keys().collect();
         let requests: Vec<_> = brokers
@@ -247,7 +249,8 @@ impl Comparer<'_> {
         let responses = join_all(requests).await;
 
         let mut ids = Vec::new();
-        let mut listing = CoordinatorListing::new(CoordinatorKind::Transaction);
+        let kind = CoordinatorKind::Transaction;
+        let mut listing = CoordinatorListing::new(kind).without_creation();
         for (broker, response) in brokers.into_iter().zip(responses) {
             let response: ListTransactionsResponse = expect(response)?;
             if response.error_code != 0 {
@@ -259,11 +262,15 @@ impl Comparer<'_> {
             ids.extend(states.into_iter().map(|state| state.transactional_id));
         }
 
-        if client.coverage(&listing, SOURCE_TIMEOUT).await? == Coverage::Partial {
+        if self.ignored.matches(kind.topic()) {
+            return Ok((ids, Coverage::Complete));
+        }
+        let coverage = client.coverage(&listing, SOURCE_TIMEOUT).await?;
+        if coverage == Coverage::Partial {
             let code = ErrorCode::CoordinatorNotAvailable;
             return Err(Problem::TransactionsNotListed { code }.into());
         }
-        Ok(ids)
+        Ok((ids, coverage))
     }
 
     /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits
