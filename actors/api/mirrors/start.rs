@@ -13,7 +13,8 @@ pub(crate) mod truncations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mirror::patterns::TopicPatterns;
+use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::problem::Problem;
 use mirror::{MirroringState, SourceError};
 use protocol::api::Request;
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -470,7 +471,7 @@ impl Prepared {
         self.refuse(refusals.collect());
     }
 
-    /// Refuses topics that the source copies from here.
+    /// Refuses topics that the source copies from here, and warns where that cannot be known.
     async fn refuse_loops(&mut self, context: &RequestContext) {
         let host = &context.broker.host;
         let image = host.image();
@@ -491,7 +492,13 @@ impl Prepared {
             return;
         }
         let loops = loops::find(host, &mirror, &config, inactive).await;
-        let refusals = loops.into_iter().map(|(name, path)| {
+        let waived = PatternSet::new(&config.check_exclude).unwrap_or_default();
+        for (name, cause) in loops.unchecked.into_iter().filter(|(name, _)| !waived.matches(name))
+        {
+            self.settings.add_warning(name, Problem::LoopsUnchecked { cause: cause.into() });
+        }
+
+        let refusals = loops.paths.into_iter().map(|(name, path)| {
             let message = format!(
                 "mirroring topic '{name}' would create a loop: {path}; stop it in one of these \
                  mirrors first"

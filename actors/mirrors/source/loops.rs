@@ -1,6 +1,6 @@
 //! Detects mirror loops: topics that the source copies from here, directly or through other
 //! clusters. Lists the source's mirrors, then those of their sources, as far as they can be
-//! reached without credentials. Changes nothing.
+//! reached without credentials, and says for which topics that was not far enough.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use config::MirrorConfig;
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use net::Client;
+use protocol::error_code::MirrorErrorCode;
 use protocol::messages::list_mirrors_response::ListedMirror;
 use protocol::messages::{DescribeMirrorDetailsResponse, ListMirrorsRequest, ListMirrorsResponse};
 use raft::ExplicitSettings;
 use tokio::time::Instant;
 
 use crate::host::Host;
+use crate::mirrors::error::{Error, expect, refusal};
 use crate::mirrors::source;
 
 /// Time for the whole search, and for one request in it.
@@ -23,6 +26,33 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of clusters to query: a chain is rarely longer than three.
 const CLUSTERS_MAX: usize = 8;
+
+/// A mirror that does not exist, but whose description is refused to a user who may not see all.
+const PROBE: &str = "heliograph-probe";
+
+/// The result of a search.
+#[derive(Default)]
+pub struct Loops {
+    /// The topics that would be in a loop, each with its path.
+    pub paths: BTreeMap<String, String>,
+    /// The topics for which the search could not be finished, each with the reason.
+    pub unchecked: BTreeMap<String, Problem>,
+}
+
+impl Loops {
+    fn give_up(&mut self, topics: BTreeSet<String>, cause: &Problem) {
+        self.unchecked.extend(topics.into_iter().map(|topic| (topic, cause.clone())));
+    }
+}
+
+/// What a cluster shows of its mirrors.
+#[derive(Default)]
+struct ShownMirrors {
+    /// The mirrors that copy some of the topics, each with those topics.
+    active: Vec<(ListedMirror, BTreeSet<String>)>,
+    /// Whether ACLs may hide a mirror that copies from here.
+    may_be_hidden: bool,
+}
 
 /// A cluster on a topic's path, and the mirrors that lead from there to here.
 struct Hop {
@@ -33,14 +63,14 @@ struct Hop {
     topics: BTreeSet<String>,
 }
 
-/// Of `topics`, those with which the mirror `mirror` would create a loop, each with its path.
+/// Of `topics`, those with which the mirror `mirror` would create a loop, or might.
 pub async fn find(
     host: &Arc<Host>,
     mirror: &str,
     config: &MirrorConfig,
     topics: BTreeSet<String>,
-) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
+) -> Loops {
+    let mut found = Loops::default();
     let image = host.image();
     let Some(ours) = image.cluster.id() else { return found };
     let deadline = Instant::now() + SEARCH_TIMEOUT;
@@ -50,17 +80,31 @@ pub async fn find(
     let mut known = BTreeSet::new();
     while let Some(Hop { client, after, topics }) = hops.pop_front() {
         if Instant::now() >= deadline {
-            break;
+            found.give_up(topics, &Problem::MirrorsTimedOut);
+            continue;
         }
-        let Some(active) = active_mirrors(&client, &topics).await else { continue };
+        let shown = match shown_mirrors(&client, &topics, ours).await {
+            Ok(shown) => shown,
+            Err(error) => {
+                found.give_up(topics, &error.problem());
+                continue;
+            }
+        };
+        if shown.may_be_hidden {
+            found.give_up(topics, &Problem::SourceMirrorsHidden);
+        }
+        if shown.active.is_empty() {
+            continue;
+        }
+
         let cluster = cluster_name(&client).await;
-        for (listed, copied) in active {
+        for (listed, copied) in shown.active {
             let step = format!("cluster {cluster} (mirror {})", listed.mirror_name);
             let mut path = vec![step];
             path.extend(after.iter().cloned());
             if listed.source_cluster_id == ours {
                 let path = format!("here -> {}", path.join(" -> "));
-                found.extend(copied.into_iter().map(|topic| (topic, path.clone())));
+                found.paths.extend(copied.into_iter().map(|topic| (topic, path.clone())));
             } else if known.len() < CLUSTERS_MAX
                 && known.insert((listed.source_cluster_id.clone(), copied.clone()))
                 && let Some(config) = plain_config(&listed.source_bootstrap)
@@ -79,7 +123,9 @@ pub async fn mirrored_back(
     client: &Client,
     topics: &BTreeSet<String>,
 ) -> BTreeSet<String> {
-    let mut active = active_mirrors(client, topics).await.unwrap_or_default();
+    // A topic that is not known to be mirrored back is reported as written to, which is safe.
+    let listed = list_mirrors(client).await.unwrap_or_default().unwrap_or_default();
+    let mut active = active_among(client, listed, topics).await.unwrap_or_default();
     let image = host.image();
     active.retain(|(listed, _)| image.cluster.id() == Some(&listed.source_cluster_id));
     active.into_iter().flat_map(|(_, copied)| copied).collect()
@@ -96,21 +142,57 @@ fn plain_config(bootstrap: &str) -> Option<MirrorConfig> {
     MirrorConfig::from_settings(&ExplicitSettings::from([(key, bootstrap.to_owned())])).ok()
 }
 
-/// The cluster's mirrors that copy one of the topics; `None` if it has no mirrors or does not
-/// respond.
-async fn active_mirrors(
+async fn shown_mirrors(
     client: &Client,
     topics: &BTreeSet<String>,
-) -> Option<Vec<(ListedMirror, BTreeSet<String>)>> {
-    let list = client.call_any(ListMirrorsRequest::default(), CALL_TIMEOUT).await.ok()?;
-    let list = ListMirrorsResponse::try_from(list).ok()?;
-    if list.mirrors.is_empty() {
-        return None;
+    our_cluster_id: &str,
+) -> Result<ShownMirrors, Error> {
+    let Some(listed) = list_mirrors(client).await? else { return Ok(ShownMirrors::default()) };
+    // A user who sees a mirror from here has been given that permission for this very purpose.
+    let sees_ours = listed.iter().any(|mirror| mirror.source_cluster_id == our_cluster_id);
+    let may_be_hidden = !sees_ours && are_mirrors_hidden(client).await?;
+    Ok(ShownMirrors { active: active_among(client, listed, topics).await?, may_be_hidden })
+}
+
+/// The mirrors that the user may describe; `None` if the cluster cannot have any.
+async fn list_mirrors(client: &Client) -> Result<Option<Vec<ListedMirror>>, Error> {
+    let list: ListMirrorsResponse =
+        match client.call_any(ListMirrorsRequest::default(), CALL_TIMEOUT).await {
+            Err(net::Error::Unsupported { .. }) => return Ok(None),
+            response => expect(response)?,
+        };
+    if let Some(error) = refusal("ListMirrors", list.error_code, list.error_message.as_ref()) {
+        return Err(error);
     }
-    let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await.ok()?;
-    let described = DescribeMirrorDetailsResponse::try_from(described).ok()?;
+    Ok(Some(list.mirrors))
+}
+
+/// A list silently leaves out the mirrors that the user may not describe.
+async fn are_mirrors_hidden(client: &Client) -> Result<bool, Error> {
+    let response = client.describe_mirrors(vec![PROBE.to_owned()], CALL_TIMEOUT).await;
+    let response: DescribeMirrorDetailsResponse = expect(response)?;
+    let denied = MirrorErrorCode::MirrorAuthorizationFailed.code();
+    let is_denied = response.mirrors.iter().any(|mirror| mirror.error_code == denied);
+    Ok(is_denied || response.error_code == denied)
+}
+
+/// Those of the `mirrors` that copy one of the topics.
+async fn active_among(
+    client: &Client,
+    mirrors: Vec<ListedMirror>,
+    topics: &BTreeSet<String>,
+) -> Result<Vec<(ListedMirror, BTreeSet<String>)>, Error> {
+    if mirrors.is_empty() {
+        return Ok(Vec::new());
+    }
+    let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await;
+    let described: DescribeMirrorDetailsResponse = expect(described)?;
+    if let Some(error) = refusal("DescribeMirrors", described.error_code, None) {
+        return Err(error);
+    }
+
     let mut active = Vec::new();
-    for listed in list.mirrors {
+    for listed in mirrors {
         let own =
             described.mirrors.iter().filter(|mirror| mirror.mirror_name == listed.mirror_name);
         let copied = own.flat_map(|mirror| &mirror.topics).filter(|topic| {
@@ -123,5 +205,5 @@ async fn active_mirrors(
             active.push((listed, copied));
         }
     }
-    Some(active)
+    Ok(active)
 }

@@ -43,7 +43,7 @@ mod wake_gate;
 pub use batcher::Batcher;
 pub use budget::{Account, Budget, BudgetOwner, Grant};
 pub use chunks::write_chunks;
-pub use client::coordinators::{CoordinatorKind, CoordinatorListing, Coverage};
+pub use client::coordinators::{CoordinatorKind, CoordinatorListing, Coverage, probe_keys};
 pub use client::peek::{PEEK_BYTES, ReadPosition};
 pub use client::slow_calls::SLOW_CALL_MAX;
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType, address};

@@ -27,7 +27,7 @@ pub(super) struct StartSettings {
     pub(super) refused: Vec<MirrorTopicResult>,
     /// The topics that the source compacts.
     pub(super) compacted: BTreeSet<String>,
-    /// The settings that will differ from the source's, by topic.
+    /// By topic, the settings that will differ, and the checks that could not run.
     warnings: BTreeMap<String, Vec<Problem>>,
 }
 
@@ -135,6 +135,10 @@ impl StartSettings {
             let warning = Problem::SourceKeepsLess { settings };
             self.warnings.entry(topic.to_string()).or_default().push(warning);
         }
+    }
+
+    pub(super) fn add_warning(&mut self, topic: String, warning: Problem) {
+        self.warnings.entry(topic).or_default().push(warning);
     }
 
     /// Adds the warnings to the results of topics that start.

@@ -197,7 +197,6 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::GroupsDenied
         | Problem::GroupsHidden
         | Problem::SourceCoordinatorsHidden
-        | Problem::TransactionCoordinatorsHidden
         | Problem::SourceMirrorsHidden
         | Problem::LoopsUnchecked { .. }
         | Problem::OffsetsWait { .. }

@@ -140,7 +140,6 @@ codes! {
         GroupsDenied = "groups-denied",
         GroupsHidden = "groups-hidden",
         SourceCoordinatorsHidden = "source-coordinators-hidden",
-        TransactionCoordinatorsHidden = "transaction-coordinators-hidden",
         SourceMirrorsHidden = "source-mirrors-hidden",
         LoopsUnchecked { cause: Box<Problem> } = "loops-unchecked",
         ShareGroupsDiffer = "share-groups-differ",

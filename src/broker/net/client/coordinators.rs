@@ -359,7 +359,7 @@ impl CoverageCheck<'_> {
 
 /// Keys with consecutive hash codes, which therefore belong to consecutive partitions. Java hashes
 /// a string as a number in base 31.
-fn probe_keys(prefix: &str) -> impl Iterator<Item = String> {
+pub fn probe_keys(prefix: &str) -> impl Iterator<Item = String> {
     let digits = || ('A'..).take(31);
     let suffixes = digits().flat_map(move |high| digits().map(move |low| (high, low)));
     suffixes.take(PROBES).map(move |(high, low)| format!("{prefix}~heliograph{high}{low}"))

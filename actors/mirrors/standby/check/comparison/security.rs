@@ -232,7 +232,7 @@ impl Comparer<'_> {
         } else if ids.is_empty() && self.are_transactions_hidden().await? {
             return Err(Problem::TransactionsHidden.into());
         } else if ids.is_empty() && coverage == Coverage::Unknown {
-            return Err(Problem::TransactionCoordinatorsHidden.into());
+            self.probe_transaction_coordinators().await?;
         }
         ids.retain(|id| !self.ignored.matches(id));
         Ok(Differences::Transactions { probe, unforwarded_ids: ids })
@@ -271,6 +271,33 @@ impl Comparer<'_> {
             return Err(Problem::TransactionsNotListed { code }.into());
         }
         Ok((ids, coverage))
+    }
+
+    /// Fails if only some made-up ids have a coordinator. Unlike a lookup, a description does not
+    /// create the coordinators' topic, without which no id has one.
+    async fn probe_transaction_coordinators(&self) -> Result<(), Error> {
+        let client = &self.context.client;
+        let transactional_ids: Vec<_> = net::probe_keys("").collect();
+        let count = transactional_ids.len();
+        let request = DescribeTransactionsRequest { transactional_ids };
+        let brokers: Vec<_> = client.view().brokers.into_keys().collect();
+        let calls: Vec<_> =
+            brokers.iter().map(|id| client.call(*id, request.clone(), SOURCE_TIMEOUT)).collect();
+
+        let mut coordinated = BTreeSet::new();
+        for response in join_all(calls).await {
+            let response: DescribeTransactionsResponse = expect(response)?;
+            let not_found = ErrorCode::TransactionalIdNotFound.code();
+            let mut states = response.transaction_states;
+            states.retain(|state| [0, not_found].contains(&state.error_code));
+            coordinated.extend(states.into_iter().map(|state| state.transactional_id));
+        }
+
+        if (1..count).contains(&coordinated.len()) {
+            let code = ErrorCode::CoordinatorNotAvailable;
+            return Err(Problem::TransactionsNotListed { code }.into());
+        }
+        Ok(())
     }
 
     /// Whether the mirror's user may not see transactional ids. ListTransactions silently omits
