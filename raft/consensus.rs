@@ -146,7 +146,8 @@ impl Consensus {
 
         let cell = LeadershipCell::default();
         let start = Box::pin(Consensus::start_on(opened, options, transport, cell.clone()));
-        let error = match tasks::owned_by(cell, start).await {
+        let stop = Arc::new(move |why: String| cell.stop(why));
+        let error = match tasks::stop_on_panic(stop, start).await {
             Ok(consensus) => return Ok(consensus),
             Err(error) => error,
         };

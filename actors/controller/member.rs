@@ -61,7 +61,11 @@ async fn replace(
 ) -> ActorResult<Consensus> {
     let node = host.node_id();
     let dir = store.directory().display().to_string();
-    if timeout(CLOSE_TIMEOUT, stopped.crash().closed()).await.is_err() {
+
+    // The task that would shut openraft down may be the one that failed.
+    drop(stopped.crash());
+    let close = async { stopped.shutdown().await.closed().await };
+    if timeout(CLOSE_TIMEOUT, close).await.is_err() {
         return Err(format!("the metadata store in {dir} does not close: check the disk").into());
     }
 

@@ -183,8 +183,6 @@ pub(super) async fn off_thread<T: Send + 'static>(
 ) -> io::Result<T> {
     match threading {
         Threading::InPlace => Ok(act()),
-        Threading::BlockingPool => {
-            tokio::task::spawn_blocking(act).await.map_err(io::Error::other)
-        }
+        Threading::BlockingPool => net::task::spawn_blocking(act).await.map_err(io::Error::other),
     }
 }

@@ -4,37 +4,33 @@
 //! openraft starts tasks through a function without arguments of ours, so each task inherits its
 //! member from the task that starts it.
 
-use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::Arc;
 
-use futures_util::FutureExt;
-use openraft::rt::AsyncRuntime;
-use openraft_rt_tokio::TokioRuntime;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
-use super::error::panic_message;
-use super::leadership::LeadershipCell;
 use super::transport::BoxFuture;
 
+/// Stops a member for the given reason.
+type Stop = Arc<dyn Fn(String) + Send + Sync>;
+
 tokio::task_local! {
-    static OWNER: LeadershipCell;
+    static STOP: Stop;
 }
 
-/// Runs `work`. The tasks that it starts, and those that they start, report to `owner`.
-pub(super) async fn owned_by<T>(owner: LeadershipCell, work: BoxFuture<'static, T>) -> T {
-    OWNER.scope(owner, work).await
+/// Runs `work`. A panic in a task that it starts, directly or not, calls `stop`.
+pub(super) async fn stop_on_panic<T>(stop: Stop, work: BoxFuture<'static, T>) -> T {
+    STOP.scope(stop, work).await
 }
 
 /// Starts a task of the current member.
+#[track_caller]
 pub(super) fn spawn<T: Send + 'static>(task: BoxFuture<'static, T>) -> JoinHandle<T> {
-    let Ok(owner) = OWNER.try_with(LeadershipCell::clone) else {
+    let Ok(stop) = STOP.try_with(Arc::clone) else {
         // The task is part of a call into openraft, whose caller gets an error if it panics.
-        return TokioRuntime::spawn(task);
+        return net::task::spawn(task);
     };
 
-    TokioRuntime::spawn(OWNER.scope(owner.clone(), async move {
-        AssertUnwindSafe(task).catch_unwind().await.unwrap_or_else(|panic| {
-            owner.stop(format!("one of its tasks panicked: {}", panic_message(panic.as_ref())));
-            resume_unwind(panic)
-        })
-    }))
+    let task = STOP.scope(Arc::clone(&stop), task);
+    net::task::spawn_watched(&Handle::current(), task, move |why| stop(why.to_owned()))
 }

@@ -4,6 +4,7 @@ mod first_metadata;
 mod formats;
 mod heartbeats;
 mod new_controller;
+mod panics;
 mod rebuild;
 mod silent_broker;
 mod unreachable;

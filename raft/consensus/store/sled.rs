@@ -306,7 +306,7 @@ fn sled_error(dir: &Path, error: ::sled::Error) -> Error {
         ::sled::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
             Error::Corrupt { dir, reason: error.to_string() }
         }
-        ::sled::Error::Io(error) => Error::from_io(&dir, "a call of sled", &error),
+        ::sled::Error::Io(error) => Error::from_io(&dir, "reading or writing", &error),
         ::sled::Error::CollectionNotFound(_)
         | ::sled::Error::Unsupported(_)
         | ::sled::Error::ReportableBug(_)

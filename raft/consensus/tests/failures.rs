@@ -69,7 +69,8 @@ async fn panic_in_a_task_stops_the_member_and_closes_its_store() {
     // It asks for votes in tasks whose results nobody awaits, perhaps before this call returns.
     drop(consensus.initialise(cluster.members()).await);
 
-    assert_eq!(why_stopped(&consensus).await, "one of its tasks panicked: the link is broken");
+    let why = why_stopped(&consensus).await;
+    assert!(why.ends_with("panicked: the link is broken"), "{why}");
     closed(consensus.guard()).await;
 }
 
