@@ -83,7 +83,8 @@ impl From<net::Error> for CallError {
                 CallError::Source(SourceError::NotAuthenticated { reason })
             }
             net::Error::FetchTooLarge { bytes_max, cause: Some(records), .. } => {
-                CallError::other(oversized_batch(records.bytes, bytes_max).to_string())
+                let problem = oversized_batch(records.bytes, bytes_max);
+                CallError::Source(SourceError::OversizedBatch(Box::new(problem)))
             }
             net::Error::Unsupported { .. }
             | net::Error::Protocol { .. }

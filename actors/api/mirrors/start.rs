@@ -446,7 +446,9 @@ fn refusal_of(error: &SourceError) -> StartError {
         SourceError::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
         SourceError::TopicRecreated { .. } => ErrorCode::InconsistentTopicId,
         SourceError::OldFormat => ErrorCode::UnsupportedForMessageFormat,
-        SourceError::SettingsNotDescribed | SourceError::Other { .. } => ErrorCode::InvalidRequest,
+        SourceError::SettingsNotDescribed
+        | SourceError::OversizedBatch(_)
+        | SourceError::Other { .. } => ErrorCode::InvalidRequest,
     };
     StartError::new(code, error.to_string())
 }

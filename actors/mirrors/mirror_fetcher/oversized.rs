@@ -1,8 +1,9 @@
-//! Takes a partition out of the fetches while its next batch is too large for this node, so that
-//! the others continue.
+//! Takes a partition out of the fetches while a batch that it has to copy or compare is too large
+//! for this node, so that the others continue.
 
 use std::time::Duration;
 
+use mirror::problem::Problem;
 use protocol::fetch_head::LargeRecords;
 use protocol::ids::{Offset, TopicIdPartition};
 
@@ -37,7 +38,27 @@ pub(super) fn on_too_large(
         return fetcher.back_off();
     };
 
-    let problem = source::oversized_batch(records.bytes, limit);
+    hold_back(fetcher, id, offset, source::oversized_batch(records.bytes, limit));
+    fetcher.send_request();
+}
+
+/// The logs cannot be compared, as when the last batch was copied under a higher limit. Copying on
+/// without that check could continue a log that the source has replaced.
+pub(super) fn on_comparison_too_large(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    problem: Problem,
+) {
+    let view = fetcher.running.get(&id).and_then(|partition| partition.shared().view());
+    hold_back(fetcher, id, view.map_or(Offset::ZERO, |view| view.log_end()), problem);
+}
+
+fn hold_back(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    offset: Offset,
+    problem: Problem,
+) {
     if let Some(assigned) = fetcher.partitions.get_mut(&id) {
         tracing::warn!(
             mirror = %fetcher.shared.name, topic = %assigned.partition.topic,
@@ -47,8 +68,6 @@ pub(super) fn on_too_large(
         fetcher.hold_back_for(id, pause);
     }
     fetcher.shared.offsets.record_blocked_offset(id, offset, problem);
-
-    fetcher.send_request();
 }
 
 /// The partition of these records and their offset, unless its position has changed since the

@@ -17,7 +17,9 @@ use ractor::RpcReplyPort;
 use storage::epochs::EpochStart;
 
 use super::history_check::HistoryCheck;
-use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, standby};
+use super::{
+    FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, oversized, standby,
+};
 use crate::error::{ActorRefusal, Error};
 use crate::mirrors::batches;
 use crate::mirrors::source::scan::SourceLeader;
@@ -514,6 +516,9 @@ impl MirrorFetcherState {
             }
             CallError::Source(error @ SourceError::Temporary { .. }) => {
                 self.retry_after_error(id, &error.problem());
+            }
+            CallError::Source(SourceError::OversizedBatch(problem)) => {
+                oversized::on_comparison_too_large(self, id, *problem);
             }
             CallError::Source(error) => self.end(id, SourceEvent::Failed(error)),
             CallError::Link(why) => {

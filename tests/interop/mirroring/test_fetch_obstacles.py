@@ -129,6 +129,22 @@ def test_batch_above_the_memory_limit_delays_only_its_partition_until_the_limit_
         wait_copied(node.mirrors(), name, large, 3)
 
 
+def test_copied_batch_that_is_too_large_to_compare_makes_its_partition_wait(unique):
+    with harness.Heliograph(nodes=1) as origin, harness.Heliograph(nodes=1) as node:
+        topic = create_topic(origin, unique("lowered"), 1, **{"max.message.bytes": 50 * MIB})
+        produce(origin, topic, 1, size=44 * MIB, **{"message.max.bytes": 50 * MIB})
+        cli = node.mirrors()
+        cli.create(topic, origin.bootstrap)
+        cli.start(topic, topic)
+        wait_copied(cli, topic, topic, 1)
+
+        node.kill()
+        node.overrides["memory.limit.bytes"] = 128 * MIB
+        node.restart()
+        row = wait_reason(cli, topic, topic, "allows only")
+        assert (row["state"], row["reason"]["code"]) == ("MIRRORING", "batch-exceeds-memory"), row
+
+
 @pytest.mark.long
 def test_partition_continues_once_kafka_has_deleted_the_batch_above_the_memory_limit(unique):
     name, limit = unique("deleted"), {"memory.limit.bytes": 128 * MIB}

@@ -208,6 +208,8 @@ pub enum SourceError {
     OldFormat,
     /// The source does not support DescribeConfigs, and the mirror is to copy settings.
     SettingsNotDescribed,
+    /// A batch that has to be compared is too large for this node. The problem names the limit.
+    OversizedBatch(Box<Problem>),
     /// Anything else: an error code, a corrupt batch.
     Other {
         /// One line for the operator.
@@ -238,6 +240,7 @@ impl SourceError {
             }
             SourceError::OldFormat => Problem::OldFormat,
             SourceError::SettingsNotDescribed => Problem::SettingsNotDescribed,
+            SourceError::OversizedBatch(problem) => *problem,
             SourceError::Temporary { reason } | SourceError::Other { reason } => {
                 Problem::Other { message: reason }
             }

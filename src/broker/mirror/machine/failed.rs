@@ -81,7 +81,9 @@ pub(super) fn on_source_error(
         SourceError::ClusterChanged { .. }
         | SourceError::OldFormat
         | SourceError::SettingsNotDescribed => (PartitionFailure::Permanent, NOT_RETRIED),
-        SourceError::Other { .. } => return on_error(context, attempt, error.problem()),
+        SourceError::OversizedBatch(_) | SourceError::Other { .. } => {
+            return on_error(context, attempt, error.problem());
+        }
     };
     let row = failed_row(&context, stored_attempt, error.problem());
     begin(context, row, failure)
