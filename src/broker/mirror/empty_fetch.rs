@@ -137,7 +137,7 @@ pub fn shows_compaction(start: i64, batches: impl IntoIterator<Item = BatchHeade
 
 /// What a reader does after an empty response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ReaderStep {
     /// The offsets below this one have no records.
     SkipTo(i64),
     /// Fetch the same offset again after this pause.
@@ -177,7 +177,7 @@ impl FetchSize {
 /// The empty responses that one reader has had.
 #[derive(Clone, Debug)]
 pub struct EmptyFetchRule {
-    patience: Duration,
+    timeout: Duration,
     /// The number of empty responses for the current offset.
     count: u32,
     /// The end of the log in the previous one, if that was [`EmptyFetch::Silent`].
@@ -186,10 +186,10 @@ pub struct EmptyFetchRule {
 }
 
 impl EmptyFetchRule {
-    /// The reader fails once an offset has had only empty responses for `patience`.
+    /// The reader fails once an offset has had only empty responses for `timeout`.
     #[must_use]
-    pub fn new(patience: Duration) -> EmptyFetchRule {
-        EmptyFetchRule { patience, count: 0, previous_end: None, size: FetchSize::default() }
+    pub fn new(timeout: Duration) -> EmptyFetchRule {
+        EmptyFetchRule { timeout, count: 0, previous_end: None, size: FetchSize::default() }
     }
 
     /// The size of the next fetch.
@@ -220,22 +220,22 @@ impl EmptyFetchRule {
         empty: &EmptyFetch,
         facts: Option<LogFacts>,
         waited: Duration,
-    ) -> Step {
+    ) -> ReaderStep {
         let cause = match (empty, self.in_question(empty).zip(facts)) {
             (EmptyFetch::Withheld(cause), _) => *cause,
             (EmptyFetch::Silent(_), None) => Cause::Unchecked,
             (EmptyFetch::Silent(_), Some((offsets, facts))) => {
                 let Some(cause) = facts.doubt(&offsets) else {
-                    *self = EmptyFetchRule::new(self.patience);
-                    return Step::SkipTo(offsets.end);
+                    *self = EmptyFetchRule::new(self.timeout);
+                    return ReaderStep::SkipTo(offsets.end);
                 };
                 cause
             }
         };
         // The first silent response in a row has had no chance to be checked.
         let is_unchecked = matches!(empty, EmptyFetch::Silent(_)) && self.previous_end.is_none();
-        if waited >= self.patience && !is_unchecked {
-            return Step::Fail(cause);
+        if waited >= self.timeout && !is_unchecked {
+            return ReaderStep::Fail(cause);
         }
 
         let pause = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(self.count)).min(PAUSE_MAX);
@@ -245,7 +245,7 @@ impl EmptyFetchRule {
             EmptyFetch::Silent(offsets) => Some(offsets.end),
             EmptyFetch::Withheld(_) => None,
         };
-        Step::Retry(pause)
+        ReaderStep::Retry(pause)
     }
 }
 

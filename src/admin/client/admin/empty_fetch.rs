@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mirror::empty_fetch::{
-    Cause, EmptyFetch, EmptyFetchRule, LocalLog, LogFacts, Step, shows_compaction,
+    Cause, EmptyFetch, EmptyFetchRule, LocalLog, LogFacts, ReaderStep, shows_compaction,
 };
 use protocol::api::ApiKey;
 use protocol::batch;
@@ -38,9 +38,9 @@ pub struct EmptyFetches {
 }
 
 impl EmptyFetches {
-    /// The reader fails once an offset has had only empty responses for `patience`.
-    pub fn new(patience: Duration) -> EmptyFetches {
-        EmptyFetches { rule: EmptyFetchRule::new(patience), since: None }
+    /// The reader fails once an offset has had only empty responses for `timeout`.
+    pub fn new(timeout: Duration) -> EmptyFetches {
+        EmptyFetches { rule: EmptyFetchRule::new(timeout), since: None }
     }
 
     /// The size of the next fetch.
@@ -65,21 +65,21 @@ impl EmptyFetches {
     ) -> Result<i64> {
         let since = *self.since.get_or_insert_with(Instant::now);
         let facts = match self.rule.in_question(empty) {
-            Some(_) => Box::pin(admin.log_facts(leader, position)).await.map(Some),
+            Some(_) => Box::pin(log_facts(admin, leader, position)).await.map(Some),
             None => Ok(None),
         };
 
         let known = facts.as_ref().ok().copied().flatten();
         match self.rule.on_empty(empty, known, since.elapsed()) {
-            Step::SkipTo(offset) => {
+            ReaderStep::SkipTo(offset) => {
                 self.since = None;
                 Ok(offset)
             }
-            Step::Retry(pause) => {
+            ReaderStep::Retry(pause) => {
                 tokio::time::sleep(pause).await;
                 Ok(position.offset)
             }
-            Step::Fail(cause) => Err(failure(position, cause, facts.err())),
+            ReaderStep::Fail(cause) => Err(failure(position, cause, facts.err())),
         }
     }
 }
@@ -90,71 +90,73 @@ fn failure(position: &ReadPosition, cause: Cause, query_error: Option<Error>) ->
     Error::Failed(format!("{partition}: {}{detail}", cause.describe(*offset)))
 }
 
-impl Admin {
-    async fn log_facts(&self, leader: i32, position: &ReadPosition) -> Result<LogFacts> {
-        let partition = &position.partition;
-        let has_policy = refused_as_none(self.has_compact_policy(leader, partition).await)?;
-        let local = refused_as_none(self.local_log(leader, partition).await)?.flatten();
+async fn log_facts(admin: &Admin, leader: i32, position: &ReadPosition) -> Result<LogFacts> {
+    let partition = &position.partition;
+    let has_policy = refused_as_none(has_compact_policy(admin, leader, partition).await)?;
+    let local = refused_as_none(local_log(admin, leader, partition).await)?.flatten();
 
-        let is_compacted = has_policy == Some(true)
-            || (local.is_none() && Box::pin(self.begins_with_gaps(leader, position)).await?);
-        Ok(LogFacts { is_compacted, local })
+    let is_compacted = has_policy == Some(true)
+        || (local.is_none() && Box::pin(begins_with_gaps(admin, leader, position)).await?);
+    Ok(LogFacts { is_compacted, local })
+}
+
+async fn has_compact_policy(
+    admin: &Admin,
+    leader: i32,
+    partition: &TopicPartition,
+) -> Result<bool> {
+    let names = [partition.topic.to_string()];
+    let topics = admin.topic_settings_at(Some(leader), &names, Some(&[CLEANUP_POLICY])).await?;
+
+    let policy = topics.get(&names[0]).and_then(|settings| settings.get(CLEANUP_POLICY));
+    let policy = policy.and_then(|setting| setting.value.as_deref()).unwrap_or_default();
+    Ok(policy.split(',').any(|policy| policy.trim() == "compact"))
+}
+
+/// Returns `None` for a broker that is too old: it would mistake the queries for timestamps.
+async fn local_log(
+    admin: &Admin,
+    leader: i32,
+    partition: &TopicPartition,
+) -> Result<Option<LocalLog>> {
+    let link = admin.client.reconnecting(leader, 0);
+    let connection = link.connection(admin.attempt_timeout()).await?;
+    if connection.version(ApiKey::ListOffsets) < Some(EARLIEST_LOCAL_VERSION) {
+        return Ok(None);
     }
 
-    async fn has_compact_policy(&self, leader: i32, partition: &TopicPartition) -> Result<bool> {
-        let names = [partition.topic.to_string()];
-        let topics = self.topic_settings_at(Some(leader), &names, Some(&[CLEANUP_POLICY])).await?;
+    let newest = list_offset(admin, leader, partition, MAX_TIMESTAMP).await?;
+    let start = list_offset(admin, leader, partition, EARLIEST_LOCAL).await?.offset;
+    let newest_record = (newest.timestamp >= 0).then_some(newest.offset);
+    Ok((start >= 0).then_some(LocalLog { start, newest_record }))
+}
 
-        let policy = topics.get(&names[0]).and_then(|settings| settings.get(CLEANUP_POLICY));
-        let policy = policy.and_then(|setting| setting.value.as_deref()).unwrap_or_default();
-        Ok(policy.split(',').any(|policy| policy.trim() == "compact"))
-    }
+async fn begins_with_gaps(admin: &Admin, leader: i32, position: &ReadPosition) -> Result<bool> {
+    let start = list_offset(admin, leader, &position.partition, EARLIEST).await?.offset;
+    let first = ReadPosition { offset: start, ..position.clone() };
+    let response: FetchResponse = admin.call(leader, fetch::request(&[first], SAMPLE)).await?;
 
-    /// Returns `None` for a broker that is too old: it would mistake the queries for timestamps.
-    async fn local_log(
-        &self,
-        leader: i32,
-        partition: &TopicPartition,
-    ) -> Result<Option<LocalLog>> {
-        let link = self.client.reconnecting(leader, 0);
-        let connection = link.connection(self.attempt_timeout()).await?;
-        if connection.version(ApiKey::ListOffsets) < Some(EARLIEST_LOCAL_VERSION) {
-            return Ok(None);
-        }
+    let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+    let batches = partitions.filter_map(|data| data.records).flat_map(batch::split);
+    Ok(shows_compaction(start, batches.map_while(|batch| Some(batch.ok()?.header))))
+}
 
-        let newest = self.list_offset(leader, partition, MAX_TIMESTAMP).await?;
-        let start = self.list_offset(leader, partition, EARLIEST_LOCAL).await?.offset;
-        let newest_record = (newest.timestamp >= 0).then_some(newest.offset);
-        Ok((start >= 0).then_some(LocalLog { start, newest_record }))
-    }
+async fn list_offset(
+    admin: &Admin,
+    leader: i32,
+    partition: &TopicPartition,
+    timestamp: i64,
+) -> Result<ListOffsetsPartitionResponse> {
+    let topic = partition.topic.as_str();
+    let request = ListOffsetsRequest {
+        timeout_ms: 10_000,
+        ..ListOffsetsRequest::for_partitions([(topic, partition.partition.0)], timestamp)
+    };
+    let response: ListOffsetsResponse = admin.call(leader, request).await?;
 
-    async fn begins_with_gaps(&self, leader: i32, position: &ReadPosition) -> Result<bool> {
-        let start = self.list_offset(leader, &position.partition, EARLIEST).await?.offset;
-        let first = ReadPosition { offset: start, ..position.clone() };
-        let response: FetchResponse = self.call(leader, fetch::request(&[first], SAMPLE)).await?;
-
-        let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        let batches = partitions.filter_map(|data| data.records).flat_map(batch::split);
-        Ok(shows_compaction(start, batches.map_while(|batch| Some(batch.ok()?.header))))
-    }
-
-    async fn list_offset(
-        &self,
-        leader: i32,
-        partition: &TopicPartition,
-        timestamp: i64,
-    ) -> Result<ListOffsetsPartitionResponse> {
-        let topic = partition.topic.as_str();
-        let request = ListOffsetsRequest {
-            timeout_ms: 10_000,
-            ..ListOffsetsRequest::for_partitions([(topic, partition.partition.0)], timestamp)
-        };
-        let response: ListOffsetsResponse = self.call(leader, request).await?;
-
-        let result = only(topic, only(topic, response.topics)?.partitions)?;
-        check(partition, result.error_code, None)?;
-        Ok(result)
-    }
+    let result = only(topic, only(topic, response.topics)?.partitions)?;
+    check(partition, result.error_code, None)?;
+    Ok(result)
 }
 
 /// A question that the broker will never answer gives no evidence, but another one still may.

@@ -8,7 +8,7 @@ use protocol::ids::{Offset, TimestampMs};
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const WANTED_BYTES: i32 = 8 << 20;
 
 /// A log of batches with one record each, and its broker.
@@ -57,7 +57,7 @@ impl Broker {
 
     /// The offsets of the records that a reader gets, and why it failed, if it did.
     fn read(&self) -> (Vec<i64>, Option<Cause>) {
-        let mut rule = EmptyFetchRule::new(PATIENCE);
+        let mut rule = EmptyFetchRule::new(TIMEOUT);
         let mut records = Vec::new();
         let mut offset = 0;
         let mut waited = Duration::ZERO;
@@ -73,9 +73,9 @@ impl Broker {
                     waited = Duration::ZERO;
                 }
                 Err(empty) => match rule.on_empty(&empty, Some(self.facts()), waited) {
-                    Step::SkipTo(end) => offset = end,
-                    Step::Retry(pause) => waited += pause,
-                    Step::Fail(cause) => return (records, Some(cause)),
+                    ReaderStep::SkipTo(end) => offset = end,
+                    ReaderStep::Retry(pause) => waited += pause,
+                    ReaderStep::Fail(cause) => return (records, Some(cause)),
                 },
             }
         }
@@ -151,9 +151,9 @@ fn partial_old_or_redirected_response_is_never_silent() {
 #[test]
 fn records_that_arrive_between_two_empty_responses_are_not_skipped() {
     let facts = Some(LogFacts { is_compacted: true, local: None });
-    let mut rule = EmptyFetchRule::new(PATIENCE);
-    let steps = [9, 12].map(|end| rule.on_empty(&EmptyFetch::Silent(5..end), facts, PATIENCE));
-    assert_eq!(steps, [Step::Retry(PAUSE_MIN), Step::SkipTo(9)]);
+    let mut rule = EmptyFetchRule::new(TIMEOUT);
+    let steps = [9, 12].map(|end| rule.on_empty(&EmptyFetch::Silent(5..end), facts, TIMEOUT));
+    assert_eq!(steps, [ReaderStep::Retry(PAUSE_MIN), ReaderStep::SkipTo(9)]);
 }
 
 #[test]
@@ -161,16 +161,16 @@ fn offsets_are_not_skipped_if_the_broker_knows_a_record_there_or_does_not_answer
     let local = Some(LocalLog { start: 0, newest_record: Some(8) });
     let known = Some(LogFacts { is_compacted: false, local });
     for (facts, cause) in [(known, Cause::Unexplained), (None, Cause::Unchecked)] {
-        let mut rule = EmptyFetchRule::new(PATIENCE);
+        let mut rule = EmptyFetchRule::new(TIMEOUT);
         let empty = EmptyFetch::Silent(5..9);
         rule.on_empty(&empty, facts, Duration::ZERO);
-        assert_eq!(rule.on_empty(&empty, facts, PATIENCE), Step::Fail(cause));
+        assert_eq!(rule.on_empty(&empty, facts, TIMEOUT), ReaderStep::Fail(cause));
     }
 }
 
 #[test]
 fn fetches_shrink_after_an_empty_response_and_grow_back() {
-    let mut rule = EmptyFetchRule::new(PATIENCE);
+    let mut rule = EmptyFetchRule::new(TIMEOUT);
     rule.on_empty(&EmptyFetch::Silent(5..9), None, Duration::ZERO);
     assert_eq!([rule.fetch_bytes(WANTED_BYTES), rule.fetch_bytes(1)], [1 << 20, 1]);
 
