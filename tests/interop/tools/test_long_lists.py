@@ -4,6 +4,7 @@ import subprocess
 
 import harness
 import pytest
+from confluent_kafka.admin import NewTopic
 
 LIST_BYTES_MAX = 32_767
 NAMES = [f"a.events{number}.v1" for number in range(2_000)]
@@ -62,3 +63,22 @@ def test_longer_list_is_refused_with_its_length_and_the_limit(cluster, length, t
         assert f"has {length} bytes" in done.stderr, done.stderr[:500]
         assert f"Kafka's protocol allows {LIST_BYTES_MAX}" in done.stderr
         assert len(done.stderr) < 500
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_more_topics_than_a_setting_holds_are_started_and_stopped_by_name(cluster):
+    names = [f"search.billing.events{number}.v1" for number in range(2_500)]
+    admin = harness.admin(cluster.source_address)
+    for created in admin.create_topics([NewTopic(name, 1, 1) for name in names]).values():
+        created.result(120)
+    mirrors = cluster.mirrors()
+    mirrors.create("named", cluster.source_address)
+
+    for action, state in ("--start", "MIRRORING"), ("--stop", "STOPPED"):
+        mirrors.must(action, "--mirror", "named", "--topics", ",".join(names), timeout=200)
+
+        def has_reached(state=state):
+            rows = mirrors.describe("named")
+            return sorted(row["topic"] for row in rows if row["state"] == state) == sorted(names)
+        harness.eventually(has_reached, 200, state, 2)
