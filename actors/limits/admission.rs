@@ -51,6 +51,9 @@ pub struct MirrorPermits {
     pub source_samples: Arc<SamplePermits>,
     /// The responses of sources.
     pub source_responses: Budget,
+    /// The offsets that the mirrors copy. They share one account, so they get no more together
+    /// than one gets alone.
+    pub copied_offsets: Account,
 }
 
 /// Limits the samples of source logs in memory.
@@ -71,6 +74,8 @@ impl MirrorPermits {
                 peeks: Semaphore::new(memory.size(sizes::SOURCE_PEEKS)),
             }),
             source_responses: Budget::new(memory.size(sizes::SOURCE_RESPONSE_BYTES)),
+            copied_offsets: Budget::new(sizes::copied_offsets_bytes(memory))
+                .account(BudgetOwner::Process),
         }
     }
 }

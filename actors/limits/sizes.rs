@@ -125,9 +125,14 @@ pub(crate) const SOURCE_FRAME_BYTES: Share = Share { divisor: 3, max: 256 * MIB 
 /// partitions.
 pub(crate) const SOURCE_PARTS_BYTES: Share = Share { divisor: 16, max: 64 * MIB };
 
-/// The offsets of the groups that a mirror copies, with all that the node keeps for each of them:
-/// enough for more than 3 million.
-pub(crate) const COPIED_OFFSETS_BYTES: Share = Share { divisor: 2, max: 1_536 * MIB };
+/// The offsets that all mirrors of a node copy, including what their coordinators keep: two thirds
+/// of the memory, which under a limit of 256 MiB is enough for 300,000 offsets.
+pub(super) fn copied_offsets_bytes(memory: NodeMemory) -> usize {
+    2 * memory.size(COPIED_OFFSETS_THIRD)
+}
+
+/// One of those thirds.
+pub(crate) const COPIED_OFFSETS_THIRD: Share = Share { divisor: 3, max: 1_024 * MIB };
 
 /// Samples of source logs that a node holds at a time. Each has at least one batch.
 pub(super) const SOURCE_SAMPLES: Share = Share { divisor: 16 * MIB, max: 128 };

@@ -14,6 +14,7 @@ use super::error::Error;
 use super::offsets::changes::OffsetChanges;
 use super::offsets::expiry_state::Expiry;
 use super::offsets::share_groups::Floors;
+use super::source::allowance::OffsetReservation;
 use super::standby::sync_status::{StandbySyncStatus, StandbyTopicStatus};
 
 /// The results of a step so far.
@@ -91,6 +92,7 @@ pub struct SyncStatus {
     steps: Mutex<BTreeMap<SyncStep, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
+    pub(super) offset_reservation: OffsetReservation,
     pub(super) expiry: Mutex<Expiry>,
     pub(super) share_floors: Floors,
     /// The source's share groups that read the topics, as of the last copy of offsets.
@@ -116,6 +118,7 @@ impl SyncStatus {
         self.steps.lock().clear();
         self.topics.lock().clear();
         *self.offset_changes.lock() = OffsetChanges::default();
+        self.offset_reservation.release();
         *self.expiry.lock() = Expiry::default();
         self.standby.clear();
     }

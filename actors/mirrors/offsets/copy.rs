@@ -51,6 +51,7 @@ pub async fn copy_offsets(
     if image.followed_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(SyncStep::Groups);
+        syncs.offset_reservation.release();
         syncs.standby.refused_commits.lock().clear();
         return Ok(UncopiedOffsets::default());
     }
@@ -165,7 +166,14 @@ async fn read_source_groups(
     let topics: BTreeMap<&str, TopicId> =
         image.followed_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
     let groups = groups::read(context, image, config, &topics, ReadPurpose::Copy).await;
-    Ok(groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() }))
+    let groups =
+        groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() });
+
+    // The offsets of groups that could not be read are still remembered.
+    let reservation = &context.shared.syncs.offset_reservation;
+    let bytes_min = if groups.errors.is_empty() { 0 } else { reservation.bytes() };
+    reservation.set(&context.host.mirror_permits.copied_offsets, groups.bytes.max(bytes_min));
+    Ok(groups)
 }
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are

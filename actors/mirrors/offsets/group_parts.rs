@@ -106,16 +106,15 @@ mod tests {
     use protocol::messages::offset_fetch_response::OffsetFetchResponseTopics;
 
     use super::*;
-    use crate::limits::memory::NodeMemory;
+    use crate::mirrors::source::allowance::OffsetReservation;
 
     #[test]
     fn offsets_are_refused_once_the_allowance_is_used_up() {
         let topics =
             vec![OffsetFetchResponseTopics { name: "t".repeat(1 << 20), ..Default::default() }];
         let groups = [OffsetFetchResponseGroup { topics, ..Default::default() }];
-        let mut memory = NodeMemory::default();
-        memory.process_bytes = Some(512 << 20);
-        let allowance = Allowance::for_copy(memory);
+        let budget = net::Budget::new(256 << 20).account(net::BudgetOwner::Process);
+        let allowance = OffsetReservation::default().allowance(&budget);
         let kept = (0..1_000).take_while(|_| count_offsets(&groups, &allowance).is_ok());
         assert_eq!(kept.count(), 255);
     }

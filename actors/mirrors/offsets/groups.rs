@@ -52,9 +52,9 @@ const COMMITTING_PROTOCOL_TYPES: [&str; 3] = ["", "consumer", "streams"];
 const READ_OFFSET_BYTES: usize = 72;
 const READ_OFFSETS_MIN: usize = 11;
 
-/// The memory of a copied offset: as it was read, in a standby's round, in the record of changes,
-/// and at its coordinator. A group with fewer offsets than the minimum costs no less.
-const COPIED_OFFSET_BYTES: usize = 400;
+/// The memory of a copied offset, as measured: in the copy, in a standby's round, in the record of
+/// changes and, for half of it, at its coordinator. A group costs at least as much as a few.
+const COPIED_OFFSET_BYTES: usize = 520;
 const COPIED_OFFSETS_MIN: usize = 5;
 
 /// How many of those places also hold the offset's metadata and its group's name.
@@ -99,6 +99,8 @@ pub(in crate::mirrors) type GroupOffsets =
 #[derive(Default)]
 pub(in crate::mirrors) struct SourceGroups {
     pub(in crate::mirrors) offsets: Arc<GroupOffsets>,
+    /// What was charged for `offsets`.
+    pub(super) bytes: usize,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
     /// The share groups. Their entries in `offsets` are start offsets.
@@ -170,7 +172,9 @@ pub(in crate::mirrors) async fn read(
 
     let (allowance, floors) = match purpose {
         ReadPurpose::Copy => {
-            (Allowance::for_copy(context.host.memory), Some(&context.shared.syncs.share_floors))
+            let syncs = &context.shared.syncs;
+            let budget = &context.host.mirror_permits.copied_offsets;
+            (syncs.offset_reservation.allowance(budget), Some(&syncs.share_floors))
         }
         ReadPurpose::Comparison => (Allowance::of(client), None),
     };
@@ -218,6 +222,7 @@ pub(in crate::mirrors) async fn read(
 
     for fetched in fetched.into_iter().flatten() {
         for group in groups.or_record_error(fetched) {
+            groups.bytes += group.bytes(purpose);
             groups.add(group);
         }
     }

@@ -4,8 +4,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::limits::memory::{NodeMemory, Share};
-use crate::limits::sizes::{COPIED_OFFSETS_BYTES, SOURCE_PARTS_BYTES};
+use net::{Account, Grant};
+use parking_lot::Mutex;
+
+use crate::limits::memory::Share;
+use crate::limits::sizes::{COPIED_OFFSETS_THIRD, SOURCE_PARTS_BYTES};
 
 /// A pass may keep as much as this many of the largest responses. Without a memory limit, that is
 /// enough for about 3 million offsets, or the settings of 70,000 topics.
@@ -18,7 +21,7 @@ const ENTRY_BYTES: usize = 64;
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "the source's groups, offsets or settings need more than {} MiB of memory: select fewer \
-     groups or topics for this mirror, or raise a memory limit that is below {} GiB",
+     groups or topics for the mirrors, or raise a memory limit that is below {} GiB",
     .bytes_max >> 20,
     .ample_bytes >> 30
 )]
@@ -32,6 +35,8 @@ pub struct AllowanceExceeded {
 #[derive(Debug)]
 pub(crate) struct Allowance {
     bytes_left: AtomicUsize,
+    /// What the pass has taken beyond its own bytes, if it may draw on a budget of the node.
+    borrowed: Option<Mutex<Grant>>,
     exceeded: AllowanceExceeded,
 }
 
@@ -42,15 +47,10 @@ impl Allowance {
         Allowance::new(response_bytes.saturating_mul(RESPONSES_PER_PASS), SOURCE_PARTS_BYTES)
     }
 
-    /// The allowance for a copy of offsets, which also pays for what outlives the pass.
-    pub(crate) fn for_copy(memory: NodeMemory) -> Allowance {
-        Allowance::new(memory.size(COPIED_OFFSETS_BYTES), COPIED_OFFSETS_BYTES)
-    }
-
     fn new(bytes_max: usize, share: Share) -> Allowance {
         let exceeded =
             AllowanceExceeded { bytes_max, ample_bytes: share.max.saturating_mul(share.divisor) };
-        Allowance { bytes_left: AtomicUsize::new(bytes_max), exceeded }
+        Allowance { bytes_left: AtomicUsize::new(bytes_max), borrowed: None, exceeded }
     }
 
     /// Charges for one small entry, whose strings have `string_bytes` in total.
@@ -67,9 +67,69 @@ impl Allowance {
     /// That does not fit into the remaining allowance.
     pub(crate) fn take_bytes(&self, bytes: usize) -> Result<(), AllowanceExceeded> {
         let subtract = |left: usize| left.checked_sub(bytes);
-        match self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract) {
-            Ok(_) => Ok(()),
-            Err(_) => Err(self.exceeded),
+        if self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).is_ok() {
+            return Ok(());
         }
+
+        let mut borrowed = self.borrowed.as_ref().ok_or(self.exceeded)?.lock();
+        let missing = bytes.saturating_sub(self.bytes_left.swap(0, Ordering::Relaxed));
+        let more = borrowed.account().clone().try_take(missing).ok_or(self.exceeded)?;
+        let total = borrowed.amount() + more.amount();
+        borrowed.set(total);
+        Ok(())
+    }
+}
+
+/// The part of the node's budget that a mirror holds between two copies of its offsets.
+#[derive(Debug, Default)]
+pub(crate) struct OffsetReservation(Mutex<Option<Grant>>);
+
+impl OffsetReservation {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.lock().as_ref().map_or(0, Grant::amount)
+    }
+
+    /// The allowance for the next copy: the reserved bytes, and what no other mirror holds.
+    pub(crate) fn allowance(&self, budget: &Account) -> Allowance {
+        Allowance {
+            bytes_left: AtomicUsize::new(self.bytes()),
+            borrowed: Some(Mutex::new(budget.clone().grant())),
+            ..Allowance::new(budget.capacity(), COPIED_OFFSETS_THIRD)
+        }
+    }
+
+    /// Reserves what a copy keeps.
+    pub(crate) fn set(&self, budget: &Account, bytes: usize) {
+        self.0.lock().get_or_insert_with(|| budget.clone().grant()).set(bytes);
+    }
+
+    pub(crate) fn release(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net::{Budget, BudgetOwner};
+
+    use super::*;
+
+    #[test]
+    fn mirrors_share_the_budget_for_offsets_and_keep_their_reservations() {
+        let budget = Budget::new(1_000).account(BudgetOwner::Process);
+        let first = OffsetReservation::default();
+        let second = OffsetReservation::default();
+        first.set(&budget, 600);
+
+        let running = second.allowance(&budget);
+        assert!(running.take_bytes(401).is_err());
+        assert!(running.take_bytes(400).is_ok());
+        assert!(first.allowance(&budget).take_bytes(600).is_ok());
+        assert!(first.allowance(&budget).take_bytes(601).is_err());
+
+        drop(running);
+        assert!(first.allowance(&budget).take_bytes(1_000).is_ok());
+        first.release();
+        assert!(second.allowance(&budget).take_bytes(1_000).is_ok());
     }
 }

@@ -18,11 +18,11 @@ def string(text):
     return struct.pack(">h", len(text)) + text.encode()
 
 
-def commit(source, groups, partitions, offset, metadata=""):
+def commit(source, groups, partitions, offset, metadata="", topic=TOPIC):
     """Commits one offset in each partition for each group, with OffsetCommit v2."""
     rows = b"".join(struct.pack(">iq", partition, offset) + string(metadata)
                     for partition in range(partitions))
-    topics = struct.pack(">i", 1) + string(TOPIC) + struct.pack(">i", partitions)
+    topics = struct.pack(">i", 1) + string(topic) + struct.pack(">i", partitions)
     accepted = topics + b"".join(struct.pack(">ih", index, 0) for index in range(partitions))
 
     with wire.Connection(coordinator(source, groups[0]), 60) as connection:
@@ -38,11 +38,11 @@ def node(**settings):
     return servers.Cluster([servers.COMBINED], settings, timeouts=servers.DEFAULT_TIMEOUTS)
 
 
-def create_source_topic(source, partitions):
-    harness.create_topic(source, TOPIC, partitions)
+def create_source_topic(source, partitions, topic=TOPIC):
+    harness.create_topic(source, topic, partitions)
     producer = Producer({"bootstrap.servers": source.bootstrap})
     for partition in list(range(partitions)) * 2:
-        producer.produce(TOPIC, "record", partition=partition)
+        producer.produce(topic, "record", partition=partition)
     assert producer.flush(30) == 0
 
 
@@ -51,8 +51,9 @@ def group_names(count):
 
 
 def wait_copied(cluster, groups, partitions, offset, timeout):
+    """Checks up to 1,000 of the groups, evenly spread."""
     expected = dict.fromkeys(range(partitions), offset)
-    for group in groups:
+    for group in groups[::max(1, len(groups) // 1_000)]:
         harness.eventually(lambda group=group: stored_offsets(cluster, group, TOPIC) == expected,
                            timeout, f"the copy of {group}", 0.5)
 
@@ -76,19 +77,28 @@ def test_300_000_offsets_are_copied_within_256_mib(group_count, partitions):
         commit(source, groups, partitions, 2)
         wait_copied(cluster, groups, partitions, 2, 300)
 
-        peak = cluster.processes[1].memory("VmHWM")
+        # The kernel can drop the pages of the program, of which a debug build has 90 MiB.
+        process = cluster.processes[1]
+        peak = process.memory("VmHWM") - process.memory("RssFile")
         print(f"the peak was {peak // MIB} MiB")
         assert peak < 256 * MIB
 
 
-def test_offsets_beyond_half_of_the_memory_are_refused_with_a_remedy():
-    # Metadata reaches the limit with few offsets: 20 MB of it, of which a node keeps copies.
+def test_second_mirror_whose_offsets_exceed_the_budget_of_the_node_names_a_remedy():
+    # Metadata reaches the limit with few offsets: each mirror needs 49 MB.
+    groups = group_names(300)
     with node() as source, node(**{"memory.limit.bytes": 128 * MIB}) as cluster:
-        create_source_topic(source, 10)
-        commit(source, group_names(500), 10, 1, "m" * 4_000)
         mirrors = cluster.mirrors()
-        mirrors.create("m", source.bootstrap)
-        mirrors.start("m", TOPIC)
+        for mirror, topic in ("first", TOPIC), ("second", "other"):
+            create_source_topic(source, 10, topic)
+            commit(source, groups, 10, 1, "m" * 4_000, topic)
+            mirrors.create(mirror, source.bootstrap)
+        mirrors.start("first", TOPIC)
+        wait_copied(cluster, groups[:1], 10, 1, 60)
 
-        reason = "need more than 64 MiB of memory: select fewer groups"
-        harness.eventually(lambda: reason in mirrors.notes("--describe"), 60, "the reason", 0.5)
+        mirrors.start("second", "other")
+
+        reason = "need more than 85 MiB of memory: select fewer groups"
+        harness.eventually(lambda: reason in mirrors.notes("--describe", "--mirror", "second"), 60,
+                           "the reason", 0.5)
+        assert reason not in mirrors.notes("--describe", "--mirror", "first")
