@@ -87,7 +87,7 @@ fn report(
                 differences.push_str(&paragraph(&line, terminal));
                 "DIFFERENT"
             }
-            (Ok(_), None) if found.is_unchecked && !compared.contains(topic.as_str()) => {
+            (Ok(_), None) if found.is_unchecked && !is_only_behind(row, &compared) => {
                 printout.failures.add([failure(row, &verify::Error::NothingInCommon)]);
                 "FAILED"
             }
@@ -95,6 +95,7 @@ fn report(
                 printout.notes.add(found.not_copied.iter().map(|range| late_start(row, range)));
                 "PARTIAL"
             }
+            (Ok(_), None) if found.is_unchecked => "PARTIAL",
             (Ok(_), None) if found.equal.is_empty() => "EMPTY",
             (Ok(_), None) => "EQUAL",
         };
@@ -129,8 +130,15 @@ fn report(
     printout
 }
 
-/// The topics of which some offsets were found equal. In those, a partition whose first records
-/// are still on their way is only behind.
+/// Whether the first records of a partition may still be on their way. That excuses no topic of
+/// which nothing was compared.
+fn is_only_behind(row: &PartitionRow, compared: &BTreeSet<&str>) -> bool {
+    row.is(MirroringState::Mirroring)
+        && row.reason.is_none()
+        && compared.contains(row.topic.as_str())
+}
+
+/// The topics of which some offsets were found equal.
 fn compared_topics(verified: &[PartitionReport]) -> BTreeSet<&str> {
     let has_equal = |report: &&PartitionReport| {
         report.findings.as_ref().is_ok_and(|found| !found.equal.is_empty())
@@ -218,22 +226,25 @@ mod tests {
     }
 
     #[test]
-    fn topic_fails_if_nothing_of_it_was_compared_although_the_source_has_records() {
+    fn uncompared_partition_with_records_fails_unless_it_is_only_behind() {
         let unchecked = PartitionFindings { is_unchecked: true, ..Default::default() };
         let equal = std::iter::once(0..5).collect();
         let equal = PartitionFindings { equal, ..Default::default() };
+        let paused = PartitionRow { state: MirroringState::Paused.into(), ..row("behind", 2, 0) };
         let verified = [
             (row("behind", 0, 0), equal),
             (row("behind", 1, 0), unchecked.clone()),
+            (paused, unchecked.clone()),
             (row("empty", 0, 0), PartitionFindings::default()),
             (row("uncopied", 0, 0), unchecked),
         ];
         let verified = verified.map(|(row, found)| PartitionReport { row, findings: Ok(found) });
 
         let printout = report(&verified, Vec::new(), None);
-        assert_eq!(printout.json["partitions"][3]["result"], "FAILED");
-        assert_eq!(printout.failures.len(), 1);
-        assert!(printout.failures[0].starts_with("uncopied-0 was not compared"));
+        let results =
+            [0_usize, 1, 2, 3, 4].map(|index| &printout.json["partitions"][index]["result"]);
+        assert_eq!(results, ["EQUAL", "PARTIAL", "FAILED", "EMPTY", "FAILED"]);
+        assert!(printout.failures[1].starts_with("uncopied-0 was not compared"));
     }
 
     #[test]
