@@ -268,7 +268,13 @@ impl Topic {
             }
             value
         };
-        self.admin.retry(attempt).await
+        let may_repeat: fn(&Error) -> bool = if matches!(request, Request::Fetch(_)) {
+            // Kafka reports a failed read of tiered storage as an unknown error.
+            |error| error.is_retriable() || error.code() == Some(ErrorCode::UnknownServerError)
+        } else {
+            Error::is_retriable
+        };
+        self.admin.retry_if(may_repeat, attempt).await
     }
 
     /// Sends a query to the partition's leader. On the partition's lane, even a small response may

@@ -97,6 +97,8 @@ impl EmptyFetch {
 pub struct LogFacts {
     /// Whether the topic's policy, or a gap in its log, is known to show compaction.
     pub is_compacted: bool,
+    /// Whether the broker has refused to tell the topic's policy.
+    pub is_policy_hidden: bool,
     /// `None` if the broker cannot be asked, like Kafka before 3.5.
     pub local: Option<LocalLog>,
 }
@@ -112,13 +114,16 @@ pub struct LocalLog {
 
 impl LogFacts {
     /// Why the offsets of an empty response may have records; `None` if they have none.
-    fn doubt(&self, offsets: &Range<i64>) -> Option<Cause> {
+    fn doubt(&self, offsets: &Range<i64>, has_timed_out: bool) -> Option<Cause> {
         match self.local {
             Some(local) if offsets.start < local.start => Some(Cause::Tiered),
             _ if self.is_compacted => None,
-            // The policy may be hidden from us, or have changed. But only compaction leaves a read
-            // of the broker's own disk empty, and the broker knows of no record there either.
-            Some(local) if !local.newest_record.is_some_and(|at| offsets.contains(&at)) => None,
+            // Kafka leaves a read of its own disk empty only after compaction. Other brokers may
+            // call slow storage local, so this is the last resort of a reader that may not ask.
+            Some(local) if self.is_policy_hidden && has_timed_out => {
+                let has_record = local.newest_record.is_some_and(|at| offsets.contains(&at));
+                has_record.then_some(Cause::Unexplained)
+            }
             Some(_) | None => Some(Cause::Unexplained),
         }
     }
@@ -157,6 +162,12 @@ impl FetchSize {
     #[must_use]
     pub fn of(&self, wanted: i32) -> i32 {
         (wanted >> self.halvings).max(FETCH_BYTES_MIN).min(wanted)
+    }
+
+    /// Whether fetches are smaller than their reader wants.
+    #[must_use]
+    pub fn is_reduced(&self) -> bool {
+        self.halvings > 0
     }
 
     /// Takes a response without a batch.
@@ -225,7 +236,7 @@ impl EmptyFetchRule {
             (EmptyFetch::Withheld(cause), _) => *cause,
             (EmptyFetch::Silent(_), None) => Cause::Unchecked,
             (EmptyFetch::Silent(_), Some((offsets, facts))) => {
-                let Some(cause) = facts.doubt(&offsets) else {
+                let Some(cause) = facts.doubt(&offsets, waited >= self.timeout) else {
                     *self = EmptyFetchRule::new(self.timeout);
                     return ReaderStep::SkipTo(offsets.end);
                 };

@@ -34,16 +34,20 @@ struct Source {
     remote_bytes_max: i32,
     /// How many more remote reads return nothing, whatever their size.
     over_quota: AtomicUsize,
+    /// The error of those reads.
+    error: ErrorCode,
 }
 
 impl Source {
     fn tiered(remote_bytes_max: i32, over_quota: usize) -> Source {
         let records = (0..END).collect();
-        Source { records, local_start: Some(END), remote_bytes_max, over_quota: over_quota.into() }
+        let over_quota = over_quota.into();
+        let error = ErrorCode::None;
+        Source { records, local_start: Some(END), remote_bytes_max, over_quota, error }
     }
 
     fn compacted(local_start: Option<i64>) -> Source {
-        Source { records: vec![1, 4], local_start, remote_bytes_max: 0, over_quota: 0.into() }
+        Source { records: vec![1, 4], local_start, ..Source::tiered(0, 0) }
     }
 
     async fn start(self) -> Client {
@@ -90,7 +94,8 @@ impl Source {
             let batch = BatchBuilder::new().base_offset(Offset(*offset));
             batch.record(TimestampMs(1), None, None).build()
         });
-        PartitionData { high_watermark: END, records, ..PartitionData::default() }
+        let error_code = if fails { self.error.code() } else { 0 };
+        PartitionData { error_code, high_watermark: END, records, ..PartitionData::default() }
     }
 
     fn list_offset(&self, query: i64) -> ListOffsetsPartitionResponse {
@@ -134,6 +139,12 @@ async fn reader_gets_all_records_of_a_tier_that_is_slow_or_over_its_quota() {
     for source in [Source::tiered(20_000, 0), Source::tiered(i32::MAX, 4)] {
         assert_eq!(read_all(source).await, (0..END).collect::<Vec<_>>());
     }
+}
+
+#[tokio::test]
+async fn reader_repeats_a_fetch_after_an_unknown_error() {
+    let source = Source { error: ErrorCode::UnknownServerError, ..Source::tiered(i32::MAX, 2) };
+    assert_eq!(read_all(source).await, (0..END).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -95,9 +95,10 @@ async fn log_facts(admin: &Admin, leader: i32, position: &ReadPosition) -> Resul
     let has_policy = refused_as_none(has_compact_policy(admin, leader, partition).await)?;
     let local = refused_as_none(local_log(admin, leader, partition).await)?.flatten();
 
+    let is_tiered = local.is_some_and(|local| position.offset < local.start);
     let is_compacted = has_policy == Some(true)
-        || (local.is_none() && Box::pin(begins_with_gaps(admin, leader, position)).await?);
-    Ok(LogFacts { is_compacted, local })
+        || (!is_tiered && Box::pin(begins_with_gaps(admin, leader, position)).await?);
+    Ok(LogFacts { is_compacted, is_policy_hidden: has_policy.is_none(), local })
 }
 
 async fn has_compact_policy(
