@@ -137,14 +137,15 @@ def test_first_copy_shows_the_reason_and_asks_for_less_until_the_tier_responds(t
     harness.eventually(lambda: not shows_reason(trip), what="the end of the reason")
 
 
-def remove_last_records(kafka, topic, first):
+def remove_last_records(kafka, topic, first, gap=()):
     """Leaves the log as a cleaner may: without these records, and with an empty active segment."""
     kafka.stop_node(1)
     directory, = segments.directories(kafka.data(), topic, 0)
     batches = segments.read(directory)
     for file in directory.glob("0*"):
         file.unlink()
-    kept = b"".join(batch.raw for batch in batches if batch.base_offset < first)
+    kept = b"".join(batch.raw for batch in batches
+                    if batch.base_offset < first and batch.base_offset not in gap)
     (directory / f"{0:020}.log").write_bytes(kept)
     (directory / f"{batches[-1].last_offset + 1:020}.log").touch()
     kafka.restart()
@@ -163,11 +164,12 @@ def deny_describe_configs(kafka, topic):
 @pytest.mark.parametrize("policy", ["compact", "delete"])
 def test_export_ends_at_a_tail_that_compaction_has_removed(trip, kafka, policy):
     trip.fail_over(**{"cleanup.policy": policy})
-    trip.write(kafka, 5)
-    own = trip.read(kafka)[10:]
-    trip.write(kafka, 5)
-    remove_last_records(kafka, trip.topic, 15)
-    harness.eventually(lambda: trip.ends() == [20], what="the old end of the log")
+    for _ in range(3):
+        trip.write(kafka, 5)
+    own = trip.read(kafka)[15:20]
+    # Only this gap shows that a topic with another policy was once compacted.
+    remove_last_records(kafka, trip.topic, 20, gap=range(10, 15))
+    harness.eventually(lambda: trip.ends() == [25], what="the old end of the log")
 
     trip.export(trip.file)
     assert exported(trip.file, trip.topic) == own
