@@ -406,7 +406,7 @@ impl NodeState {
         self.host.runtimes.thaw();
         self.wiring.sockets.close().await;
         let consensus = self.host.consensus();
-        let store = consensus.map(|consensus| consensus.crash());
+        let store = consensus.as_ref().map(|consensus| consensus.crash());
         if let Ok(log_dir) = self.host.log_dir() {
             match self.args.driver {
                 Driver::Inline => log_dir.crash(),
@@ -422,6 +422,12 @@ impl NodeState {
         self.host.set_log_dir(None);
         self.host.set_consensus(None);
         self.runtimes.shutdown_background();
+        if let Some(consensus) = consensus
+            && self.is_simulated()
+        {
+            // The shared runtime goes on, and Raft's own task for a shutdown may have panicked.
+            drop(consensus.shutdown().await);
+        }
         if let Some(store) = store {
             store.closed().await;
         }
