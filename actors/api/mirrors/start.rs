@@ -473,7 +473,8 @@ impl Prepared {
         self.refuse(refusals.collect());
     }
 
-    /// Refuses topics that the source copies from here, and warns where that cannot be known.
+    /// Refuses topics that the source copies from here, or whose loop its ACLs would hide. If a
+    /// cluster is only silent, the start goes ahead with a warning: the partitions check again.
     async fn refuse_loops(&mut self, context: &RequestContext) {
         let host = &context.broker.host;
         let image = host.image();
@@ -495,19 +496,29 @@ impl Prepared {
         }
         let loops = loops::find(host, &mirror, &config, inactive).await;
         let waived = PatternSet::new(&config.check_exclude).unwrap_or_default();
+        let mut refusals = BTreeMap::new();
         for (name, cause) in loops.unchecked.into_iter().filter(|(name, _)| !waived.matches(name))
         {
-            self.settings.add_warning(name, Problem::LoopsUnchecked { cause: cause.into() });
+            if matches!(cause, Problem::SourceMirrorsHidden) {
+                let message = format!(
+                    "the check of topic '{name}' for a loop of mirrors could not run: grant the \
+                     mirror's user Describe on the source's mirrors, or waive the check by adding \
+                     the topic to mirror.check.exclude"
+                );
+                refusals.insert(name, message);
+            } else {
+                self.settings.add_warning(name, Problem::LoopsUnchecked { cause: cause.into() });
+            }
         }
 
-        let refusals = loops.paths.into_iter().map(|(name, path)| {
+        for (name, path) in loops.paths {
             let message = format!(
                 "mirroring topic '{name}' would create a loop: {path}; stop it in one of these \
                  mirrors first"
             );
-            (name, message)
-        });
-        self.refuse(refusals.collect());
+            refusals.insert(name, message);
+        }
+        self.refuse(refusals);
     }
 
     /// Refuses topics because of partitions' states, here or at the source.

@@ -2,15 +2,17 @@
 
 import harness
 import pytest
+from harness.security.scram_kafka import at_source
 from harness.security.users import PLAIN, User
 
 pytestmark = pytest.mark.mirroring
 
 ALLOW = "acls --add --allow-principal User:mirror"
-UNCHECKED = "the check for a loop of mirrors could not run"
+UNCHECKED = "for a loop of mirrors could not run"
 
 
-def test_start_says_that_it_could_not_look_for_a_loop(destination, unique):
+@pytest.mark.parametrize("remedy", ["permission", "waiver"])
+def test_start_is_refused_if_acls_could_hide_a_loop(destination, unique, remedy):
     topic, cli = unique("orders"), destination.mirrors()
     selection = "--mirror", topic, "--topics", topic
     arguments = ["--acls", "--user=admin:x", "--user=mirror:x"]
@@ -23,13 +25,19 @@ def test_start_says_that_it_could_not_look_for_a_loop(destination, unique):
             "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN",
             "sasl.jaas.config": f'{PLAIN} username="mirror" password="x";'})
 
-        def start():
-            done = cli.run("--start", *selection, "--wait")
+        def start_and_stop():
+            cli.must("--start", *selection, "--wait")
             cli.must("--stop", *selection, "--wait")
-            return " ".join((done.stdout + done.stderr).split())
         # No other cluster can copy a topic that does not exist yet.
-        assert UNCHECKED not in start()
-        assert UNCHECKED in start()
+        start_and_stop()
 
-        admin.run(f"{ALLOW} --operation Describe --cluster-mirror *")
-        assert UNCHECKED not in start()
+        refused = cli.run("--start", *selection, "--wait")
+        assert refused.returncode == 1
+        assert UNCHECKED in " ".join((refused.stdout + refused.stderr).split())
+
+        if remedy == "permission":
+            admin.run(f"{ALLOW} --operation Describe --cluster-mirror *")
+        else:
+            at_source(destination, f"configs --entity-type mirrors --entity-name {topic} --alter "
+                                   f"--add-config mirror.check.exclude={topic}")
+        start_and_stop()
