@@ -241,6 +241,7 @@ impl Supervisor for ControllerState {
         let consensus = member::take_over_or_start(&host, &store, &progress).await?;
         host.set_consensus(Some(consensus.clone()));
         tasks.spawn_background(forward_leadership(consensus.clone(), myself.clone()));
+        tasks.spawn_background(member::end_lag(Arc::clone(&host), consensus.clone()));
         let changed = Arc::<Notify>::default();
         let membership = Membership {
             host: Arc::clone(&host),
@@ -370,6 +371,7 @@ impl ControllerState {
             return Ok(());
         }
 
+        self.host.metadata_lag.begin();
         let why = format!("its copy of the metadata is no longer updated: {why}");
         tracing::error!("node {} is not ready, because {why}", self.host.node_id());
         Err(why.into())

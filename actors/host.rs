@@ -14,6 +14,7 @@ pub(crate) mod fetcher_number;
 pub mod kafka_release;
 pub(crate) mod leader_client;
 pub(crate) mod leader_offsets;
+mod metadata_lag;
 pub mod peers;
 pub(crate) mod ports;
 pub(crate) mod reachability;
@@ -55,6 +56,7 @@ use crate::runtime::runtimes::RuntimeHandles;
 use crate::supervision::part::Part;
 use crate::supervision::tree::ActorTree;
 use demotions::Demotions;
+use metadata_lag::MetadataLag;
 use peers::Peers;
 use replica_reports::{ReplicaReports, SetAside};
 use security::NodeSecurity;
@@ -151,6 +153,8 @@ pub struct Host {
     pub set_aside: Arc<SetAside>,
     /// Whether this is a voter that no other one could call at the last check.
     pub is_unreachable: AtomicBool,
+    /// What the node has missed since its Raft member stopped.
+    pub(crate) metadata_lag: MetadataLag,
     settings: ArcSwap<NodeSettings>,
     image: ArcSwap<MetadataImage>,
     /// Orders the images of different sources.
@@ -207,6 +211,7 @@ impl Host {
             tree: Arc::new(ActorTree::new(parts.identity.node_id, journal)),
             set_aside: Arc::default(),
             is_unreachable: AtomicBool::new(false),
+            metadata_lag: MetadataLag::new(&parts.config),
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,

@@ -2,8 +2,9 @@
 //! however long it lasts. Any other failure to open the store again ends the node.
 //!
 //! The stopped member stays in the host until it has a successor: it keeps the node from being
-//! ready, and still knows the voters.
+//! ready, and still knows the voters. The node stays unready until the successor has caught up.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use raft::consensus::{
 use tokio::time::{Instant, sleep, timeout};
 
 use super::transport::LinkTransport;
-use crate::host::Host;
+use crate::host::{Host, controller_client, reachability};
 use crate::runtime::runtimes::run_blocking;
 use crate::supervision::supervisor::ActorResult;
 
@@ -25,6 +26,9 @@ const FULL_DISK_POLL: Duration = Duration::from_millis(500);
 
 /// How often the log says that the disk is still full.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// How often a node that lags probes the voters within a broker's session.
+const PROBES_PER_SESSION: u32 = 10;
 
 /// The running member. It is not a child of the controller's actor: it survives a kill of that,
 /// and the next incarnation takes it over.
@@ -43,12 +47,43 @@ pub async fn take_over_or_start(
 
     // Without a leader the broker sends no heartbeats, so its partitions move to other brokers.
     host.set_quorum_leader(None);
+    host.metadata_lag.begin();
     tokio::select! {
         biased;
         () = host.stopped.cancelled() => Err("the node has stopped".into()),
         replaced = replace(host, &previous, store, progress) => replaced.map_err(|why| {
             host.fail(format!("node {} stops: {why}", host.node_id())).into()
         }),
+        never = watch_for_leader(host) => match never {},
+    }
+}
+
+/// Ends the node's lag, if it has one, once its image has all that the leader has committed.
+pub async fn end_lag(host: Arc<Host>, consensus: Consensus) {
+    if !host.metadata_lag.is_lagging() {
+        return;
+    }
+
+    let caught_up = async {
+        while !controller_client::wait_until_applied(&host).await {
+            sleep(host.config.timing.raft_heartbeat).await;
+        }
+        let applied = consensus.image_index();
+        host.until_image(|_| host.image_version() >= applied).await;
+    };
+    tokio::select! {
+        biased;
+        () = caught_up => host.metadata_lag.end(),
+        never = watch_for_leader(&host) => match never {},
+    }
+}
+
+/// Keeps finding out whether the metadata can change without this node.
+async fn watch_for_leader(host: &Host) -> Infallible {
+    loop {
+        let is_leaderless = reachability::rules_out_leader(host).await;
+        host.metadata_lag.on_probes(is_leaderless);
+        sleep(host.config.timing.broker_session / PROBES_PER_SESSION).await;
     }
 }
 

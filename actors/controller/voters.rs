@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use config::{HostPort, Voter};
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use futures_util::stream::FuturesUnordered;
 use net::{LinkError, Reconnecting};
 use protocol::api::{Request, Response};
@@ -19,6 +19,7 @@ use raft::consensus::RaftId;
 use crate::host::Host;
 use crate::host::controller_client::retry_pauses;
 use crate::host::peers::{Plane, unexpected_response};
+use crate::host::reachability::{VoterHealth, voter_health};
 
 /// Timeout for a controller's response.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +32,7 @@ pub const REBUILD_ADVICE: &str = "If most controllers have lost their disks for 
     'heliograph rebuild-quorum' recovers the cluster from one that is left: see 'heliograph guide \
     recovery'";
 
-/// Each voter's state, or why it is unknown.
+/// Each voter's state, or why it is missing.
 pub type VoterStates = BTreeMap<NodeId, Result<QuorumHelloResponse, String>>;
 
 /// A controller that the search for the leader queries.
@@ -43,9 +44,16 @@ enum Target {
     Address(HostPort),
 }
 
-/// Queries all voters at once.
+/// Queries all voters at once. One whose Raft member has stopped counts as missing.
 pub async fn scan(host: &Host) -> VoterStates {
-    let queries = host.voters().into_iter().map(|id| async move { (id, hello(host, id).await) });
+    let queries = host.voters().into_iter().map(|id| async move {
+        match join(hello(host, id), voter_health(host, id)).await {
+            (Ok(_), VoterHealth::Stopped) => {
+                (id, Err("it cannot write its metadata: check its disk for space".to_owned()))
+            }
+            (state, _) => (id, state),
+        }
+    });
     join_all(queries).await.into_iter().collect()
 }
 
@@ -146,10 +154,12 @@ async fn own_cluster_remains(host: &Host) -> bool {
     if host.consensus().is_some_and(|own| own.metrics().voters.contains(&own.raft_id())) {
         return true;
     }
-    let states = scan(host).await;
+    // A voter whose Raft member has stopped still has the cluster's metadata.
+    let queries: Vec<_> = host.voters().into_iter().map(|id| hello(host, id)).collect();
+    let states = join_all(queries).await;
     let me = host.node_id().0;
     states
-        .values()
+        .iter()
         .flatten()
         .any(|state| state.node_id != me && state.instance_id == host.instance_id())
 }
@@ -201,7 +211,7 @@ pub fn raft_id(on_the_wire: i64) -> RaftId {
     RaftId(on_the_wire.cast_unsigned())
 }
 
-/// Returns once too few voters respond for a quorum.
+/// Returns once too few voters are left for a quorum.
 pub async fn majority_lost(host: &Host) {
     loop {
         tokio::time::sleep(TIMEOUT / 4).await;
@@ -212,7 +222,7 @@ pub async fn majority_lost(host: &Host) {
     }
 }
 
-/// Names the voters that did not respond, with their addresses and errors.
+/// Names the voters that are missing, with their addresses and errors.
 pub fn missing(host: &Host, states: &VoterStates) -> Option<String> {
     let described = states.iter().filter_map(|(voter, state)| {
         let why = state.as_ref().err()?.trim_end_matches('.');

@@ -8,8 +8,11 @@ use protocol::Reader;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
+use protocol::messages::describe_quorum_response::PartitionData;
 use protocol::messages::forward_request::{SizeSetting, TopicConfigs};
-use protocol::messages::{ForwardRequest, ForwardResponse};
+use protocol::messages::{
+    DescribeQuorumRequest, DescribeQuorumResponse, ForwardRequest, ForwardResponse,
+};
 use tokio::time::Instant;
 
 use crate::error::{ActorRefusal, Error};
@@ -130,6 +133,29 @@ pub async fn forward(
     }
     let mut reader = Reader::new(response.body).with_legal_budget();
     Response::decode(key, version, &mut reader).map_err(codec_error)
+}
+
+/// The state of the metadata log according to the leader of the quorum.
+pub(crate) async fn leaders_view(host: &Arc<Host>) -> Option<PartitionData> {
+    let request = DescribeQuorumRequest::default().into();
+    let response = forward(host, ForwardingInfo::default(), &request).await;
+    DescribeQuorumResponse::try_from(response.ok()?).ok()?.topics.pop()?.partitions.pop()
+}
+
+/// Waits until this controller has applied all that is committed now. False if no leader responds.
+pub(crate) async fn wait_until_applied(host: &Arc<Host>) -> bool {
+    let (Some(log), Some(own)) = (leaders_view(host).await, host.consensus()) else {
+        return false;
+    };
+
+    let committed = u64::try_from(log.high_watermark).unwrap_or(0);
+    let mut pauses = retry_pauses();
+    // A controller that does not vote has fetched its image.
+    let applied = || own.metrics().applied.map_or(0, |index| index.0).max(host.image_version());
+    while applied() + 1 < committed {
+        tokio::time::sleep(pauses()).await;
+    }
+    true
 }
 
 /// The explicit settings that size mirror topics and internal topics. They are forwarded because a

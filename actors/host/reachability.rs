@@ -1,5 +1,8 @@
 //! Finds out whether other nodes can call this one, by having them call back. A node cannot see
 //! that itself: behind a firewall, or with a wrong address, its own calls still succeed.
+//!
+//! A probe without a call back finds out whether a voter can vote. A response alone does not show
+//! that, because a node outlives its Raft member.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,6 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use mirror::problem::{List, Problem};
 use net::LinkError;
 use protocol::api::Response;
+use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::{ProbeRequest, ProbeResponse};
 use tokio::time::{Instant, sleep};
@@ -28,9 +32,75 @@ fn timeout(host: &Host) -> Duration {
     host.config.timing.raft_election_max.max(TIMEOUT_MIN)
 }
 
+/// What a voter can do for the quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VoterHealth {
+    /// It votes, and may be in contact with a leader.
+    Voting,
+    /// It votes, but is in contact with no leader.
+    Leaderless,
+    /// Its Raft member has stopped.
+    Stopped,
+    /// It does not respond.
+    Silent,
+}
+
+/// This node's health, as the error code of a Probe response.
+fn own_health(host: &Host) -> ErrorCode {
+    match host.consensus() {
+        Some(own) if own.has_stopped() => ErrorCode::KafkaStorageError,
+        Some(own) if !own.has_leader() => ErrorCode::LeaderNotAvailable,
+        Some(_) | None => ErrorCode::None,
+    }
+}
+
+/// Probes one voter, which may be this node.
+pub async fn voter_health(host: &Host, voter: NodeId) -> VoterHealth {
+    let code = if voter == host.node_id() {
+        own_health(host)
+    } else {
+        let link = host.peers.link(voter, Plane::Control);
+        match link.call(ProbeRequest::default().into(), TIMEOUT_MIN).await {
+            Ok(response) => ErrorCode::from_code(response.error_code()),
+            Err(_) => return VoterHealth::Silent,
+        }
+    };
+
+    match code {
+        ErrorCode::KafkaStorageError => VoterHealth::Stopped,
+        ErrorCode::LeaderNotAvailable => VoterHealth::Leaderless,
+        _ => VoterHealth::Voting,
+    }
+}
+
+/// Whether so many voters report that they follow no leader that the rest are no majority. A
+/// silent voter proves nothing, because others may reach it.
+pub async fn rules_out_leader(host: &Host) -> bool {
+    let voters = host.voters();
+    let mut probes = FuturesUnordered::new();
+    for voter in &voters {
+        probes.push(voter_health(host, *voter));
+    }
+
+    let mut possible_followers = voters.len();
+    while let Some(health) = probes.next().await {
+        if matches!(health, VoterHealth::Leaderless | VoterHealth::Stopped) {
+            possible_followers -= 1;
+        }
+        if possible_followers * 2 <= voters.len() {
+            return true;
+        }
+    }
+    false
+}
+
 /// Handles a Probe request.
 pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     let node = NodeId(request.call_back);
+    if node == NodeId::NONE {
+        return ProbeResponse { error_code: own_health(host).code(), failure: None };
+    }
+
     // Links are never dropped, so none is created for an id that the caller has made up.
     let (plane, is_known) = if request.as_controller {
         (Plane::Control, host.peers.controllers().contains(&node))
@@ -46,7 +116,7 @@ pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
             }
         })
     } else {
-        (node != NodeId::NONE).then(|| "it does not know this node".to_owned())
+        Some("it does not know this node".to_owned())
     };
     ProbeResponse { error_code: 0, failure }
 }
@@ -81,7 +151,7 @@ pub async fn failures(
     None
 }
 
-/// Names the voters that do not respond, if the others are too few to elect a leader. A node takes
+/// Names the voters that cannot vote, if the others are too few to elect a leader. A node takes
 /// seconds to notice the loss of its leader, so a caller that `suspects` one forces the probes.
 pub async fn lost_quorum(host: &Host, suspects: bool) -> Option<Problem> {
     let has_leader = || host.has_quorum_leader() && host.why_unavailable().is_none();
@@ -90,19 +160,18 @@ pub async fn lost_quorum(host: &Host, suspects: bool) -> Option<Problem> {
     }
     let voters = host.voters();
     let probe = |voter: NodeId| async move {
-        let link = host.peers.link(voter, Plane::Control);
-        link.call(ProbeRequest::default().into(), TIMEOUT_MIN).await.is_err().then_some(voter.0)
+        let health = voter_health(host, voter).await;
+        matches!(health, VoterHealth::Stopped | VoterHealth::Silent).then_some(voter.0)
     };
-    let others = voters.iter().copied().filter(|voter| *voter != host.node_id());
-    let probes: Vec<_> = others.map(probe).collect();
-    let silent: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
+    let probes: Vec<_> = voters.iter().copied().map(probe).collect();
+    let missing: Vec<_> = join_all(probes).await.into_iter().flatten().collect();
     // The leader may reach voters that this node cannot.
-    let has_responded = |leader: NodeId| leader != host.node_id() && !silent.contains(&leader.0);
+    let has_responded = |leader: NodeId| leader != host.node_id() && !missing.contains(&leader.0);
     if has_leader() && host.quorum_leader().is_some_and(has_responded) {
         return None;
     }
-    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - silent.len());
-    let nodes = List::complete(silent).non_empty()?;
+    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - missing.len());
+    let nodes = List::complete(missing).non_empty()?;
     (needed > 0).then_some(Problem::QuorumLost { nodes, needed })
 }
 

@@ -94,25 +94,33 @@ impl Host {
         (backlog.replicas > 0).then_some(backlog)
     }
 
-    /// Completes "waiting for" while this node's Raft member has stopped. It names no path,
-    /// because anyone may read `/readyz`.
+    /// Completes "waiting for" while this node's Raft member has stopped, or its successor has yet
+    /// to catch up. It names no path, because anyone may read `/readyz`.
     pub(crate) fn awaited_store(&self) -> Option<&'static str> {
-        self.has_stopped_member().then_some(
-            "this node's metadata store to open again. If its disk is full, free some space",
+        if self.has_stopped_member() {
+            return Some(
+                "this node's metadata store to open again. If its disk is full, free some space",
+            );
+        }
+        self.metadata_lag.is_lagging().then_some(
+            "this node's metadata store to catch up. That needs a majority of the controllers to \
+             run, and to have space on their disks",
         )
     }
 
     /// Whether the metadata may change without this node learning of it. Its clients are then
     /// better served by the other brokers.
-    pub(crate) fn has_outdated_metadata(&self) -> bool {
-        if self.has_stopped_member() {
-            // Nothing changes without the only voter.
-            return self.voters() != [self.node_id()];
+    pub fn has_outdated_metadata(&self) -> bool {
+        let is_lagging = self.has_stopped_member() || self.metadata_lag.is_lagging();
+        // Nothing changes without the only voter.
+        if is_lagging && !self.metadata_lag.is_harmless() && self.voters() != [self.node_id()] {
+            return true;
         }
         self.is_unreachable.load(Ordering::Relaxed) && !self.has_quorum_leader()
     }
 
-    fn has_stopped_member(&self) -> bool {
+    /// Whether this node's Raft member has stopped, and has no successor yet.
+    pub(crate) fn has_stopped_member(&self) -> bool {
         self.consensus.load().as_ref().is_some_and(|own| own.has_stopped())
     }
 

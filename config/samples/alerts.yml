@@ -222,6 +222,26 @@ groups:
             Start the controllers that are down, and check that Prometheus scrapes all nodes. If
             their disks are lost, run 'heliograph guide recovery'.
 
+      # A store may open and fail again, which should not end the alert.
+      - alert: MetadataStoreFailed
+        expr: max_over_time(heliograph_metadata_store_failed[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its metadata, and does not vote"
+          description: >-
+            Enlarge the disk of 'metadata.log.dir', or free some space. The node resumes without a
+            restart. If the disk has space, the node's log names the cause.
+
+      # A task may panic before its node is first scraped, and increase() would miss that.
+      - alert: TaskPanicked
+        expr: >-
+          increase(heliograph_task_panics_total[1h]) > 0
+          or (heliograph_task_panics_total > 0 unless heliograph_task_panics_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "A task of {{ $labels.instance }} has panicked"
+          description: "This is a bug. The node's log has the details. Please report it."
+
       - alert: PartitionsUnderReplicated
         expr: sum by (job) (heliograph_under_replicated_partitions) > 0
         for: 15m

@@ -566,6 +566,40 @@ tests:
                 Enlarge the disk, or delete records as 'heliograph guide maintenance' describes. The
                 node resumes without a restart.
 
+  - name: a metadata store fails, and opens again
+    interval: 1m
+    input_series:
+      - series: 'heliograph_metadata_store_failed{job="dr", instance="a"}'
+        values: 0x4 1 0x15
+    alert_rule_test:
+      - {alertname: MetadataStoreFailed, eval_time: 4m, exp_alerts: []}
+      - {alertname: MetadataStoreFailed, eval_time: 15m, exp_alerts: []}
+      - alertname: MetadataStoreFailed
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, instance: a}
+            exp_annotations:
+              summary: "a cannot write its metadata, and does not vote"
+              description: >-
+                Enlarge the disk of 'metadata.log.dir', or free some space. The node resumes
+                without a restart. If the disk has space, the node's log names the cause.
+
+  - name: a panic alerts for an hour
+    interval: 1m
+    input_series:
+      - series: 'heliograph_task_panics_total{job="dr", instance="a"}'
+        values: 0x4 1x90
+    alert_rule_test:
+      - {alertname: TaskPanicked, eval_time: 4m, exp_alerts: []}
+      - {alertname: TaskPanicked, eval_time: 80m, exp_alerts: []}
+      - alertname: TaskPanicked
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: a}
+            exp_annotations:
+              summary: "A task of a has panicked"
+              description: "This is a bug. The node's log has the details. Please report it."
+
   - name: a certificate is about to expire, and is renewed
     interval: 1m
     input_series:

@@ -12,10 +12,10 @@ use protocol::error_code::ErrorCode;
 use protocol::messages::{ForwardRequest, ForwardResponse};
 
 use super::authorize;
-use crate::api::cluster::{describe_quorum, quorum};
+use crate::api::cluster::quorum;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
-use crate::host::controller_client::codec_error;
+use crate::host::controller_client::{codec_error, wait_until_applied};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::session::Session;
@@ -26,7 +26,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Marks the ACLs as loaded if this voter has applied all committed metadata, or does so soon.
 pub(super) async fn load_acls(broker: &Broker) {
     let host = &broker.host;
-    let applied = tokio::time::timeout(LOAD_TIMEOUT, describe_quorum::wait_until_applied(host));
+    let applied = tokio::time::timeout(LOAD_TIMEOUT, wait_until_applied(host));
     if leads(host) || (host.quorum_leader().is_some() && applied.await == Ok(true)) {
         broker.has_loaded_acls.store(true, Ordering::Release);
     }

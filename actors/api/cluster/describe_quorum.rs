@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::listener_view::controller_endpoints;
 use crate::api::admin;
 use crate::host::Host;
-use crate::host::controller_client::{self, ForwardingInfo};
+use crate::host::controller_client::leaders_view;
 use crate::request::context::RequestContext;
 use crate::runtime::clock::millis;
 
@@ -58,27 +58,6 @@ pub async fn is_caught_up(host: &Arc<Host>) -> Option<bool> {
     let replicas = log.current_voters.iter().chain(&log.observers);
     let mut own = replicas.filter(|replica| replica.replica_id == host.node_id().0);
     Some(own.any(|replica| replica.log_end_offset >= log.high_watermark))
-}
-
-/// Waits until this controller has applied all that is committed now. False if no leader responds.
-pub(crate) async fn wait_until_applied(host: &Arc<Host>) -> bool {
-    let (Some(log), Some(own)) = (leaders_view(host).await, host.consensus()) else {
-        return false;
-    };
-    let mut pauses = controller_client::retry_pauses();
-    // A controller that does not vote has fetched its image.
-    let applied = || own.metrics().applied.max(Some(LogIndex(host.image_version())));
-    while offset_after(applied()) < log.high_watermark {
-        tokio::time::sleep(pauses()).await;
-    }
-    true
-}
-
-/// The state of the metadata log according to the leader of the quorum.
-async fn leaders_view(host: &Arc<Host>) -> Option<PartitionData> {
-    let request = DescribeQuorumRequest::default().into();
-    let response = controller_client::forward(host, ForwardingInfo::default(), &request).await;
-    DescribeQuorumResponse::try_from(response.ok()?).ok()?.topics.pop()?.partitions.pop()
 }
 
 fn names_metadata_log(request: &DescribeQuorumRequest) -> bool {

@@ -66,6 +66,12 @@ const ACTIVE_CONTROLLER: MetricDefinition = MetricDefinition {
     labels: &[],
 };
 
+const METADATA_STORE_FAILED: MetricDefinition = MetricDefinition {
+    name: "heliograph_metadata_store_failed",
+    help: "1 while this controller cannot write its metadata, and so does not vote, else 0.",
+    labels: &[],
+};
+
 const OFFLINE_PARTITIONS: MetricDefinition = MetricDefinition {
     name: "heliograph_offline_partitions",
     help: "Partitions of the cluster without a leader. Only the active controller reports it.",
@@ -122,6 +128,7 @@ pub fn collect(broker: &Broker, families: &mut Families) {
     let leads_quorum =
         host.consensus().is_some_and(|member| member.leadership().borrow().am_leader);
     families.add(&ACTIVE_CONTROLLER, &[], f64::from(u8::from(leads_quorum)));
+    families.add(&METADATA_STORE_FAILED, &[], f64::from(u8::from(host.has_stopped_member())));
     if leads_quorum {
         let image = host.image();
         let offline =

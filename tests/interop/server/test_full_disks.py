@@ -297,11 +297,11 @@ def test_voter_whose_metadata_write_failed_hands_over_and_survives_a_rolling_res
         written = confluent.produce(cluster, topic, 10)
 
         other_file = fail_metadata_write(cluster, victim)
-        with pytest.raises((OSError, EOFError)):
-            servers.metadata(cluster.address(victim))
         witness = cluster.address(others[0])
         harness.eventually(lambda: victim not in servers.metadata(witness).brokers, 60,
                            "the node to be fenced")
+        with pytest.raises((OSError, EOFError)):
+            servers.metadata(cluster.address(victim))
         written |= confluent.produce(cluster, topic, 10, prefix="meanwhile-")
         assert cluster.nodes[victim].get("/readyz")[0] == 503
         other_file.unlink()

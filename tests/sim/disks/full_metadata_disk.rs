@@ -1,5 +1,6 @@
 //! The disk of a voter's metadata is full for a while. The node is not ready meanwhile, and gives
-//! up its partitions. Afterwards it catches up and votes again, without a restart.
+//! up its partitions. Afterwards it catches up and votes again, without a restart. If most
+//! disks are full, no partition can move, and the nodes keep serving their clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,6 +85,96 @@ fn voter_with_a_full_metadata_disk_is_fenced_and_recovers() {
         simulation::run(seed, 3, async |simulation| {
             Box::pin(each_disk_fills_in_turn(simulation)).await;
         });
+    });
+}
+
+/// Fills the disks of `nodes` until the test frees them, and waits for their members to fail.
+async fn fail_stores(simulation: &Simulation, nodes: &[NodeId]) {
+    for node in nodes {
+        simulation.store(*node).set_full(true);
+    }
+    for node in nodes {
+        write_metadata(simulation, &host(simulation, *node)).await;
+    }
+}
+
+async fn wait_until_fenced(witness: &Host, node: NodeId) {
+    let is_fenced = |image: &MetadataImage| image.cluster.broker(node).unwrap().fenced;
+    assert!(witness.wait_for_image(WAIT_TIMEOUT, is_fenced).await);
+}
+
+#[test]
+fn nodes_serve_clients_while_most_metadata_disks_are_full() {
+    for full in [&[1, 2][..], &[2, 3], &[1, 2, 3]] {
+        simulation::run(1, 3, async |simulation| {
+            let full: Vec<_> = full.iter().copied().map(NodeId).collect();
+            fail_stores(simulation, &full).await;
+            sleep(5 * FULL_FOR).await;
+
+            for node in simulation.nodes() {
+                assert!(!host(simulation, node).has_outdated_metadata(), "{node} of {full:?}");
+            }
+
+            for node in &full {
+                simulation.store(*node).set_full(false);
+            }
+            for node in simulation.nodes() {
+                let host = host(simulation, node);
+                wait_until("the node recovers", || host.why_not_ready().is_none()).await;
+                assert!(!host.has_outdated_metadata());
+            }
+        });
+    }
+}
+
+#[test]
+fn node_that_was_fenced_before_the_quorum_was_lost_keeps_refusing_clients() {
+    simulation::run(1, 3, async |simulation| {
+        let [first, second, third] = [1, 2, 3].map(NodeId);
+        fail_stores(simulation, &[first]).await;
+        wait_until_fenced(&host(simulation, third), first).await;
+        assert!(host(simulation, first).has_outdated_metadata());
+
+        fail_stores(simulation, &[second]).await;
+        sleep(FULL_FOR).await;
+
+        assert!(host(simulation, first).has_outdated_metadata());
+        assert!(!host(simulation, second).has_outdated_metadata());
+    });
+}
+
+#[test]
+fn node_whose_store_is_open_again_refuses_clients_until_it_has_caught_up() {
+    simulation::run(1, 3, async |simulation| {
+        let node = NodeId(2);
+        let victim = host(simulation, node);
+        fail_stores(simulation, &[node]).await;
+        wait_until_fenced(&host(simulation, NodeId(1)), node).await;
+        let missed = host(simulation, NodeId(1)).image_version();
+
+        simulation.isolate(node);
+        simulation.store(node).set_full(false);
+        wait_until("the store opens", || !victim.consensus().unwrap().has_stopped()).await;
+        assert!(victim.has_outdated_metadata());
+        assert!(victim.why_not_ready().unwrap().contains("to catch up"));
+
+        for (from, to) in simulation.pairs() {
+            simulation.faults(from, to).mend();
+        }
+        wait_until("the node serves clients", || !victim.has_outdated_metadata()).await;
+        assert!(victim.image_version() >= missed);
+    });
+}
+
+#[test]
+fn stop_does_not_wait_for_a_quorum_that_full_disks_have_ended() {
+    simulation::run(1, 3, async |simulation| {
+        fail_stores(simulation, &[NodeId(2), NodeId(3)]).await;
+        sleep(FULL_FOR).await;
+
+        simulation.stop(NodeId(1)).await;
+
+        assert!(simulation.trace.tail(usize::MAX).contains("no quorum is left"));
     });
 }
 

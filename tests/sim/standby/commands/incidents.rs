@@ -113,6 +113,31 @@ fn failover_needs_no_force_while_the_controllers_of_kafka_are_silent() {
 }
 
 #[test]
+fn standby_whose_metadata_disks_are_full_reports_its_lost_quorum() {
+    with_standby(THREE_STANDBY_NODES, async |pair, laptop| {
+        let standby = &pair.standby.cluster;
+        standby.to_source.cut();
+        for node in [NodeId(2), NodeId(3)] {
+            standby.store(node).set_full(true);
+        }
+        for node in standby.running.lock().unwrap().values() {
+            drop(node.host.consensus().unwrap().propose(Vec::new()));
+        }
+
+        assert_eq!(reach(laptop, "not-ready", "quorum-lost").await["needed"], 1);
+        let failed = run(laptop, "failover --yes").await;
+        assert_eq!(failed["errors"][0]["code"], "failover-lacks-quorum", "{failed}");
+        assert!(laptop.has_shown("cannot write metadata"));
+
+        for node in [NodeId(2), NodeId(3)] {
+            standby.store(node).set_full(false);
+        }
+        reach(laptop, "kafka-unavailable", "source-down").await;
+        assert_eq!(run(laptop, "failover --yes").await["verdict"], "failed-over");
+    });
+}
+
+#[test]
 fn standby_without_its_quorum_names_the_missing_nodes_instead_of_waiting() {
     with_standby(THREE_STANDBY_NODES, async |pair, laptop| {
         pair.standby.cluster.to_source.cut();
