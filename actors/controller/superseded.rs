@@ -4,10 +4,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use raft::consensus::Consensus;
 use raft::generation;
 
-use super::voters::{scan, scan_bootstrap_servers};
+use super::voters::{hello, scan_bootstrap_servers};
 use crate::host::Host;
 use crate::host::directory::NodeDirectory;
 
@@ -27,8 +28,10 @@ pub async fn watch(
     loop {
         let own = host.instance_id();
         if !own.is_nil() && lacks_a_voter(host, consensus) {
-            let (voters, servers) = tokio::join!(scan(host), scan_bootstrap_servers(host));
-            let mut states: Vec<_> = voters.into_values().flatten().collect();
+            // A voter whose Raft member has stopped still knows its generation.
+            let queries: Vec<_> = host.voters().into_iter().map(|id| hello(host, id)).collect();
+            let (voters, servers) = tokio::join!(join_all(queries), scan_bootstrap_servers(host));
+            let mut states: Vec<_> = voters.into_iter().flatten().collect();
             states.extend(servers.into_iter().filter_map(|(_, state)| state.ok()));
             for state in states {
                 let other = state.instance_id;
