@@ -318,6 +318,7 @@ impl BoundListener {
             loop {
                 let accept = self.accept(limits.clone(), |_| Room::Unavailable, &mut on_accept);
                 task::survive_panic(accept).await;
+                tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         };
         task::spawn(async move {
