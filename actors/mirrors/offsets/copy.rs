@@ -169,10 +169,9 @@ async fn read_source_groups(
     let groups =
         groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() });
 
-    // The offsets of groups that could not be read are still remembered.
     let reservation = &context.shared.syncs.offset_reservation;
-    let bytes_min = if groups.errors.is_empty() { 0 } else { reservation.bytes() };
-    reservation.set(&context.host.mirror_permits.copied_offsets, groups.bytes.max(bytes_min));
+    let bytes = groups.bytes_to_reserve(reservation.bytes());
+    reservation.set(&context.host.mirror_permits.copied_offsets, bytes);
     Ok(groups)
 }
 

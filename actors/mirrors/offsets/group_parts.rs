@@ -118,4 +118,25 @@ mod tests {
         let kept = (0..1_000).take_while(|_| count_offsets(&groups, &allowance).is_ok());
         assert_eq!(kept.count(), 255);
     }
+
+    #[test]
+    fn unchanged_mirror_fits_while_another_has_borrowed_all_free_room() {
+        let budget = net::Budget::new(10_000).account(net::BudgetOwner::Process);
+        let small = OffsetReservation::default();
+        let read = || {
+            let allowance = small.allowance(&budget);
+            let group = ListedGroup { group_id: "billing".to_owned(), ..Default::default() };
+            keep_listed(&mut vec![group], |_| true, &allowance).unwrap();
+            allowance.take_bytes(2_600).unwrap();
+            allowance.bytes_needed().unwrap()
+        };
+        let needed = read();
+        small.set(&budget, needed);
+
+        let large = OffsetReservation::default().allowance(&budget);
+        while large.take_bytes(1).is_ok() {}
+
+        assert_eq!(read(), needed);
+        assert_eq!(large.bytes_needed(), None);
+    }
 }

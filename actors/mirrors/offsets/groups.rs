@@ -99,7 +99,7 @@ pub(in crate::mirrors) type GroupOffsets =
 #[derive(Default)]
 pub(in crate::mirrors) struct SourceGroups {
     pub(in crate::mirrors) offsets: Arc<GroupOffsets>,
-    /// What was charged for `offsets`.
+    /// What the read has charged in all or, if it did not fit, for `offsets`.
     pub(super) bytes: usize,
     /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<Item>,
@@ -226,6 +226,7 @@ pub(in crate::mirrors) async fn read(
             groups.add(group);
         }
     }
+    groups.bytes = allowance.bytes_needed().unwrap_or(groups.bytes);
 
     if listing.is_empty() && groups.errors.is_empty() && are_groups_hidden(client).await? {
         return Err(Problem::GroupsHidden.into());
@@ -241,6 +242,14 @@ async fn query_brokers<F: Future>(queries: Vec<F>) -> Vec<F::Output> {
 }
 
 impl SourceGroups {
+    /// What a mirror that has `reserved` bytes holds after this read. The offsets of groups that
+    /// could not be read are still remembered, and need their room again. A denial does not pass,
+    /// so it holds no room.
+    pub(super) fn bytes_to_reserve(&self, reserved: usize) -> usize {
+        let has_other_errors = self.errors.len() > self.denied.len();
+        if has_other_errors { self.bytes.max(reserved) } else { self.bytes }
+    }
+
     /// Returns the names of a broker's groups that commit offsets, and those of its share groups.
     /// Records the others as skipped.
     fn sort_by_type(
@@ -507,6 +516,21 @@ mod tests {
         };
         assert_eq!(code_with(ErrorCode::UnknownServerError), ErrorCode::UnknownServerError);
         assert_eq!(code_with(ErrorCode::TopicAuthorizationFailed), ErrorCode::None);
+    }
+
+    #[test]
+    fn reservation_shrinks_despite_a_denied_group_but_not_while_groups_are_missing() {
+        let mut groups = SourceGroups { bytes: 100, ..Default::default() };
+        groups.add(ReadGroup {
+            name: "billing".to_owned(),
+            code: ErrorCode::GroupAuthorizationFailed,
+            reads_topics: false,
+            offsets: BTreeMap::new(),
+        });
+        assert_eq!(groups.bytes_to_reserve(900), 100);
+
+        groups.record_coverage(Ok(Coverage::Partial));
+        assert_eq!(groups.bytes_to_reserve(900), 900);
     }
 
     #[tokio::test]

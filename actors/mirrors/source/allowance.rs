@@ -2,7 +2,7 @@
 //! limit of a single response is not enough: the number of responses depends on how many brokers
 //! and groups the source reports.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use net::{Account, Grant};
 use parking_lot::Mutex;
@@ -35,6 +35,8 @@ pub struct AllowanceExceeded {
 #[derive(Debug)]
 pub(crate) struct Allowance {
     bytes_left: AtomicUsize,
+    bytes_taken: AtomicUsize,
+    has_refused: AtomicBool,
     /// What the pass has taken beyond its own bytes, if it may draw on a budget of the node.
     borrowed: Option<Mutex<Grant>>,
     exceeded: AllowanceExceeded,
@@ -50,7 +52,13 @@ impl Allowance {
     fn new(bytes_max: usize, share: Share) -> Allowance {
         let exceeded =
             AllowanceExceeded { bytes_max, ample_bytes: share.max.saturating_mul(share.divisor) };
-        Allowance { bytes_left: AtomicUsize::new(bytes_max), borrowed: None, exceeded }
+        Allowance {
+            bytes_left: AtomicUsize::new(bytes_max),
+            bytes_taken: AtomicUsize::new(0),
+            has_refused: AtomicBool::new(false),
+            borrowed: None,
+            exceeded,
+        }
     }
 
     /// Charges for one small entry, whose strings have `string_bytes` in total.
@@ -66,6 +74,19 @@ impl Allowance {
     /// # Errors
     /// That does not fit into the remaining allowance.
     pub(crate) fn take_bytes(&self, bytes: usize) -> Result<(), AllowanceExceeded> {
+        self.withdraw(bytes).inspect_err(|_| self.has_refused.store(true, Ordering::Relaxed))?;
+        self.bytes_taken.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// What the same pass would need again. `None` if it did not fit: it has then taken whatever
+    /// was free, and dropped much of that.
+    pub(crate) fn bytes_needed(&self) -> Option<usize> {
+        let has_fit = !self.has_refused.load(Ordering::Relaxed);
+        has_fit.then(|| self.bytes_taken.load(Ordering::Relaxed))
+    }
+
+    fn withdraw(&self, bytes: usize) -> Result<(), AllowanceExceeded> {
         let subtract = |left: usize| left.checked_sub(bytes);
         if self.bytes_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract).is_ok() {
             return Ok(());
@@ -98,7 +119,7 @@ impl OffsetReservation {
         }
     }
 
-    /// Reserves what a copy keeps.
+    /// Reserves what the next copy needs.
     pub(crate) fn set(&self, budget: &Account, bytes: usize) {
         self.0.lock().get_or_insert_with(|| budget.clone().grant()).set(bytes);
     }
