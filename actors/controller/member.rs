@@ -80,10 +80,15 @@ pub async fn end_lag(host: Arc<Host>, consensus: Consensus) {
 
 /// Keeps finding out whether the metadata can change without this node.
 async fn watch_for_leader(host: &Host) -> Infallible {
+    let pause = host.config.timing.broker_session / PROBES_PER_SESSION;
     loop {
-        let is_leaderless = reachability::rules_out_leader(host).await;
-        host.metadata_lag.on_probes(is_leaderless);
-        sleep(host.config.timing.broker_session / PROBES_PER_SESSION).await;
+        let leaders = if reachability::rules_out_leader(host).await {
+            Some(reachability::compare_leaders(host, pause).await)
+        } else {
+            None
+        };
+        host.metadata_lag.on_probes(leaders);
+        sleep(pause).await;
     }
 }
 

@@ -20,6 +20,7 @@ use protocol::messages::{ProbeRequest, ProbeResponse};
 use tokio::time::{Instant, sleep};
 
 use crate::host::Host;
+use crate::host::metadata_lag::{Leaders, LeadersSummary};
 use crate::host::peers::Plane;
 
 /// The shortest timeout for a call back, so that a busy machine does not look unreachable.
@@ -94,11 +95,41 @@ pub async fn rules_out_leader(host: &Host) -> bool {
     false
 }
 
+/// Compares this node's image with those of the other voters, as far as they respond `within`
+/// that time.
+pub(crate) async fn compare_leaders(host: &Host, within: Duration) -> Leaders {
+    let probe = |voter: NodeId| async move {
+        let link = host.peers.link(voter, Plane::Control);
+        let request = ProbeRequest { include_leaders: true, ..Default::default() };
+        match tokio::time::timeout(within, link.call(request.into(), TIMEOUT_MIN)).await {
+            Ok(Ok(Response::Probe(response))) if response.image_version >= 0 => {
+                Some(LeadersSummary {
+                    image_version: response.image_version,
+                    checksum: response.leaders_checksum,
+                })
+            }
+            _ => None,
+        }
+    };
+    let others = host.voters().into_iter().filter(|voter| *voter != host.node_id());
+    let probes: Vec<_> = others.map(probe).collect();
+    let summaries = join_all(probes).await;
+
+    LeadersSummary::of(host).compare(&summaries)
+}
+
 /// Handles a Probe request.
 pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     let node = NodeId(request.call_back);
     if node == NodeId::NONE {
-        return ProbeResponse { error_code: own_health(host).code(), failure: None };
+        let mut response =
+            ProbeResponse { error_code: own_health(host).code(), ..Default::default() };
+        if request.include_leaders && host.consensus().is_some() {
+            let summary = LeadersSummary::of(host);
+            response.image_version = summary.image_version;
+            response.leaders_checksum = summary.checksum;
+        }
+        return response;
     }
 
     // Links are never dropped, so none is created for an id that the caller has made up.
@@ -118,7 +149,7 @@ pub async fn on_probe(host: &Host, request: &ProbeRequest) -> ProbeResponse {
     } else {
         Some("it does not know this node".to_owned())
     };
-    ProbeResponse { error_code: 0, failure }
+    ProbeResponse { failure, ..Default::default() }
 }
 
 /// Has `peers` call back, and returns why they could not if fewer than `needed` did. `None`
@@ -129,8 +160,11 @@ pub async fn failures(
     peers: &[NodeId],
     needed: usize,
 ) -> Option<String> {
-    let request =
-        ProbeRequest { call_back: host.node_id().0, as_controller: plane == Plane::Control };
+    let request = ProbeRequest {
+        call_back: host.node_id().0,
+        as_controller: plane == Plane::Control,
+        include_leaders: false,
+    };
     let probe = |peer: &NodeId| {
         let (peer, link, request) = (*peer, host.peers.link(*peer, plane), request.clone());
         async move { (peer, link.call(request.into(), 2 * timeout(host)).await) }
@@ -140,7 +174,7 @@ pub async fn failures(
     let mut failures = Vec::new();
     while reached < needed {
         match probes.next().await {
-            Some((peer, Ok(Response::Probe(ProbeResponse { error_code: 0, failure })))) => {
+            Some((peer, Ok(Response::Probe(ProbeResponse { error_code: 0, failure, .. })))) => {
                 reached += usize::from(failure.is_none());
                 failures.extend(failure.map(|why| format!("node {peer}: {why}")));
             }

@@ -144,6 +144,27 @@ fn node_that_was_fenced_before_the_quorum_was_lost_keeps_refusing_clients() {
 }
 
 #[test]
+fn node_whose_fence_was_never_committed_serves_clients() {
+    simulation::run(1, 3, async |simulation| {
+        let leader = host(simulation, NodeId(1)).quorum_leader().unwrap();
+        let victim = simulation.nodes().into_iter().find(|node| *node != leader).unwrap();
+        fail_stores(simulation, &[victim]).await;
+
+        // The next entry is the fence, so the quorum has a leader for a whole session.
+        for node in simulation.nodes() {
+            simulation.store(node).set_full(true);
+        }
+        sleep(3 * FULL_FOR).await;
+
+        for node in simulation.nodes() {
+            let host = host(simulation, node);
+            assert!(!host.image().cluster.broker(victim).unwrap().fenced);
+            assert!(!host.has_outdated_metadata(), "{node}");
+        }
+    });
+}
+
+#[test]
 fn node_whose_store_is_open_again_refuses_clients_until_it_has_caught_up() {
     simulation::run(1, 3, async |simulation| {
         let node = NodeId(2);
