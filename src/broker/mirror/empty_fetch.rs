@@ -46,7 +46,7 @@ pub enum Cause {
     Unchecked,
     #[error(
         "the broker returns none, and nothing shows that compaction has removed them. If it has, \
-         allow DescribeConfigs on the topic, or write a record to the partition"
+         write a record to the partition"
     )]
     Unexplained,
 }
@@ -97,8 +97,6 @@ impl EmptyFetch {
 pub struct LogFacts {
     /// Whether the topic's policy, or a gap in its log, is known to show compaction.
     pub is_compacted: bool,
-    /// Whether the broker has refused to tell the topic's policy.
-    pub is_policy_hidden: bool,
     /// `None` if the broker cannot be asked, like Kafka before 3.5.
     pub local: Option<LocalLog>,
 }
@@ -119,8 +117,8 @@ impl LogFacts {
             Some(local) if offsets.start < local.start => Some(Cause::Tiered),
             _ if self.is_compacted => None,
             // Kafka leaves a read of its own disk empty only after compaction. Other brokers may
-            // call slow storage local, so this is the last resort of a reader that may not ask.
-            Some(local) if self.is_policy_hidden && has_timed_out => {
+            // call slow storage local, so this counts only after the full wait.
+            Some(local) if has_timed_out => {
                 let has_record = local.newest_record.is_some_and(|at| offsets.contains(&at));
                 has_record.then_some(Cause::Unexplained)
             }

@@ -161,14 +161,14 @@ def deny_describe_configs(kafka, topic):
         future.result(20)
 
 
-@pytest.mark.parametrize("policy", ["compact", "delete"])
-def test_export_ends_at_a_tail_that_compaction_has_removed(trip, kafka, policy):
+@pytest.mark.parametrize(("policy", "gap"), [("compact", 0), ("delete", 5), ("delete", 0)])
+def test_export_ends_at_a_tail_that_compaction_has_removed(trip, kafka, policy, gap):
     trip.fail_over(**{"cleanup.policy": policy})
     for _ in range(3):
         trip.write(kafka, 5)
-    own = trip.read(kafka)[15:20]
-    # Only this gap shows that a topic with another policy was once compacted.
-    remove_last_records(kafka, trip.topic, 20, gap=range(10, 15))
+    own = trip.read(kafka)[10 + gap:20]
+    # A gap shows that a topic with another policy was once compacted. Otherwise the export waits.
+    remove_last_records(kafka, trip.topic, 20, gap=range(10, 10 + gap))
     harness.eventually(lambda: trip.ends() == [25], what="the old end of the log")
 
     trip.export(trip.file)

@@ -98,7 +98,7 @@ async fn log_facts(admin: &Admin, leader: i32, position: &ReadPosition) -> Resul
     let is_tiered = local.is_some_and(|local| position.offset < local.start);
     let is_compacted = has_policy == Some(true)
         || (!is_tiered && Box::pin(begins_with_gaps(admin, leader, position)).await?);
-    Ok(LogFacts { is_compacted, is_policy_hidden: has_policy.is_none(), local })
+    Ok(LogFacts { is_compacted, local })
 }
 
 async fn has_compact_policy(

@@ -51,7 +51,6 @@ impl Broker {
         LogFacts {
             // Kafka does not tier a topic whose policy is compaction.
             is_compacted: self.is_policy_known && self.local_start == 0,
-            is_policy_hidden: !self.is_policy_known,
             local: self.is_local_log_known.then_some(local),
         }
     }
@@ -121,9 +120,8 @@ proptest! {
         let tail = all.last().map_or(0, |last| last + 1);
         let facts = broker.facts();
         let is_tier_readable = broker.local_start == 0 || broker.remote_bytes_max > 0;
-        let is_inferred = facts.is_policy_hidden && facts.local.is_some();
         let is_tail_explained = tail == broker.end()
-            || (tail >= broker.local_start && (facts.is_compacted || is_inferred));
+            || (tail >= broker.local_start && (facts.is_compacted || facts.local.is_some()));
         prop_assert_eq!(failure.is_none(), is_tier_readable && is_tail_explained);
     }
 }
@@ -152,7 +150,7 @@ fn partial_old_or_redirected_response_is_never_silent() {
 
 #[test]
 fn records_that_arrive_between_two_empty_responses_are_not_skipped() {
-    let facts = Some(LogFacts { is_compacted: true, is_policy_hidden: false, local: None });
+    let facts = Some(LogFacts { is_compacted: true, local: None });
     let mut rule = EmptyFetchRule::new(TIMEOUT);
     let steps = [9, 12].map(|end| rule.on_empty(&EmptyFetch::Silent(5..end), facts, TIMEOUT));
     assert_eq!(steps, [ReaderStep::Retry(PAUSE_MIN), ReaderStep::SkipTo(9)]);
@@ -161,7 +159,7 @@ fn records_that_arrive_between_two_empty_responses_are_not_skipped() {
 #[test]
 fn offsets_are_not_skipped_if_the_broker_knows_a_record_there_or_does_not_answer() {
     let local = Some(LocalLog { start: 0, newest_record: Some(8) });
-    let known = Some(LogFacts { is_compacted: false, is_policy_hidden: true, local });
+    let known = Some(LogFacts { is_compacted: false, local });
     for (facts, cause) in [(known, Cause::Unexplained), (None, Cause::Unchecked)] {
         let mut rule = EmptyFetchRule::new(TIMEOUT);
         let empty = EmptyFetch::Silent(5..9);
@@ -171,18 +169,17 @@ fn offsets_are_not_skipped_if_the_broker_knows_a_record_there_or_does_not_answer
 }
 
 #[test]
-fn empty_local_read_counts_only_after_the_timeout_and_if_the_policy_is_hidden() {
-    let step = |is_policy_hidden, waited| {
+fn empty_local_read_counts_only_after_the_timeout() {
+    let step = |waited| {
         let local = Some(LocalLog { start: 0, newest_record: Some(20) });
-        let facts = Some(LogFacts { is_compacted: false, is_policy_hidden, local });
+        let facts = Some(LogFacts { is_compacted: false, local });
         let mut rule = EmptyFetchRule::new(TIMEOUT);
         rule.on_empty(&EmptyFetch::Silent(5..9), None, Duration::ZERO);
         rule.on_empty(&EmptyFetch::Silent(5..9), facts, waited)
     };
 
-    assert!(matches!(step(true, TIMEOUT / 2), ReaderStep::Retry(_)));
-    assert_eq!(step(true, TIMEOUT), ReaderStep::SkipTo(9));
-    assert_eq!(step(false, TIMEOUT), ReaderStep::Fail(Cause::Unexplained));
+    assert!(matches!(step(TIMEOUT / 2), ReaderStep::Retry(_)));
+    assert_eq!(step(TIMEOUT), ReaderStep::SkipTo(9));
 }
 
 #[test]

@@ -214,7 +214,7 @@ class RoundTrip:
         """Runs `heliograph standby export`, and returns its output."""
         command = self.cli.standby_command(
             "export", self.topic, file, "--topics", self.topic, "--from", self.config, *options)
-        done = subprocess.run(command, text=True, capture_output=True, timeout=60)
+        done = subprocess.run(command, text=True, capture_output=True, timeout=400)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
