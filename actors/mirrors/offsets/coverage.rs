@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use config::MirrorConfig;
-use mirror::patterns::PatternSet;
 use net::{Client, CoordinatorKind, CoordinatorListing, Coverage};
 
 use crate::mirrors::error::Error;
@@ -20,8 +19,8 @@ pub enum NeededGroups {
     All,
 }
 
-/// Whether `listing` has the needed groups. It counts as complete if the operator has waived this
-/// check.
+/// Whether `listing` has the needed groups. If the operator has waived this check, only a known
+/// outage of the groups that the mirror names counts.
 pub async fn check(
     client: &Client,
     config: &MirrorConfig,
@@ -29,8 +28,13 @@ pub async fn check(
     needed: NeededGroups,
     timeout: Duration,
 ) -> Result<Coverage, Error> {
-    if PatternSet::new(&config.check_exclude)?.matches(CoordinatorKind::Group.topic()) {
-        return Ok(Coverage::Complete);
+    // A pattern is no waiver, because it may match the topic by accident.
+    if config.check_exclude.iter().any(|entry| entry == CoordinatorKind::Group.topic()) {
+        let Some(names) = named_groups(config) else { return Ok(Coverage::Complete) };
+        return Ok(match client.coverage_of(listing, &names, timeout).await? {
+            Coverage::Partial => Coverage::Partial,
+            Coverage::Complete | Coverage::Unknown => Coverage::Complete,
+        });
     }
 
     let coverage = client.coverage(listing, timeout).await?;

@@ -97,6 +97,22 @@ async fn check_that_cannot_run_or_fails_passes_only_with_a_waiver() {
 }
 
 #[tokio::test]
+async fn pattern_that_matches_the_offsets_topic_is_no_waiver() {
+    let client = secured(|group| group == LISTED, None).await;
+    assert_eq!(coverage(&client, &[("mirror.check.exclude", "_.*")]).await, Coverage::Unknown);
+}
+
+#[tokio::test]
+async fn waiver_does_not_hide_a_known_outage_of_a_named_group() {
+    let settings =
+        [("mirror.check.exclude", "__consumer_offsets"), ("mirror.groups.include", "billing")];
+    let offline = Some(partition_for("billing", PARTITIONS).0);
+    assert_eq!(coverage(&secured(|_| true, offline).await, &settings).await, Coverage::Partial);
+    assert_eq!(coverage(&secured(|_| true, None).await, &settings).await, Coverage::Complete);
+    assert_eq!(coverage(&secured(|_| false, offline).await, &settings).await, Coverage::Complete);
+}
+
+#[tokio::test]
 async fn offline_coordinator_of_other_groups_matters_only_to_a_drain() {
     let other = (partition_for("billing", PARTITIONS).0 + 1) % PARTITIONS;
     let client = secured(|_| true, Some(other)).await;
