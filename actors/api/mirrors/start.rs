@@ -474,7 +474,7 @@ impl Prepared {
     }
 
     /// Refuses topics that the source copies from here, or whose loop its ACLs would hide. If a
-    /// cluster is only silent, the start goes ahead with a warning: the partitions check again.
+    /// cluster is only silent, or one behind the source hides its mirrors, the start only warns.
     async fn refuse_loops(&mut self, context: &RequestContext) {
         let host = &context.broker.host;
         let image = host.image();
@@ -497,16 +497,17 @@ impl Prepared {
         let loops = loops::find(host, &mirror, &config, inactive).await;
         let waived = PatternSet::new(&config.check_exclude).unwrap_or_default();
         let mut refusals = BTreeMap::new();
-        for (name, cause) in loops.unchecked.into_iter().filter(|(name, _)| !waived.matches(name))
-        {
-            if matches!(cause, Problem::SourceMirrorsHidden) {
-                let message = format!(
-                    "the check of topic '{name}' for a loop of mirrors could not run: grant the \
-                     mirror's user Describe on the source's mirrors, or waive the check by adding \
-                     the topic to mirror.check.exclude"
-                );
-                refusals.insert(name, message);
-            } else {
+        for name in loops.hidden_by_source.into_iter().filter(|name| !waived.matches(name)) {
+            let message = format!(
+                "the check of topic '{name}' for a loop of mirrors could not run: grant the \
+                 mirror's user Describe on the source's mirrors, or waive the check by adding \
+                 the topic to mirror.check.exclude"
+            );
+            refusals.insert(name, message);
+        }
+
+        for (name, cause) in loops.unchecked {
+            if !waived.matches(&name) && !refusals.contains_key(&name) {
                 self.settings.add_warning(name, Problem::LoopsUnchecked { cause: cause.into() });
             }
         }

@@ -37,6 +37,8 @@ pub struct Loops {
     pub paths: BTreeMap<String, String>,
     /// The topics for which the search could not be finished, each with the reason.
     pub unchecked: BTreeMap<String, Problem>,
+    /// The topics whose loop the source itself may hide from the mirror's user.
+    pub hidden_by_source: BTreeSet<String>,
 }
 
 impl Loops {
@@ -90,7 +92,11 @@ pub async fn find(
                 continue;
             }
         };
-        if shown.may_be_hidden {
+        // Only the source is asked as the mirror's user, so a grant helps only there.
+        let is_source = after.len() == 1;
+        if shown.may_be_hidden && is_source {
+            found.hidden_by_source.extend(topics);
+        } else if shown.may_be_hidden {
             found.give_up(topics, &Problem::SourceMirrorsHidden);
         }
         if shown.active.is_empty() {

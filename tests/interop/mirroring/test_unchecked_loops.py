@@ -9,6 +9,9 @@ pytestmark = pytest.mark.mirroring
 
 ALLOW = "acls --add --allow-principal User:mirror"
 UNCHECKED = "for a loop of mirrors could not run"
+OPEN_UNLESS_DENIED = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "allow.everyone.if.no.acl.found": "true"}
 
 
 @pytest.mark.parametrize("remedy", ["permission", "waiver"])
@@ -41,3 +44,22 @@ def test_start_is_refused_if_acls_could_hide_a_loop(destination, unique, remedy)
             at_source(destination, f"configs --entity-type mirrors --entity-name {topic} --alter "
                                    f"--add-config mirror.check.exclude={topic}")
         start_and_stop()
+
+
+def test_start_only_warns_if_a_cluster_behind_the_source_hides_its_mirrors(destination, unique):
+    topic, cli = unique("orders"), destination.mirrors()
+    selection = "--mirror", topic, "--topics", topic
+    with harness.Heliograph(1, OPEN_UNLESS_DENIED) as first, harness.Heliograph(1) as second:
+        harness.create_topic(first, topic, 1)
+        at_source(first, "acls --add --deny-principal User:ANONYMOUS --operation Describe "
+                         "--cluster-mirror *")
+        for mirrors, source in (second.mirrors(), first), (cli, second):
+            mirrors.create(topic, source.bootstrap)
+            mirrors.must("--start", *selection, "--wait")
+        cli.must("--stop", *selection, "--wait")
+
+        started = cli.run("--start", *selection, "--wait")
+        text = " ".join((started.stdout + started.stderr).split())
+        assert started.returncode == 0, text
+        assert UNCHECKED in text and "hides its mirrors" in text
+        cli.must("--stop", *selection, "--wait")

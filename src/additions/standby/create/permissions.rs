@@ -16,11 +16,11 @@ use futures_util::future::try_join_all;
 use mirror::patterns::{PatternSet, TopicPatterns, is_literal};
 use operations::request::TopicSelector;
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::messages::{
     DescribeClusterRequest, DescribeGroupsRequest, DescribeGroupsResponse,
-    DescribeTransactionsRequest, EndTxnRequest, HeartbeatRequest, MetadataResponse,
-    OffsetDeleteRequest,
+    DescribeMirrorDetailsRequest, DescribeTransactionsRequest, EndTxnRequest, HeartbeatRequest,
+    MetadataResponse, OffsetDeleteRequest,
 };
 use serde::Serialize;
 use tokio::time::timeout;
@@ -53,6 +53,7 @@ pub enum Resource {
     AllGroups,
     Group(String),
     AllTransactionalIds,
+    AllMirrors,
     Cluster,
 }
 
@@ -93,6 +94,7 @@ impl Needs<'_> {
         if !ignored.matches(PROBE) {
             self.check_transactions(&mut missing).await?;
         }
+        self.check_mirrors(&mut missing).await?;
         let request = DescribeClusterRequest {
             include_cluster_authorized_operations: true,
             ..Default::default()
@@ -292,6 +294,23 @@ impl Needs<'_> {
                 .is_some_and(|response| response.error_code() == id_denied)
         {
             missing.add(Resource::AllTransactionalIds, AclOperation::Write);
+        }
+        Ok(())
+    }
+
+    /// A failback must rule out a loop of mirrors. Kafka has none, and does not know the request.
+    async fn check_mirrors(&self, missing: &mut MissingPermissions) -> Result<()> {
+        let mirror_names = vec![PROBE.to_owned()];
+        let request = DescribeMirrorDetailsRequest { mirror_names, ..Default::default() };
+        let Some(Response::DescribeMirrorDetails(found)) = self.probe(request.into()).await?
+        else {
+            return Ok(());
+        };
+
+        let denied = MirrorErrorCode::MirrorAuthorizationFailed.code();
+        let is_denied = found.mirrors.iter().any(|mirror| mirror.error_code == denied);
+        if is_denied || found.error_code == denied {
+            missing.add(Resource::AllMirrors, AclOperation::Describe);
         }
         Ok(())
     }

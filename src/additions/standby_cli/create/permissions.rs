@@ -61,6 +61,7 @@ fn with_resource(mut command: RemedyCommand, resource: &Resource) -> RemedyComma
         Resource::AllGroups => command.with("--group", "*"),
         Resource::Group(name) => command.with("--group", name),
         Resource::AllTransactionalIds => command.with("--transactional-id", "*"),
+        Resource::AllMirrors => command.with("--cluster-mirror", "*"),
         Resource::Cluster => {
             command.words.push("--cluster".to_owned());
             command
