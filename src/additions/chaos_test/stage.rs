@@ -253,7 +253,8 @@ impl<'a> Stage<'a> {
     /// The open transactions, each with its id and the time at which it began.
     pub async fn open_transactions(&self) -> Result<BTreeSet<(String, i64)>> {
         let admin = self.admin.with_timeout(RECOVERY_TIMEOUT);
-        let open = Box::pin(transactions::in_state(&admin, "Ongoing")).await?.into_iter();
+        let open = transactions::in_state(&admin, "Ongoing", transactions::IfUnchecked::Fail);
+        let open = Box::pin(open).await?.into_iter();
         Ok(open.map(|state| (state.transactional_id, state.transaction_start_time_ms)).collect())
     }
 

@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::Admin;
 use client::admin::configs::{DEFAULT_SOURCE, MIRROR, SettingChange, SettingsResource};
 use client::{Result, only};
 use config::Properties;
 use config::schema::split_list;
+use config::standby::CHECK_EXCLUDE;
+use net::CoordinatorKind;
 use operations::admin::MirrorAdmin;
 
 /// The setting with the patterns of the topics that a mirror leaves out.
@@ -39,6 +42,24 @@ impl Difference {
     pub(crate) fn new(key: &str, old: Option<String>, new: Option<String>) -> Difference {
         Difference { key: key.to_owned(), old, new, is_uncertain: false }
     }
+}
+
+/// The entries of one of a mirror's lists.
+pub(crate) async fn read_list(standby: &Admin, mirror: &str, key: &str) -> Result<Vec<String>> {
+    let resource = SettingsResource { kind: MIRROR, name: mirror.to_owned() };
+    let settings = standby.settings(&resource, &[key]).await?;
+    Ok(split_list(settings.get(key).map_or("", String::as_str)))
+}
+
+/// Whether the operator does without the check that these coordinators are running. Only the
+/// literal name of their topic says so, since a pattern may match it by accident.
+pub(crate) async fn waives_coordinator_check(
+    standby: &Admin,
+    mirror: &str,
+    kind: CoordinatorKind,
+) -> Result<bool> {
+    let excluded = read_list(standby, mirror, CHECK_EXCLUDE).await?;
+    Ok(excluded.iter().any(|entry| entry == kind.topic()))
 }
 
 impl StoredSettings {

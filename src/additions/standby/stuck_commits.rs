@@ -8,8 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use client::Result;
-use client::admin::{Admin, transactions};
+use client::admin::Admin;
+use client::admin::transactions::{self, IfUnchecked};
+use config::standby::TRANSACTIONAL_IDS;
+use net::CoordinatorKind;
 use operations::admin::MirrorAdmin;
+
+use crate::settings::{read_list, waives_coordinator_check};
 
 /// The filter with which Heliograph lists the forwarded commits that await their outcome.
 const AWAITING_SOURCE: &str = "AwaitingSource";
@@ -18,14 +23,20 @@ const AWAITING_SOURCE: &str = "AwaitingSource";
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The topics in which such commits have records, or in which their groups' offsets wait for them.
-pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
+pub async fn affected_topics(admin: &MirrorAdmin, mirror: &str) -> Result<BTreeSet<String>> {
     let standby = admin.patient();
-    let earlier = awaiting_source(&standby).await?;
+    // A commit can outlast the setting, so the transactions are listed even without it.
+    let forwards = !read_list(&standby, mirror, TRANSACTIONAL_IDS).await?.is_empty();
+    let must_check = forwards
+        && !waives_coordinator_check(&standby, mirror, CoordinatorKind::Transaction).await?;
+    let if_unchecked = if must_check { IfUnchecked::Fail } else { IfUnchecked::Proceed };
+
+    let earlier = awaiting_source(&standby, if_unchecked).await?;
     if earlier.is_empty() {
         return Ok(BTreeSet::new());
     }
     tokio::time::sleep(COMMIT_TIMEOUT).await;
-    let mut stuck = awaiting_source(&standby).await?;
+    let mut stuck = awaiting_source(&standby, if_unchecked).await?;
     stuck.retain(|producer, _| earlier.contains_key(producer));
     let mut topics: BTreeSet<_> = stuck.into_values().flatten().collect();
     if topics.remove(crate::backfill::OFFSETS_TOPIC) {
@@ -39,9 +50,13 @@ pub async fn affected_topics(admin: &MirrorAdmin) -> Result<BTreeSet<String>> {
 }
 
 /// The topics of the commits that await their outcome, by producer id and epoch.
-async fn awaiting_source(standby: &Admin) -> Result<BTreeMap<(i64, i16), Vec<String>>> {
+async fn awaiting_source(
+    standby: &Admin,
+    if_unchecked: IfUnchecked,
+) -> Result<BTreeMap<(i64, i16), Vec<String>>> {
     let mut topics_by_producer = BTreeMap::new();
-    for transaction in Box::pin(transactions::in_state(standby, AWAITING_SOURCE)).await? {
+    let awaiting = transactions::in_state(standby, AWAITING_SOURCE, if_unchecked);
+    for transaction in Box::pin(awaiting).await? {
         let topics = transaction.topics.into_iter().map(|topic| topic.topic).collect();
         topics_by_producer.insert((transaction.producer_id, transaction.producer_epoch), topics);
     }

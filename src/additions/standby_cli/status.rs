@@ -171,7 +171,7 @@ impl StandbyStatus<'_> {
             usage = if_known(usage::find(admin, mirror)).await;
         }
         if readiness.findings.iter().any(is_loss) {
-            unrestorable = if_known(stuck_commits::affected_topics(admin)).await;
+            unrestorable = if_known(stuck_commits::affected_topics(admin, mirror)).await;
         }
         let paste = Paste { connection, is_kafka_secured: !is_plain };
         Ok(StandbyStatus { readiness, paste, usage, unrestorable })

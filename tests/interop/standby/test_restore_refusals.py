@@ -12,6 +12,7 @@ from pathlib import Path
 
 import harness
 import pytest
+from confluent_kafka import Producer
 from harness.clients.confluent import consumer, produce
 from harness.clusters.topics import delete_records
 from harness.commands.terminal import paste
@@ -24,6 +25,9 @@ SETTINGS = {"mirror.metadata.refresh.interval.ms": 500, "mirror.topic.num.partit
             "offsets.topic.num.partitions": 1}
 WITH_ACLS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
              "super.users": "User:ANONYMOUS"}
+OPEN_UNLESS_DENIED = {"authorizer.class.name": WITH_ACLS["authorizer.class.name"],
+                      "allow.everyone.if.no.acl.found": "true"}
+DENY = "kafka-acls --add --deny-principal User:ANONYMOUS --operation Describe"
 
 
 @pytest.fixture
@@ -327,3 +331,64 @@ def test_printed_command_gives_the_mirror_the_password_of_a_rebuilt_kafka(start)
     Path("CHANGED.properties").write_text(re.search("sasl.jaas.*", login(rebuilt).read_text())[0])
     paste(refusal["text"])
     assert run(f"{command} {PROMPTLY}")["recordsCopied"] == 3
+
+
+def hide_coordinators(standby, topic, option):
+    """Coordinators can then be looked up only under the prefix of a key that is in use."""
+    tool(standby, f"{DENY} --topic {topic}")
+    tool(standby, f"{DENY} {option} ~ --resource-pattern-type prefixed")
+
+
+def exclude_from_check(standby, entry):
+    tool(standby, "kafka-configs --entity-type mirrors --entity-name main --alter "
+                  f"--add-config mirror.check.exclude={entry}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("remedy", ["prefix", "waiver", "no-forwarding"])
+def test_restore_that_may_not_see_the_transaction_coordinators_has_a_way_on(start, remedy):
+    kafka, standby = start(OPEN_UNLESS_DENIED), start(OPEN_UNLESS_DENIED)
+    records = protect(kafka, standby)
+    if remedy != "no-forwarding":
+        run("create --forward --yes")
+    if remedy == "prefix":
+        Producer({"bootstrap.servers": standby.bootstrap,
+                  "transactional.id": "shop-1"}).init_transactions(30)
+    hide_coordinators(standby, "__transaction_state", "--transactional-id")
+    tool(kafka, "kafka-topics --delete --topic orders")
+
+    if remedy == "waiver":
+        text = run("restore --yes", 1)["text"]
+        assert "Describe" in text and "mirror.check.exclude" in text
+        exclude_from_check(standby, "__transaction_state")
+    run(f"restore --yes {PROMPTLY}")
+    assert read(kafka, "orders", 1) == records
+
+
+@pytest.mark.long
+def test_failback_that_may_not_see_the_group_coordinators_needs_the_literal_waiver(start):
+    kafka, standby = start(OPEN_UNLESS_DENIED), start(OPEN_UNLESS_DENIED)
+    protect(kafka, standby)
+    run("failover --force --yes")
+    produce(standby, "orders", 2)
+    hide_coordinators(standby, "__consumer_offsets", "--group")
+
+    exclude_from_check(standby, "_.*")
+    assert "mirror.check.exclude" in run(f"failback --yes {PROMPTLY}", 1)["text"]
+    exclude_from_check(standby, "__consumer_offsets")
+    run(f"failback --yes {PROMPTLY}")
+    assert len(read(kafka, "orders", 1)) == 7
+
+
+@pytest.mark.long
+def test_source_that_hides_its_mirrors_is_named_by_create_and_before_a_failback_writes(start):
+    kafka, standby = start(OPEN_UNLESS_DENIED), start()
+    produce(kafka, harness.create_topic(kafka, "orders", 1), 5)
+    tool(kafka, f"{DENY} --cluster-mirror *")
+    created = run(f"create --from {kafka.bootstrap} --on {standby.bootstrap} --force --yes")
+    assert "--cluster-mirror" in created["text"]
+
+    run("failover --force --yes")
+    produce(standby, "orders", 2)
+    assert "loop" in run(f"failback --yes {PROMPTLY}", 1)["text"]
+    assert len(read(kafka, "orders", 1)) == 5

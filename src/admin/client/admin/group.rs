@@ -112,7 +112,8 @@ impl Admin {
         let list = self.await_groups().await?;
         if list.coverage == Coverage::Unknown {
             let why = "Groups may be missing from the list. The user needs Describe on all \
-                       groups, or on the topic __consumer_offsets.";
+                       groups, or on the topic __consumer_offsets. To waive this check, add \
+                       __consumer_offsets to the mirror's mirror.check.exclude.";
             check("", ErrorCode::GroupAuthorizationFailed.code(), Some(why))?;
         }
         Ok(list.groups)

@@ -15,9 +15,20 @@ use protocol::messages::{
 use super::Admin;
 use crate::{Error, Result, check};
 
+/// What to do if the user may not find out whether a coordinator is offline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IfUnchecked {
+    Fail,
+    Proceed,
+}
+
 /// The transactions in one state, among those that the user may describe. Waits for coordinators
-/// that are offline, and fails if they stay so, or if the user may not find out.
-pub async fn in_state(admin: &Admin, state: &str) -> Result<Vec<TransactionState>> {
+/// that are offline, and fails if they stay so.
+pub async fn in_state(
+    admin: &Admin,
+    state: &str,
+    if_unchecked: IfUnchecked,
+) -> Result<Vec<TransactionState>> {
     let state_filters = vec![state.to_owned()];
     let request = ListTransactionsRequest { state_filters, ..Default::default() };
     let attempt = || async {
@@ -25,19 +36,47 @@ pub async fn in_state(admin: &Admin, state: &str) -> Result<Vec<TransactionState
         let states = describe_listed(admin, &brokers, &request).await?;
         let states: Vec<_> = states.into_values().flatten().collect();
 
-        let kind = CoordinatorKind::Transaction;
-        let mut listing = CoordinatorListing::new(kind);
-        for broker in brokers {
-            listing.add(broker, states.iter().map(|state| state.transactional_id.as_str()));
+        let topic = CoordinatorKind::Transaction.topic();
+        match Box::pin(coverage(admin, &brokers, &states)).await? {
+            Coverage::Partial => Err(Error::refused(topic, ErrorCode::CoordinatorNotAvailable)),
+            Coverage::Unknown if if_unchecked == IfUnchecked::Fail => {
+                let why = "Transactions may be missing from the list. The user needs Describe on \
+                           all transactional ids, or on the topic __transaction_state. To let a \
+                           restore waive this check, add __transaction_state to the mirror's \
+                           mirror.check.exclude.";
+                let code = ErrorCode::TransactionalIdAuthorizationFailed;
+                check("", code.code(), Some(why)).map(|()| states)
+            }
+            Coverage::Complete | Coverage::Unknown => Ok(states),
         }
-        let code = match admin.client.coverage(&listing, admin.attempt_timeout()).await? {
-            Coverage::Complete => return Ok(states),
-            Coverage::Partial => ErrorCode::CoordinatorNotAvailable,
-            Coverage::Unknown => ErrorCode::TopicAuthorizationFailed,
-        };
-        Err(Error::refused(kind.topic(), code))
     };
     admin.retry(attempt).await
+}
+
+/// Whether the `brokers`, which have listed `states`, are all the coordinators.
+async fn coverage(
+    admin: &Admin,
+    brokers: &[i32],
+    states: &[TransactionState],
+) -> Result<Coverage> {
+    let mut listing = CoordinatorListing::new(CoordinatorKind::Transaction);
+    for &broker in brokers {
+        listing.add(broker, states.iter().map(|state| state.transactional_id.as_str()));
+    }
+    let coverage = admin.client.coverage(&listing, admin.attempt_timeout()).await?;
+    if coverage != Coverage::Unknown {
+        return Ok(coverage);
+    }
+
+    // An id in any state can reveal a prefix under which the user may look up coordinators.
+    for &broker in brokers {
+        let request = ListTransactionsRequest::default();
+        let listed: ListTransactionsResponse = admin.call(broker, request).await?;
+        check("the list of transactions", listed.error_code, None)?;
+        let states = &listed.transaction_states;
+        listing.add(broker, states.iter().map(|state| state.transactional_id.as_str()));
+    }
+    Ok(admin.client.coverage(&listing, admin.attempt_timeout()).await?)
 }
 
 /// Describes the transactions that the brokers list, by producer id. During an election, two

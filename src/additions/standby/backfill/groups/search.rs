@@ -9,6 +9,7 @@ use client::admin::group::description::is_absent;
 use client::admin::group::{GroupClient, GroupListing};
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
+use net::CoordinatorKind;
 use protocol::commit_metadata::may_count_offsets;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -20,6 +21,7 @@ use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::rules::choice::is_progress;
 use crate::backfill::topics::partition::PartitionPair;
+use crate::settings::waives_coordinator_check;
 
 const INCLUDE_KEY: &str = "mirror.groups.include";
 const EXCLUDE_KEY: &str = "mirror.groups.exclude";
@@ -56,10 +58,18 @@ pub async fn find_groups(
         backfilled: partitions.iter().map(|partition| &partition.id).collect(),
         active_at_source: active_at_source.map(|listing| listing.id).collect(),
     };
-    // A group that is overlooked here would not be moved.
-    let listings = context.standby.all_groups().await?;
+    let listings = Box::pin(list_groups(&context.standby, &context.options.mirror)).await?;
     let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
     Ok(concurrently(groups).await?.into_iter().flatten().collect())
+}
+
+/// The standby's groups. One that is overlooked here would not be moved.
+async fn list_groups(standby: &Admin, mirror: &str) -> client::Result<Vec<GroupListing>> {
+    if waives_coordinator_check(standby, mirror, CoordinatorKind::Group).await? {
+        standby.groups().await
+    } else {
+        standby.all_groups().await
+    }
 }
 
 /// Returns `None` if the group has nothing to do with the backfilled partitions.

@@ -36,7 +36,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
         return Ok(AfterPlanning::CatchUp(CatchingUp::Topics(Vec::new())));
     }
     steps::check_shifted_topics(run)?;
-    let stuck = Box::pin(stuck_commits::affected_topics(admin)).await?;
+    let stuck = Box::pin(stuck_commits::affected_topics(admin, &options.mirror)).await?;
     let mut topics = scope.selected_topics.clone();
     topics.retain(|topic| stuck.contains(topic));
     refuse_if_any((!topics.is_empty()).then_some(Blocker::CommitInFlight { topics }))?;
