@@ -66,8 +66,10 @@ def test_voter_that_a_restored_one_has_outvoted_ends_and_rejoins_with_its_record
         produce(cluster, topic, 400, first=600)
         cluster.stop(1)
         harness.create_topic(cluster, "forgotten", 1, [[2, 3]])
+        # A clean stop could hand the quorum over in a new term. Node 1 would then use that term
+        # again, and the two logs could not be told apart.
+        cluster.kill(3)
         cluster.stop(2)
-        cluster.stop(3)
         restore(cluster, 3, snapshot)
         # Twice, so that their term is above that of node 2, which could otherwise win.
         cluster.start(1, 3).stop()
