@@ -154,6 +154,7 @@ codes! {
         GroupsRepeatStranded { groups: Vec<String> } = "groups-repeat-stranded",
         GroupsRepeatAroundRetries { groups: Vec<String> } = "groups-repeat-around-retries",
         GroupsBeyondEnd { groups: Vec<String> } = "groups-beyond-end",
+        GroupsUnchecked { groups: Vec<String> } = "groups-unchecked",
         GroupsMovedToEnd { groups: Vec<String> } = "groups-moved-to-end",
         GroupsRestored { groups: Vec<String> } = "groups-restored",
         GroupsKeepSourceOffsets { groups: Vec<String> } = "groups-keep-source-offsets",

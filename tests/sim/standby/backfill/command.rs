@@ -11,6 +11,7 @@ use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use standby::backfill::{self, BackfillCluster, BackfillGroup, PartitionReport};
+use standby::codes::FailbackNote;
 use standby::failback::error::{Error, RunFailure};
 use standby::failback::operator::{FailbackEvent, Operator, Question};
 use standby::failback::options::{Drain, FailbackOptions, Goal};
@@ -50,6 +51,7 @@ pub struct Report {
     pub records_exported: u64,
     /// Whether it names a group that will read stranded records again.
     pub repeats_stranded: bool,
+    pub notes: Vec<FailbackNote>,
 }
 
 /// The operator has not agreed to the plan.
@@ -191,6 +193,7 @@ impl Operator for Command {
                 partitions: report.partitions.clone(),
                 records_exported: report.records_exported,
                 repeats_stranded: report.groups.iter().any(BackfillGroup::repeats_stranded),
+                notes: report.warnings.notes.clone(),
             });
         }
     }

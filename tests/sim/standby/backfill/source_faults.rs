@@ -5,6 +5,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
+use standby::codes::FailbackNote;
 use standby::failback::options::Goal;
 use standby::failback::phases::Phase;
 use tokio::time::sleep;
@@ -86,5 +87,7 @@ fn unrelated_group_that_cannot_be_read_does_not_fail_the_plan() {
         let plan = Box::pin(story.command.dry_run()).await;
         hold.reached().await;
         assert_eq!(plan.partitions.len(), story.pair.partitions().len());
+        let unchecked = FailbackNote::GroupsUnchecked { groups: vec!["unrelated".to_owned()] };
+        assert!(plan.notes.contains(&unchecked));
     });
 }

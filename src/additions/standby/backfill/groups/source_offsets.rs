@@ -1,5 +1,8 @@
 //! Compares the groups' offsets on both clusters. `choice.rs` decides which of them count.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
 use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
@@ -185,10 +188,15 @@ async fn warn_of_other_lost_offsets(
     }
     let mut listings = context.source.groups().await.map_err(Error::at_source)?;
     listings.retain(GroupListing::has_offsets);
+    let unchecked = RefCell::new(BTreeSet::new());
     let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
         let theirs = match context.source_groups.get(&id, &group_type).committed().await {
             Ok(theirs) => theirs,
-            Err(error) if error.is_retriable() => return Err(Error::at_source(error)),
+            // The group may have nothing to do with these topics, so the failback goes on.
+            Err(error) if error.is_retriable() => {
+                unchecked.borrow_mut().insert(id);
+                return Ok(None);
+            }
             // A failback overlooks the groups that its user may not describe.
             Err(_) => return Ok(None),
         };
@@ -204,6 +212,11 @@ async fn warn_of_other_lost_offsets(
     let groups: Vec<_> = concurrently(checks).await?.into_iter().flatten().collect();
     if !groups.is_empty() {
         context.warn(FailbackNote::GroupsBeyondEnd { groups });
+    }
+
+    let groups: Vec<_> = unchecked.take().into_iter().collect();
+    if !groups.is_empty() {
+        context.warn(FailbackNote::GroupsUnchecked { groups });
     }
     Ok(())
 }
