@@ -69,16 +69,17 @@ async fn under_fault(pair: &mut Pair, command: impl AsyncFnOnce(&Pair)) -> bool 
     if has_full_disks {
         fill_metadata_disks(pair);
     }
-    let panics = has_panics.then(|| TaskPanics::at_random(&pair.random, 2 + pair.below(8)));
+    let injected = has_panics.then(|| TaskPanics::at_random(&pair.random, 2 + pair.below(8)));
     let (outcome, ()) = tokio::join!(timeout(FAULT, Box::pin(command(pair))), sleep(FAULT));
-    drop(panics);
+    drop(injected);
 
     sleep(PAUSE_MAX).await;
     for site in [&mut pair.source, &mut pair.standby] {
         for why in site.cluster.heal_ended_nodes().await {
             let is_expected =
                 why.contains("a panic was injected") || why.contains("ended too often");
-            assert!(has_panics && is_expected, "a node ended: {why}");
+            // The panics of an earlier fault count towards the restart limit too.
+            assert!(is_expected && panics(&site.cluster.trace) > 0, "a node ended: {why}");
         }
     }
     outcome.is_ok()
