@@ -58,11 +58,12 @@ fn failovers_and_failbacks_match_the_model() {
 /// These found a hole after a failback (36, 37), a dry run that hid local records (101), and
 /// outdated ends of the source (716, 1837). In 1935, a compacted log is copied again. In 158, the
 /// source's log was empty at its stop, and the dry run missed what it had deleted. In 216, the
-/// leader changes during a dry run.
+/// leader changes during a dry run. In 500664, a follower's log ends inside its leader's first
+/// batch.
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn seeds_that_found_faults_match_the_model() {
-    run_all([36, 37, 101, 158, 216, 716, 1837, 1935]);
+    run_all([36, 37, 101, 158, 216, 716, 1837, 1935, 500_664]);
 }
 
 #[test]

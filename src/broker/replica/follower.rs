@@ -88,9 +88,10 @@ impl Follower {
         // An empty log may begin inside its first batch.
         let has_records = turn.log.start < turn.log.end;
         if is_current && has_records && !turn.lookup.continues_log(&fetched.records) {
-            let rejection = self.on_misfit(&fetched, turn);
-            return reject(fetcher, rejection, turn);
+            let cut = self.cut_for_misfit(&fetched, turn);
+            return self.truncate(cut, fetcher, turn);
         }
+
         if continues_end && turn.lookup.is_outdated_by(&fetched.records) {
             return self.truncate(Ok(LogCut::CopyAgain(fetched.log_start)), fetcher, turn);
         }
@@ -156,16 +157,24 @@ impl Follower {
 
     /// No checksum covers the offsets of batches on the leader's disk. If they do not fit, this
     /// replica keeps its log, and reports the leader if it can take over without a loss.
-    fn on_misfit<H: Handles>(
+    ///
+    /// It keeps nothing if the leader has deleted all its offsets. The leader then has no epoch
+    /// that could show a divergence, and its first batch may begin below its log start.
+    fn cut_for_misfit<H: Handles>(
         &mut self,
         fetched: &Fetched<H>,
         turn: &mut Turn<'_, H>,
-    ) -> Rejection {
+    ) -> Result<LogCut, Rejection> {
+        let log_end = turn.log.end;
+        if log_end <= fetched.log_start {
+            let last_epoch = LeaderEpoch::NONE;
+            return Ok(LogCut::StartOver { start: fetched.log_start, last_epoch });
+        }
+
         let Some(standing) = turn.lookup.standing(turn.settings.me) else {
-            return Rejection::NotFollower(fetched.leader_epoch);
+            return Err(Rejection::NotFollower(fetched.leader_epoch));
         };
 
-        let log_end = turn.log.end;
         let takes_over = standing.is_in_sync
             && standing.may_replace_leader
             && fetched.high_watermark <= log_end;
@@ -175,7 +184,7 @@ impl Follower {
         }
 
         turn.announce(Notice::MisfittingBatches { log_end, takes_over });
-        Rejection::MisfittingBatches(log_end)
+        Err(Rejection::MisfittingBatches(log_end))
     }
 
     /// Clears a loss that the controller knows about, once the log has what its leader committed.
