@@ -78,6 +78,13 @@ fn mirrors_with_reassignments_match_the_model() {
     run_all(seeds(1).map(|seed| REASSIGNING_SEEDS + seed));
 }
 
+/// The source's replicas are copied anew after compaction has emptied three of its epochs.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn start_counts_records_of_epochs_that_the_source_has_forgotten() {
+    run_all([REASSIGNING_SEEDS + 500_360]);
+}
+
 #[test]
 #[ignore = "long: many seeds"]
 fn many_seeds_of_mirrors_with_reassignments_match_the_model() {

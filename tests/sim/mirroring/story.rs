@@ -11,6 +11,7 @@ use mirror::problem::{Item, Problem};
 use protocol::ids::Offset;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition as Row;
 use storage::ReadView;
+use storage::epochs::EpochStart;
 use tokio::time::Instant;
 
 use super::model::Model;
@@ -19,7 +20,7 @@ use crate::harness::faults::mover::Mover;
 use crate::harness::mirroring::clients::{Consumer, Producer};
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use crate::harness::mirroring::pair::SETTINGS;
-use crate::harness::mirroring::site::{Site, TOPIC, batches, records, retry};
+use crate::harness::mirroring::site::{Records, Site, TOPIC, batches, records, retry};
 use crate::harness::simulation::{Crash, Simulation};
 use crate::harness::trace::Trace;
 
@@ -360,15 +361,54 @@ impl Story {
         self.phase = Phase::Writable;
     }
 
-    /// For each partition, the values that only the standby has.
+    /// The records in one of the standby's logs that a start may count as local: those that only
+    /// the standby has had, and the common ones from `provable_end` on.
+    fn local_records(&self, model: &Model, log: &ReadView, provable_end: i64) -> Records {
+        let held = records(log);
+        let mut local = model.local(1 - self.primary, held.clone());
+        local.extend(held.range(provable_end..model.fork()));
+        local
+    }
+
+    /// How far a start must recognise one of the standby's logs as common with the source's.
+    ///
+    /// That is the fork, unless the source has forgotten the last leader epochs before it. A
+    /// replica learns epochs from batches, so a new one lacks those that compaction has emptied.
+    /// The source then looks as if it had other records there, and a start has to assume so.
+    async fn provable_end(&self, partition: &Partition, log: &ReadView) -> i64 {
+        let fork = partition.model.fork();
+        let (_, source) = self.sites[self.primary].leader(partition.index).await;
+        let is_forgotten = |entry: &EpochStart| {
+            self.is_compacted
+                && source.epoch_start(entry.epoch).is_none()
+                && source.epoch_at(entry.start).is_some_and(|epoch| epoch < entry.epoch)
+        };
+
+        let common = log.epochs_from(Offset::ZERO).into_iter().filter(|one| one.start.0 < fork);
+        common.rev().take_while(is_forgotten).last().map_or(fork, |first| first.start.0)
+    }
+
+    /// For each partition, the values that a start may count as local.
     async fn local_values(&self) -> Vec<Vec<u64>> {
-        let standby = 1 - self.primary;
         let mut local = Vec::new();
-        for Partition { index, model, .. } in &self.partitions {
-            let held = self.sites[standby].records(*index).await;
-            local.push(model.local(standby, held).into_values().collect());
+        for partition in &self.partitions {
+            let (_, log) = self.sites[1 - self.primary].leader(partition.index).await;
+            let end = self.provable_end(partition, &log).await;
+            local.push(self.local_records(&partition.model, &log, end).into_values().collect());
         }
         local
+    }
+
+    /// For each partition, the most records that a start may count as local in any replica.
+    async fn most_local_records(&self) -> [usize; 2] {
+        let mut most = [0; 2];
+        for (most, partition) in most.iter_mut().zip(&self.partitions) {
+            for (_, log) in self.sites[1 - self.primary].replicas(partition.index) {
+                let end = self.provable_end(partition, &log).await;
+                *most = self.local_records(&partition.model, &log, end).len().max(*most);
+            }
+        }
+        most
     }
 
     /// The records that only the standby has, in the replica of each partition with the fewest.
@@ -398,45 +438,64 @@ impl Story {
         counts
     }
 
+    /// The records that a dry run counts as local, deleted and copied again: if it recognises all
+    /// common records, and if it recognises only those that it must.
+    async fn start_figures(&self) -> [[i64; 3]; 2] {
+        let standby = 1 - self.primary;
+        let count = |records: Records| i64::try_from(records.len()).unwrap();
+
+        let mut figures = [[0; 3]; 2];
+        for (partition, (deleted, others)) in
+            self.partitions.iter().zip(self.common_records().await)
+        {
+            let model = &partition.model;
+            let (_, log) = self.sites[standby].leader(partition.index).await;
+            let local = count(model.local(standby, records(&log)));
+            let provable_end = self.provable_end(partition, &log).await;
+            let unproven = i64::try_from(records(&log).range(provable_end..model.fork()).count());
+
+            let cases = [(model.fork(), 0), (provable_end, unproven.unwrap())];
+            for (figures, (end, unproven)) in figures.iter_mut().zip(cases) {
+                let reaches = log.compaction_above(Offset(end));
+                let starts_over = reaches.iter().any(|reach| !reach.at_source);
+                figures[0] += local + unproven;
+                figures[1] += deleted;
+                figures[2] += if starts_over { others - unproven } else { 0 };
+            }
+        }
+        figures
+    }
+
     /// Checks the figures of a dry run of a start, and returns whether it asks for consent.
     async fn preview_start(&self) -> bool {
         let standby = &self.sites[1 - self.primary];
+
         // Cleanup may remove records during the dry run.
-        let figures = async || {
-            let common = self.common_records().await;
-            let mut copied_again = 0;
-            for (Partition { index, model, .. }, (_, others)) in
-                self.partitions.iter().zip(&common)
-            {
-                let (_, log) = standby.leader(*index).await;
-                let reaches = log.compaction_above(Offset(model.fork()));
-                copied_again +=
-                    if reaches.iter().any(|reach| !reach.at_source) { *others } else { 0 };
-            }
-            let local = i64::try_from(self.local_values().await.concat().len()).unwrap();
-            [local, common.iter().map(|(deleted, _)| deleted).sum(), copied_again]
-        };
-        let (before, found, after) = loop {
+        let (possible, found) = loop {
             let leaders = self.leaders(1 - self.primary).await;
-            let before = figures().await;
+            let before = self.start_figures().await;
             let it = standby.preview_start().await;
-            let after = figures().await;
+            let after = self.start_figures().await;
             let found =
                 [it.records_to_truncate, it.records_deleted_at_source, it.records_copied_again];
             if leaders == self.leaders(1 - self.primary).await {
-                break (before, found, after);
+                break ([before, after].concat(), found);
             }
+
             // Each replica cleans its log at its own time, and any of them may have counted.
             let least = self.fewest_local_records();
             assert!(found[0] >= least, "at least {least} local records are counted as {found:?}");
         };
+
         for (at, kind) in ["local", "deleted", "copied again"].into_iter().enumerate() {
-            let expected = before[at].min(after[at])..=before[at].max(after[at]);
+            let counts = possible.iter().map(|figures| figures[at]);
+            let expected = counts.clone().min().unwrap()..=counts.max().unwrap();
             assert!(
                 expected.contains(&found[at]),
                 "{kind}: {expected:?} are counted as {found:?}"
             );
         }
+
         found != [0; 3]
     }
 
@@ -458,14 +517,8 @@ impl Story {
         self.trace.note(&format!("site {standby}: start, discarding {local:?}"));
         let leaders = self.leaders(standby).await;
         // A new leader may have cleaned its log less.
-        let in_any_replica =
-            self.partitions.each_ref().map(|Partition { index, model, .. }| {
-                let replicas = self.sites[standby].replicas(*index).into_iter();
-                replicas
-                    .map(|(_, log)| model.local(standby, records(&log)).len())
-                    .max()
-                    .unwrap_or(0)
-            });
+        let in_any_replica = self.most_local_records().await;
+
         self.sites[standby].start(if needs_consent { Start::Discard } else { Start::Keep }).await;
         let is_interrupted = self.one_in(8);
         if is_interrupted {
@@ -475,6 +528,7 @@ impl Story {
         let is_interrupted = self.maybe_reassign(4).await || is_interrupted;
         let rows = self.sites[standby].wait_for("MIRRORING", |row| row.state == "MIRRORING").await;
         let is_interrupted = is_interrupted || leaders != self.leaders(standby).await;
+
         for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
             partition.model.start(standby);
             let cut =
