@@ -44,6 +44,13 @@ fn each_input_has_one_output_after_each_kind_of_disaster() {
     run_all(1..4);
 }
 
+/// The stop follows a commit by less than the source's clock is ahead.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn failback_is_exact_although_the_last_forwarded_commit_looks_late() {
+    run(500_336);
+}
+
 #[test]
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_forwarded_transactions() {
