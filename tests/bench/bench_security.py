@@ -57,18 +57,8 @@ class Broker(rival.Kafka):
         return cpu_seconds(self.processes[1]) - before
 
 
-class OurBroker(Broker):
-    name = "heliograph-server"
-    tuning = rival.PROMPT_DELETION
-
-    def start(self):
-        file = self.directory / "server.properties"
-        file.write_text(self._settings(1))
-        self.processes[1] = harness.Process(
-            [str(harness.heliograph_binary()), "server", "--format", str(file)],
-            self.directory / "server.log")
-        self.wait_ready()
-        return self
+class OurBroker(rival.Counterpart, Broker):
+    """Heliograph with the same listeners and authorizer."""
 
 
 def produce(settings, topic, records):

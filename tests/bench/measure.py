@@ -6,7 +6,6 @@ million bytes.
 
 import contextlib
 import itertools
-import os
 import re
 import subprocess
 import time
@@ -17,7 +16,6 @@ import harness
 from confluent_kafka.admin import NewTopic
 
 RECORD_BYTES = 1024
-TICKS = os.sysconf("SC_CLK_TCK")
 
 Row = namedtuple("Row", "what value unit other")
 # A row whose target, if it has one, is `factor` times the rival's figure.
@@ -26,20 +24,19 @@ Comparison = namedtuple("Comparison", "what unit factor at_most", defaults=(None
 topic_numbers = itertools.count()
 
 
-def user_and_system_seconds(stat):
-    """Takes the text of a process's or a thread's stat file."""
-    fields = stat.rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
-
-
 def compiler_seconds(process):
     """The CPU time of a JVM's JIT compilers so far. It is 0 for any other process."""
-    stats = []
+    compilers, nanoseconds = [], 0
     for thread in Path(f"/proc/{process.pid}/task").iterdir():
         # Other threads may end at any moment.
         with contextlib.suppress(OSError):
-            stats.append((thread / "stat").read_text())
-    return sum(user_and_system_seconds(it) for it in stats if re.search(r"\(C[12] Compiler", it))
+            if re.match("C[12] Compiler", (thread / "comm").read_text()):
+                compilers.append(thread)
+    # After the search, so that the caller can read the process's clock at nearly the same moment.
+    for thread in compilers:
+        with contextlib.suppress(OSError):
+            nanoseconds += int((thread / "schedstat").read_text().split()[0])
+    return nanoseconds / 1e9
 
 
 def cpu_seconds(process):

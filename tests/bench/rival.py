@@ -9,7 +9,9 @@ import contextlib
 import os
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Self
 
 import harness
 from harness.hosts import distance
@@ -80,6 +82,23 @@ class DistantKafka(Kafka, distance.DistantKafka):
     """The same Kafka behind a relay."""
 
 
+class Counterpart(harness.Kafka):
+    """A node of `heliograph server` that starts from the properties file of such a Kafka."""
+
+    name = "heliograph-server"
+    tuning = PROMPT_DELETION
+    binary: Path | None = None
+
+    def start(self) -> Self:
+        file = self.directory / "server.properties"
+        file.write_text(self._settings(1))
+        self.processes[1] = harness.Process(
+            [str(self.binary or harness.heliograph_binary()), "server", "--format", str(file)],
+            self.directory / "server.log")
+        self.wait_ready()
+        return self
+
+
 @contextlib.contextmanager
 def mirrormaker(source, target, topics, **settings):
     """Yields the process of a MirrorMaker between two bootstrap addresses."""
@@ -114,16 +133,24 @@ def compiler_percent(workload, processes):
     return 100 * used / (time.monotonic() - began)
 
 
-def warm_up(workload, processes):
+def repeat_until_quiet(workload: Callable[[], object], processes: list[harness.Process],
+                       timeout: float) -> list[float]:
     """Repeats the workload until the compilers of these JVMs stay quiet for a whole repetition,
-    or until the time is up. Without JVMs, it runs the workload once."""
-    if not processes:
-        workload()
-        return
-    began, timeout = time.monotonic(), WARM_UP_SECONDS_PER_JVM * len(processes)
+    or until the time is up. Returns their percent of a core in each repetition."""
+    began = time.monotonic()
     percents = [compiler_percent(workload, processes)]
     while percents[-1] >= QUIET_PERCENT and time.monotonic() - began < timeout:
         percents.append(compiler_percent(workload, processes))
+    return percents
+
+
+def warm_up(workload, processes):
+    """Warms up these JVMs, and prints how that went. Without JVMs, it runs the workload once."""
+    if not processes:
+        workload()
+        return
+    began = time.monotonic()
+    percents = repeat_until_quiet(workload, processes, WARM_UP_SECONDS_PER_JVM * len(processes))
     verdict = "quiet" if percents[-1] < QUIET_PERCENT else "STILL NOT QUIET"
     print(f"Java's compilers are {verdict} after a warm-up of {time.monotonic() - began:.0f} s.",
           "Percent of a core in each round:", *(f"{it:.1f}" for it in percents), flush=True)
