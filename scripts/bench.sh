@@ -2,10 +2,10 @@
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes about two hours.
 #
-# Usage: scripts/bench.sh [--runs N] [--save | --alone] [PART...]
+# Usage: scripts/bench.sh [--runs N] [--save | --alone] [--rows NAMES] [--baseline FILE] [PART...]
 #   --runs N  runs each part N times, and prints the medians and ranges
 #   --save    updates tests/bench/results.json and the README's chart
-#   --alone   leaves out Kafka in the parts produce and replication
+#   --alone   leaves out Kafka in the parts produce, replication and features
 #
 # To measure a binary that you already have, as before and after a change:
 #   HELIOGRAPH_BIN=FILE .venv/bin/python tests/bench/bench.py --alone replication
@@ -20,7 +20,15 @@
 #     round-trips, large-failover, restore.
 #   A large, distant Kafka: break, first-copy, idle, failover, drill, large-failback. For a quick
 #     trial of these, set BENCH_SCALE=0.02.
+#   features times each request, codec, tool and library in two sizes, in about ten minutes.
 #   soak takes two more hours, and runs only if it is named. See tests/bench/bench_soak.py.
+#
+# The part features prints the worst ratio first, and exits with 1 only if a row fails.
+#   --rows NAMES     runs only these, such as 'tls-*,metadata'; an unknown name lists all
+#   --baseline FILE  measures another Heliograph binary too, in a column of its own
+# Each broker's turn lasts BENCH_TURN_SECONDS (0.1), Kafka's warm-up for each size of a row at most
+# BENCH_ROW_WARM_UP_SECONDS (1.5), and BENCH_SCALE multiplies the sizes. If kcat is installed, it
+# is the peer of the console producer and consumer.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -38,6 +38,7 @@ import bench_security
 import bench_soak
 import bench_spring
 import bench_throughput
+import features
 import harness
 import results
 import rival
@@ -213,14 +214,19 @@ PARTS = {"start": measure_start, "file": bench_file.measure, "idle-dev": bench_i
          "groups": bench_coordinators.measure_groups,
          "large-failover": bench_scale.measure_failovers,
          "restart": bench_scale.measure_restart, "scale": bench_scale.measure,
-         "restore": bench_restore.measure, **STANDARD, "soak": bench_soak.measure}
+         "restore": bench_restore.measure, "features": features.measure, **STANDARD,
+         "soak": bench_soak.measure}
 # These parts take all their runs from the same JVMs, because a warm-up takes minutes.
 SELF_REPEATING = {"produce", "replication", "mirrormaker"}
 
 
-def repeat(part, runs, report):
-    """Returns the figures of all runs of a part."""
-    report.rows = []
+def repeat(part, arguments, report):
+    """Returns the figures of all runs of a part, or none if they are incomplete."""
+    runs, report.rows = arguments.runs, []
+    if part == "features":
+        # It prints its own table.
+        PARTS[part](report, runs, arguments.rows, arguments.baseline)
+        return results.combine(report.rows, runs)
     if part in SELF_REPEATING:
         PARTS[part](report, runs)
     else:
@@ -243,10 +249,18 @@ def main():
                         help="run each part N times, and print the medians and ranges")
     either = parser.add_mutually_exclusive_group()
     either.add_argument("--alone", action="store_true",
-                        help="leave out Kafka in the parts produce and replication")
+                        help="leave out Kafka in the parts produce, replication and features")
     either.add_argument("--save", action="store_true",
                         help="update tests/bench/results.json and the README's chart")
+    parser.add_argument("--rows", type=features.select, default=features.ROWS, metavar="NAMES",
+                        help="only these rows of the part features, such as 'tls-*,metadata'")
+    parser.add_argument("--baseline", type=Path, metavar="FILE",
+                        help="another Heliograph binary, to measure too in the part features")
     arguments = parser.parse_args()
+    if arguments.save and arguments.rows != features.ROWS:
+        parser.error("--save replaces all rows of a part, so it cannot be combined with --rows")
+    if arguments.baseline and not arguments.baseline.is_file():
+        parser.error(f"--baseline: there is no file {arguments.baseline}")
     parts = arguments.parts
     unknown = [part for part in parts if part not in PARTS]
     if unknown:
@@ -256,12 +270,13 @@ def main():
     harness.archive_classes()
     harness.jvm_flags = []
     report = Report(arguments.alone)
-    print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")
+    if parts != ["features"]:
+        print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")
     for part in parts or [part for part in PARTS if part != "soak"]:
         if part not in STANDARD:
             standard_case.close()
-        rows = repeat(part, arguments.runs, report)
-        if arguments.save:
+        rows = repeat(part, arguments, report)
+        if arguments.save and rows:
             results.save(part, rows)
     return 1 if report.broken else 0
 
