@@ -10,6 +10,7 @@ mod disruption;
 mod group;
 mod join;
 mod listing;
+mod members;
 mod membership;
 mod mirrored;
 mod modern;
@@ -490,9 +491,7 @@ impl Machine for GroupMachine {
         }
         standby.refuse_all(&mut cx, code);
         for group in groups.classic.values_mut() {
-            for member in group.members.values_mut() {
-                member.fail_waiting(&mut cx, code);
-            }
+            group.members.update_all(|member| member.fail_waiting(&mut cx, code));
         }
         for journal in groups.journals.values_mut() {
             journal.refuse_all(&mut cx, code);

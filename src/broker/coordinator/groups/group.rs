@@ -7,6 +7,7 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 
+use super::members::Members;
 use super::refusals::{join_refusal, sync_refusal};
 use super::{Context, GroupTimer};
 use crate::events;
@@ -76,7 +77,7 @@ pub(super) struct Group {
     pub generation: i32,
     pub protocol: Option<String>,
     pub leader: Option<String>,
-    pub members: BTreeMap<String, ClassicMember>,
+    pub members: Members,
     /// Member ids of static members, by instance id.
     pub static_members: BTreeMap<String, String>,
     /// Ids that were given to new members who have not joined with them yet.
@@ -118,7 +119,7 @@ impl Group {
             generation: 0,
             protocol: None,
             leader: None,
-            members: BTreeMap::new(),
+            members: Members::default(),
             static_members: BTreeMap::new(),
             pending_members: BTreeSet::new(),
             state: GroupState::Empty,
@@ -196,31 +197,19 @@ impl Group {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }
         self.protocol_type.as_deref() == Some(protocol_type)
-            && !self.common_protocols(protocols).is_empty()
-    }
-
-    /// The protocols that all members support. A client may send thousands, so each name is looked
-    /// up in a set.
-    fn common_protocols<'a>(&self, protocols: &'a [(String, Bytes)]) -> BTreeSet<&'a str> {
-        let mut common: BTreeSet<&str> = protocols.iter().map(|(name, _)| name.as_str()).collect();
-        for member in self.members.values() {
-            let known = member.protocols.iter();
-            common = known.filter_map(|(name, _)| common.take(name.as_str())).collect();
-        }
-        common
+            && protocols.iter().any(|(name, _)| self.members.all_support(name))
     }
 
     /// The protocol that every member supports and most prefer; ties are broken by name.
     pub(super) fn select_protocol(&self) -> Option<String> {
-        let common = self.common_protocols(&self.members.values().next()?.protocols);
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            let mut protocols = member.protocols.iter();
-            let choice = protocols.find(|(name, _)| common.contains(name.as_str()));
+            let choice = member.protocols.iter().find(|(name, _)| self.members.all_support(name));
             if let Some((name, _)) = choice {
                 *votes.entry(name).or_default() += 1;
             }
         }
+
         let most = votes.values().copied().max()?;
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.to_owned())
     }
@@ -266,7 +255,7 @@ impl Group {
             self.static_members.insert(instance_id.clone(), member.id.clone());
         }
         self.pending_members.remove(&member.id);
-        self.members.insert(member.id.clone(), member);
+        self.members.insert(member);
     }
 
     /// Removes a member and completes its waiting request; the caller rebalances.

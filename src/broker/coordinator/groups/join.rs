@@ -161,7 +161,7 @@ impl Group {
             GroupState::Empty => true,
             GroupState::PreparingRebalance { .. } => {
                 self.members.get(member_id).is_some_and(ClassicMember::is_joining)
-                    || self.members.values().filter(|member| member.is_joining()).count() < max
+                    || self.members.joining() < max
             }
             GroupState::CompletingRebalance { .. } | GroupState::Stable { .. } => {
                 self.members.contains_key(member_id) || self.members.len() < max
@@ -235,19 +235,12 @@ impl Group {
     }
 
     fn update_member(&mut self, cx: &mut Context<'_>, join: &Join, member_id: &str) {
-        if let Some(member) = self.members.get_mut(member_id) {
-            // A client joins again only after it has given up on its previous request.
-            member.fail_waiting(cx, ErrorCode::RebalanceInProgress);
-            let assignment = member.assignment.clone();
-            let is_new = member.is_new;
-            let instance_id = member.instance_id.clone();
-            *member = ClassicMember {
-                assignment,
-                is_new,
-                instance_id,
-                ..join.member(member.id.clone())
-            };
-        }
+        let Some(mut old) = self.members.remove(member_id) else { return };
+
+        // A client joins again only after it has given up on its previous request.
+        old.fail_waiting(cx, ErrorCode::RebalanceInProgress);
+        let ClassicMember { id, assignment, is_new, instance_id, .. } = old;
+        self.members.insert(ClassicMember { assignment, is_new, instance_id, ..join.member(id) });
     }
 
     /// A static member returned under a new id; the old id is fenced.
@@ -300,10 +293,11 @@ impl Group {
             unsynced.insert(new_id.clone());
         }
         if let Some(instance_id) = &member.instance_id {
-            self.static_members.insert(instance_id.clone(), new_id.clone());
+            self.static_members.insert(instance_id.clone(), new_id);
         }
+
         self.members.remove(old_id);
-        self.members.insert(new_id, member);
+        self.members.insert(member);
     }
 
     /// Only the id changed: responds without a rebalance, once the new id is durable.
@@ -324,9 +318,8 @@ impl Group {
             response.members = Vec::new();
             response.leader = old_leader.unwrap_or_default();
         }
-        if let Some(member) = self.members.get_mut(&new_id) {
-            member.waiting = Waiting::Nothing;
-        }
+
+        self.members.update(&new_id, |member| member.waiting = Waiting::Nothing);
         let assignments =
             self.members.values().map(|m| (m.id.clone(), m.assignment.clone())).collect();
         let record = records::group(self, &assignments);

@@ -69,8 +69,7 @@ impl Group {
     }
 
     fn all_joined(&self) -> bool {
-        self.pending_members.is_empty()
-            && self.members.values().all(super::group::ClassicMember::is_joining)
+        self.pending_members.is_empty() && self.members.joining() == self.members.len()
     }
 
     pub(super) fn complete_join_if_all(&mut self, cx: &mut Context<'_>) {
@@ -149,13 +148,13 @@ impl Group {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             let response = self.join_response(&id);
-            if let Some(member) = self.members.get_mut(&id) {
+            let waiting = self.members.update(&id, |member| {
                 member.is_new = false;
-                if let Waiting::Join { to, .. } =
-                    std::mem::replace(&mut member.waiting, Waiting::Nothing)
-                {
-                    cx.reply(to, GroupResponse::JoinGroup(response));
-                }
+                std::mem::replace(&mut member.waiting, Waiting::Nothing)
+            });
+
+            if let Some(Waiting::Join { to, .. }) = waiting {
+                cx.reply(to, GroupResponse::JoinGroup(response));
             }
             self.touch(cx, &id);
         }
@@ -193,13 +192,14 @@ impl Group {
     /// sessions start again: while a request waited, it counted as a sign of life.
     pub(super) fn refuse_syncs(&mut self, cx: &mut Context<'_>, code: ErrorCode) {
         let mut refused = Vec::new();
-        for member in self.members.values_mut() {
+        self.members.update_all(|member| {
             member.assignment = Bytes::new();
             if let Waiting::Sync { .. } = member.waiting {
                 member.fail_waiting(cx, code);
                 refused.push(member.id.clone());
             }
-        }
+        });
+
         for member_id in refused {
             self.touch(cx, &member_id);
         }

@@ -216,7 +216,7 @@ fn replay_group(
     };
     let mut group = Group::new(group_id, TimestampMs(value.current_state_timestamp));
     for member in value.members {
-        group.members.insert(member.member_id.clone(), loaded(member, value.protocol.as_ref()));
+        group.members.insert(loaded(member, value.protocol.as_ref()));
     }
     group.static_members = group
         .members

@@ -61,10 +61,11 @@ impl Group {
             }
             GroupState::CompletingRebalance { assigning, .. } => {
                 self.mark_synced(cx, &request.member_id);
-                if let Some(member) = self.members.get_mut(&request.member_id) {
+                self.members.update(&request.member_id, |member| {
                     member.fail_waiting(cx, ErrorCode::RebalanceInProgress);
                     member.waiting = Waiting::Sync { to };
-                }
+                });
+
                 if self.is_leader(&request.member_id) && !assigning {
                     self.append_assignment(cx, request);
                 }
@@ -116,23 +117,25 @@ impl Group {
             self.refuse_syncs(cx, client_code(code));
             return self.prepare_rebalance(cx);
         }
+
         let unsynced = unsynced.clone();
         self.go(GroupState::Stable { unsynced }, cx.now);
         for (member_id, assignment) in assignments {
-            if let Some(member) = self.members.get_mut(&member_id) {
-                member.assignment = assignment;
-            }
+            self.members.update(&member_id, |member| member.assignment = assignment);
         }
-        let ids: Vec<String> = self.members.keys().cloned().collect();
-        for id in ids {
-            let response = self.sync_response(&id);
-            let Some(member) = self.members.get_mut(&id) else { continue };
+
+        let mut waiting = Vec::new();
+        self.members.update_all(|member| {
             if let Waiting::Sync { to } = member.waiting {
                 member.waiting = Waiting::Nothing;
-                cx.reply(to, GroupResponse::SyncGroup(response));
-                self.touch(cx, &id);
+                waiting.push((member.id.clone(), to));
             }
+        });
+        for (id, to) in waiting {
+            cx.reply(to, GroupResponse::SyncGroup(self.sync_response(&id)));
+            self.touch(cx, &id);
         }
+
         observers::report_generation(cx, self);
     }
 

@@ -44,9 +44,8 @@ impl Groups {
         };
         group.admit(cx, join)?;
         if let Some(mut classic) = self.classic.remove(group_id) {
-            for member in classic.members.values_mut() {
-                member.fail_waiting(cx, ErrorCode::RebalanceInProgress);
-            }
+            let code = ErrorCode::RebalanceInProgress;
+            classic.members.update_all(|member| member.fail_waiting(cx, code));
             cx.cancel_timer(classic.join_timer());
             cx.cancel_timer(classic.sync_timer());
             group.changed.insert(GroupRecordKey::Classic);
@@ -91,7 +90,7 @@ fn upgraded(cx: &Context<'_>, classic: &Group) -> Result<ConsumerGroup, &'static
     let mut group = ConsumerGroup::new(&classic.id);
     group.epoch = classic.generation.max(1);
     group.assignment_epoch = group.epoch;
-    for (id, member) in &classic.members {
+    for (id, member) in classic.members.iter() {
         let ConsumerMember { profile, target, progress } = upgraded_member(cx, classic, member)?;
         group.set_profile(id, profile);
         group.set_target(id, target);

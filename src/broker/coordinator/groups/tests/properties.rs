@@ -163,6 +163,10 @@ impl World {
     }
 
     fn take(&mut self, effects: Effects<GroupMachine>) {
+        for group in self.machine.groups.classic.values() {
+            group.members.check_invariants();
+        }
+
         for effect in effects {
             match effect {
                 CoordinatorEffect::Append { records, token } => {
