@@ -36,6 +36,9 @@ macro_rules! coded {
         }
 
         impl $name {
+            /// Every variant.
+            pub const VALUES: &[$name] = &[$($name::$variant,)+];
+
             /// Kafka's number.
             pub const fn code(self) -> i8 {
                 match self { $($name::$variant => $code,)+ }

@@ -27,10 +27,34 @@ pub struct AclCaller<'a> {
 /// The ACLs of one resource pattern by principal, each with the network of its host.
 type Entries = OrdMap<Arc<str>, BTreeMap<Arc<Acl>, Option<IpNet>>>;
 
+/// An ACL that allows something, in an order that keeps together what a principal may do to a type
+/// of resource.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Grant {
+    resource_type: ResourceType,
+    operation: Operation,
+    principal: Arc<str>,
+    /// `None` only in the lower bound of a search.
+    acl: Option<Arc<Acl>>,
+}
+
+impl Grant {
+    fn of(acl: Arc<Acl>) -> Grant {
+        Grant {
+            resource_type: acl.resource_type,
+            operation: acl.operation,
+            principal: Arc::from(acl.principal.as_str()),
+            acl: Some(acl),
+        }
+    }
+}
+
 /// All ACLs of a cluster. It has no empty maps, so equal sets of ACLs give equal images.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclsImage {
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<Arc<str>, Entries>>,
+    /// The same ACLs, without those that deny.
+    grants: OrdSet<Grant>,
     /// The ACLs that each mirror has copied.
     pub(crate) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
     /// New topics, each with the mirror that has yet to copy its ACLs.
@@ -86,19 +110,36 @@ impl AclsImage {
         resource_type: ResourceType,
         operation: Operation,
     ) -> bool {
-        let has_operation = |found: Option<Operations>| {
-            found.is_some_and(|operations| operations.contains(operation))
+        let covers = |granted: &Operation| {
+            Operations::covered_by(*granted, Permission::Allow).contains(operation)
         };
-        let mut of_type = self.patterns.iter().filter(|(key, _)| key.0 == resource_type);
-        of_type.any(|((_, pattern_type), names)| {
-            names.iter().any(|(name, entries)| {
-                has_operation(allowed(caller, std::iter::once(entries)))
-                    && has_operation(allowed(
-                        caller,
-                        self.covering(resource_type, *pattern_type, name),
-                    ))
-            })
+        let mut grants = Operation::VALUES.iter().copied().filter(covers).flat_map(|granted| {
+            let principals = [caller.principal, EVERYONE].into_iter();
+            principals.flat_map(move |principal| self.granted(resource_type, granted, principal))
+        });
+
+        grants.any(|acl| {
+            let own = self.entries(resource_type, acl.pattern_type, &acl.name);
+            let covering = self.covering(resource_type, acl.pattern_type, &acl.name);
+            [allowed(caller, own.into_iter()), allowed(caller, covering)]
+                .iter()
+                .all(|found| found.is_some_and(|operations| operations.contains(operation)))
         })
+    }
+
+    /// The ACLs that allow exactly this operation to exactly this principal.
+    fn granted<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        operation: Operation,
+        principal: &'a str,
+    ) -> impl Iterator<Item = &'a Acl> {
+        let first = Grant { resource_type, operation, principal: Arc::from(principal), acl: None };
+        let grants = self.grants.range(first..).take_while(move |grant| {
+            (grant.resource_type, grant.operation, &*grant.principal)
+                == (resource_type, operation, principal)
+        });
+        grants.filter_map(|grant| grant.acl.as_deref())
     }
 
     /// The entries that apply to every resource that a pattern matches.
@@ -129,7 +170,12 @@ impl AclsImage {
         let names = self.patterns.entry((acl.resource_type, acl.pattern_type)).or_default();
         let entries = names.entry(Arc::from(acl.name.as_str())).or_default();
         let own = entries.entry(Arc::from(acl.principal.as_str())).or_default();
-        own.insert(Arc::new(acl.clone()), network);
+
+        let acl = Arc::new(acl.clone());
+        own.insert(Arc::clone(&acl), network);
+        if acl.permission == Permission::Allow {
+            self.grants.insert(Grant::of(acl));
+        }
     }
 
     pub(crate) fn remove(&mut self, acl: &Acl) {
@@ -138,7 +184,10 @@ impl AclsImage {
         let Some(names) = self.patterns.get_mut(&key) else { return };
         let Some(entries) = names.get_mut(acl.name.as_str()) else { return };
         let Some(own) = entries.get_mut(acl.principal.as_str()) else { return };
-        own.remove(acl);
+
+        if let Some((removed, _)) = own.remove_entry(acl) {
+            self.grants.remove(&Grant::of(removed));
+        }
         if own.is_empty() {
             entries.remove(acl.principal.as_str());
         }

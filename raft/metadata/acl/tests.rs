@@ -116,6 +116,35 @@ fn some_topic_is_writable_unless_a_denial_covers_the_whole_permission() {
 }
 
 #[test]
+fn some_topic_is_writable_only_by_the_callers_own_acls_and_only_until_they_are_deleted() {
+    let to = |principal: &str, acl| AclCreation { principal: principal.to_owned(), ..acl };
+    let may_write = |image: &MetadataImage| {
+        image.acls.allows_on_any(alice("10.1.2.3"), ResourceType::Topic, Write)
+    };
+    let useless = [
+        to("User:alic", acl(Allow, Write, "a")),
+        to("User:alice2", acl(Allow, All, "a")),
+        acl(Allow, Read, "a"),
+        AclCreation { host: "10.1.2.4".to_owned(), ..acl(Allow, Write, "a") },
+        AclCreation { resource_type: ResourceType::Group.code(), ..acl(Allow, All, "a") },
+    ];
+    assert!(!may_write(&image_of(&useless)));
+
+    for useful in
+        [acl(Allow, Write, "t"), acl(Allow, All, "t+"), to("User:*", acl(Allow, All, "t"))]
+    {
+        let mut image = image_of(&useless);
+        create(&mut image, std::slice::from_ref(&useful));
+        assert!(may_write(&image), "{useful:?}");
+
+        let filters = vec![filter(1, Some("t"))];
+        let deletion = image.decide_delete_acls(&DeleteAclsRequest { filters });
+        image.replay_batch(&deletion.records).unwrap();
+        assert_eq!(image.acls, image_of(&useless).acls);
+    }
+}
+
+#[test]
 fn operation_bits_match_kafka() {
     let types = [ResourceType::Topic, ResourceType::Cluster, ResourceType::Group];
     assert_eq!(types.map(|of| Operations::ALL.bits_for(of)), [3576, 8096, 3400]);
