@@ -5,13 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Error, Result};
 use client::admin::Admin;
+use client::admin::group::GroupClient;
 use client::admin::group::description::{GroupDescription, MemberDescription, PartitionLag};
 use client::admin::offsets::by_topic;
+use futures_util::{StreamExt, stream};
 use protocol::ids::TopicPartition;
 use wording::table::{MISSING, Table, or_missing};
 
 use crate::cluster::warn;
 use crate::say;
+
+/// How many groups are described at a time, so that their round trips overlap.
+const GROUPS_AT_ONCE: usize = 64;
 
 /// The table that `--describe` prints for a group.
 #[derive(Clone, Copy, Debug)]
@@ -28,9 +33,21 @@ pub async fn print(
     view: GroupView,
     verbose: bool,
 ) -> Vec<Error> {
+    let reports = groups.iter().map(|id| async move {
+        let group = admin.group(id);
+        let described = describe(&group).await?;
+        let table = Box::pin(table(admin, &group, &described, view, verbose)).await;
+        Ok((id, described, table))
+    });
+    let mut reports = stream::iter(reports).buffered(GROUPS_AT_ONCE);
+
     let mut failures = Vec::new();
-    for id in groups {
-        match Box::pin(table(admin, id, view, verbose)).await {
+    while let Some(report) = reports.next().await {
+        let table = report.and_then(|(id, described, table)| {
+            warn_of_state(id, &described);
+            table
+        });
+        match table {
             Ok(Some(table)) => say(&format!("\n{table}")),
             Ok(None) => {}
             Err(error) => failures.push(error),
@@ -39,27 +56,40 @@ pub async fn print(
     failures
 }
 
-/// `None` if there are no offsets to show.
-async fn table(admin: &Admin, id: &str, view: GroupView, verbose: bool) -> Result<Option<String>> {
-    let group = admin.group(id);
-    let described = group.describe().await?.filter(|description| !description.is_share_group());
-    let described = described.with_context(|| format!("Consumer group '{id}' does not exist."))?;
-    if described.is_empty() {
+async fn describe(group: &GroupClient) -> Result<GroupDescription> {
+    let described = Box::pin(group.describe()).await?;
+    let described = described.filter(|description| !description.is_share_group());
+    described.with_context(|| format!("Consumer group '{}' does not exist.", group.id()))
+}
+
+fn warn_of_state(id: &str, group: &GroupDescription) {
+    if group.is_empty() {
         warn(&format!("\nConsumer group '{id}' has no active members."));
-    } else if !described.is_stable() {
+    } else if !group.is_stable() {
         warn(&format!("\nWarning: Consumer group '{id}' is rebalancing."));
     }
+}
+
+/// `None` if there are no offsets to show.
+async fn table(
+    admin: &Admin,
+    group: &GroupClient,
+    described: &GroupDescription,
+    view: GroupView,
+    verbose: bool,
+) -> Result<Option<String>> {
+    let id = group.id();
     Ok(match view {
         GroupView::Offsets => {
-            let lags = group.lag(&described).await?;
-            (!lags.is_empty()).then(|| offsets(id, &described, &lags, verbose))
+            let lags = group.lag(described).await?;
+            (!lags.is_empty()).then(|| offsets(id, described, &lags, verbose))
         }
-        GroupView::Members => Some(members(id, &described, verbose)),
+        GroupView::Members => Some(members(id, described, verbose)),
         GroupView::State => {
             let broker = admin.client().view().brokers.remove(&described.coordinator);
             let address =
                 or_missing(broker.map(|broker| format!("{}:{}", broker.host, broker.port)));
-            Some(state(id, &described, &address, verbose))
+            Some(state(id, described, &address, verbose))
         }
     })
 }
