@@ -15,13 +15,16 @@ pub(crate) mod share_offsets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::groups::{ClientIdentity, GroupFilter};
-use coordinator::{GroupCommand, GroupMachine, GroupResponse};
+use coordinator::groups::{ClientIdentity, DescribeApi, GroupDescription, GroupFilter};
+use coordinator::{GroupCommand, GroupMachine, GroupResponse, partition_for};
 use protocol::error_code::ErrorCode;
+use protocol::ids::PartitionIndex;
 use protocol::messages::describe_groups_response::DescribedGroup;
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, HeartbeatRequest, HeartbeatResponse,
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
@@ -30,7 +33,7 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 
 use super::{batching, merging, standby};
-use crate::coordinators::locate;
+use crate::coordinators::{ShardKind, locate};
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.
@@ -73,6 +76,19 @@ impl From<GroupResponse> for GroupError {
         match response {
             GroupResponse::Refused(code, message) => GroupError::new(code, message),
             _ => ErrorCode::UnknownServerError.into(),
+        }
+    }
+}
+
+/// For any description but the expected one.
+impl From<GroupDescription> for GroupError {
+    fn from(description: GroupDescription) -> GroupError {
+        match description {
+            GroupDescription::Refused(code, message) => GroupError::new(code, message),
+            GroupDescription::Classic(_)
+            | GroupDescription::Consumer(_)
+            | GroupDescription::Share(_)
+            | GroupDescription::Streams(_) => ErrorCode::UnknownServerError.into(),
         }
     }
 }
@@ -199,26 +215,10 @@ pub async fn leave(context: &RequestContext, request: LeaveGroupRequest) -> Leav
 /// Handles a ListGroups request with the groups of all shards on this node. The list would be
 /// incomplete while a shard is loading, so it returns that error instead.
 pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
-    let mut groups = Vec::new();
-    let (shards, mut code) = match locate::all_shards::<GroupMachine>(&context.broker.shards) {
-        Ok(shards) => (shards, ErrorCode::None),
-        Err(refusal) => (Vec::new(), refusal.code()),
+    let (mut groups, code) = match list_all(context, &request).await {
+        Ok(groups) => (groups, ErrorCode::None),
+        Err(code) => (Vec::new(), code),
     };
-
-    let filter = GroupFilter::of(&request);
-    for shard in shards {
-        let command = GroupCommand::ListGroups(Arc::clone(&filter));
-        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
-            Ok(GroupResponse::ListGroups(response)) => groups.extend(response.groups),
-            Ok(_) => code = ErrorCode::UnknownServerError,
-            // Its groups have moved to another node.
-            Err(error) if error.code() == ErrorCode::NotCoordinator => {}
-            Err(error) => code = error.code(),
-        }
-    }
-    if code != ErrorCode::None {
-        groups.clear();
-    }
 
     let access = context.access();
     if !access.allows_on_cluster(Operation::Describe) {
@@ -236,35 +236,98 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     response
 }
 
+async fn list_all(
+    context: &RequestContext,
+    request: &ListGroupsRequest,
+) -> Result<Vec<ListedGroup>, ErrorCode> {
+    let filter = GroupFilter::of(request);
+    let command = || GroupCommand::ListGroups(Arc::clone(&filter));
+    let responses =
+        batching::call_every_shard::<GroupMachine>(context, command, CALL_TIMEOUT).await?;
+
+    let mut groups = Vec::new();
+    for response in responses {
+        let GroupResponse::ListGroups(listed) = response else {
+            return Err(ErrorCode::UnknownServerError);
+        };
+        groups.extend(listed.groups);
+    }
+    Ok(groups)
+}
+
 /// Handles a DescribeGroups request.
 pub async fn describe(
     context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let includes_permissions = request.include_authorized_operations;
-    let group_ids = merging::names(request.groups).into_iter();
-    let calls = group_ids.map(|group_id| describe_one(context, group_id, includes_permissions));
-    let groups = batching::call_all(calls).await;
-    DescribeGroupsResponse { groups, ..DescribeGroupsResponse::default() }
+    let group_ids = merging::names(request.groups);
+    let api = DescribeApi::Classic { api_version: context.version };
+    let descriptions = request_descriptions(context, api, &group_ids).await;
+
+    let access = context.access();
+    let groups = group_ids.into_iter().zip(descriptions).map(|(group_id, description)| {
+        let code = match description {
+            Ok(GroupDescription::Classic(mut group)) => {
+                if request.include_authorized_operations && group.error_code == 0 {
+                    group.authorized_operations =
+                        access.authorized_operations(ResourceType::Group, &group_id);
+                }
+                return group;
+            }
+            Ok(_) => ErrorCode::UnknownServerError,
+            Err(code) => code,
+        };
+        DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+    });
+    DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() }
 }
 
-async fn describe_one(
+/// Has groups described, with one command for each of their coordinators. The results are in the
+/// order of `group_ids`.
+async fn request_descriptions(
     context: &RequestContext,
-    group_id: String,
-    includes_permissions: bool,
-) -> DescribedGroup {
-    let command =
-        GroupCommand::DescribeGroup { group_id: group_id.clone(), api_version: context.version };
-    let code = match call_coordinator(context, &group_id, command, CALL_TIMEOUT).await {
-        Ok(GroupResponse::DescribeGroup(mut group)) => {
-            if includes_permissions && group.error_code == 0 {
-                group.authorized_operations =
-                    context.access().authorized_operations(ResourceType::Group, &group_id);
-            }
-            return group;
-        }
-        Ok(_) => ErrorCode::UnknownServerError,
-        Err(code) => code,
+    api: DescribeApi,
+    group_ids: &[String],
+) -> Vec<Result<GroupDescription, ErrorCode>> {
+    let Some(count) = locate::partition_count(&context.broker.host.image(), ShardKind::Group)
+    else {
+        return vec![Err(ErrorCode::NotCoordinator); group_ids.len()];
     };
-    DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+
+    let partitions: Vec<_> = group_ids.iter().map(|id| partition_for(id, count)).collect();
+    let mut by_shard: BTreeMap<PartitionIndex, Vec<&String>> = BTreeMap::new();
+    for (partition, group_id) in partitions.iter().zip(group_ids) {
+        by_shard.entry(*partition).or_default().push(group_id);
+    }
+
+    let calls = by_shard.iter().map(|(shard, ids)| describe_in_shard(context, *shard, api, ids));
+    let results = batching::call_all(calls).await.into_iter().map(Vec::into_iter);
+    let mut results: BTreeMap<_, _> = by_shard.keys().zip(results).collect();
+
+    let next_of = |partition| results.get_mut(partition).and_then(Iterator::next);
+    let in_order = partitions.iter().map(next_of);
+    in_order.map(|result| result.unwrap_or(Err(ErrorCode::UnknownServerError))).collect()
+}
+
+async fn describe_in_shard(
+    context: &RequestContext,
+    partition: PartitionIndex,
+    api: DescribeApi,
+    group_ids: &[&String],
+) -> Vec<Result<GroupDescription, ErrorCode>> {
+    let shard = match locate::shard::<GroupMachine>(&context.broker.shards, partition) {
+        Ok(shard) => shard,
+        Err(refusal) => return vec![Err(refusal.code()); group_ids.len()],
+    };
+
+    let command = GroupCommand::Describe(api, group_ids.iter().copied().cloned().collect());
+    match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
+        Ok(GroupResponse::Descriptions(groups)) => groups.into_iter().map(Ok).collect(),
+        Ok(_) => vec![Err(ErrorCode::UnknownServerError); group_ids.len()],
+        Err(error) => {
+            let host = &context.broker.host;
+            let codes = group_ids.iter().map(|id| standby::groups::client_code(host, id, &error));
+            codes.map(Err).collect()
+        }
+    }
 }

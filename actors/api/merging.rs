@@ -1,7 +1,8 @@
 //! Merges duplicates in a request, so that a few repeated bytes cannot cause thousands in the
 //! response. Keeps the order of first occurrence. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::Hash;
 
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::offset_fetch_request::{
@@ -15,9 +16,21 @@ pub(crate) fn repeated<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
 }
 
 /// Removes duplicate names.
-pub(crate) fn names(names: Vec<String>) -> Vec<String> {
-    let mut seen = BTreeSet::new();
-    names.into_iter().filter(|name| seen.insert(name.clone())).collect()
+pub(crate) fn names(mut names: Vec<String>) -> Vec<String> {
+    remove_duplicates(&mut names);
+    names
+}
+
+fn remove_duplicates<T: Ord + Hash>(items: &mut Vec<T>) {
+    // Clients usually list partitions in order.
+    if items.is_sorted_by(|left, right| left < right) {
+        return;
+    }
+
+    let mut seen = HashSet::with_capacity(items.len());
+    let is_first: Vec<bool> = items.iter().map(|item| seen.insert(item)).collect();
+    let mut is_first = is_first.into_iter();
+    items.retain(|_| is_first.next() == Some(true));
 }
 
 /// Merges duplicate resources and their requested keys. An empty list of keys becomes null: as in
@@ -65,8 +78,7 @@ fn topics(
         |first, duplicate| first.partition_indexes.extend(duplicate.partition_indexes),
     )
     .map(|mut topic| {
-        let mut seen = BTreeSet::new();
-        topic.partition_indexes.retain(|index| seen.insert(*index));
+        remove_duplicates(&mut topic.partition_indexes);
         topic
     })
 }

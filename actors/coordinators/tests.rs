@@ -742,7 +742,8 @@ async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
         CommandSender::new(Arc::clone(&node.budgets.slow_accounts), owner(name), None)
     };
     let describe = |name: &str, timeout: Duration| {
-        let command = GroupCommand::DescribeGroup { group_id: GROUP.to_owned(), api_version: 5 };
+        let api = coordinator::groups::DescribeApi::Classic { api_version: 5 };
+        let command = GroupCommand::Describe(api, vec![GROUP.to_owned()]);
         Box::pin(shard.call_for(Some(sender(name)), command, timeout))
     };
     node.budgets.slow_accounts.add(owner("slow"), WAIT_TIMEOUT);

@@ -2,7 +2,7 @@
 //! caller's access to topics, which also limits what a regular expression matches; the
 //! coordinator's state machine does the rest.
 
-use coordinator::groups::{ConsumerHeartbeat, GroupKind, RegexMatches};
+use coordinator::groups::{ConsumerHeartbeat, GroupDescription, GroupKind, RegexMatches};
 use coordinator::{GroupCommand, GroupResponse};
 use mirror::patterns::{Error, PatternSet};
 use protocol::error_code::ErrorCode;
@@ -111,11 +111,12 @@ pub async fn describe(
 
 fn visible_group(
     context: &RequestContext,
-    response: GroupResponse,
+    description: GroupDescription,
 ) -> Result<DescribedGroup, GroupError> {
-    let GroupResponse::DescribeConsumerGroup(group) = response else {
-        return Err(response.into());
+    let GroupDescription::Consumer(group) = description else {
+        return Err(description.into());
     };
+
     let assignments =
         group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
     let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);

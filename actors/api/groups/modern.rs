@@ -1,14 +1,13 @@
 //! Code shared by the handlers for consumer groups, share groups and streams groups: whether the
 //! kind of group is enabled, the caller's access to topics, and the responses for errors.
 
-use coordinator::groups::{GroupKind, ShareCommand};
-use coordinator::{GroupCommand, GroupResponse};
+use coordinator::groups::{DescribeApi, GroupDescription, GroupKind};
 use protocol::error_code::ErrorCode;
 use protocol::messages;
 use raft::acl::{Operation, ResourceType};
 
-use super::{CALL_TIMEOUT, GroupError, call_for_member};
-use crate::api::{batching, merging};
+use super::{GroupError, check_group_id, request_descriptions};
+use crate::api::merging;
 use crate::request::context::RequestContext;
 
 /// Refuses a request for a kind of group that the broker's settings or a feature have disabled.
@@ -57,40 +56,33 @@ pub(super) trait Description {
     fn add_authorized_operations(&mut self, context: &RequestContext);
 }
 
-/// Describes each of the groups once. `extract` takes the description from the coordinator's
-/// response, and checks that the caller may see it.
-pub(super) async fn describe<D: Description + Send>(
+/// Describes each of the groups once. `extract` takes a description of its own kind, and checks
+/// that the caller may see it.
+pub(super) async fn describe<D: Description>(
     context: &RequestContext,
     group_ids: Vec<String>,
     include_authorized_operations: bool,
-    extract: fn(&RequestContext, GroupResponse) -> Result<D, GroupError>,
+    extract: fn(&RequestContext, GroupDescription) -> Result<D, GroupError>,
 ) -> Vec<D> {
-    let calls = merging::names(group_ids).into_iter().map(|group_id| async move {
-        let mut group = request_description(context, D::KIND, &group_id)
-            .await
-            .and_then(|response| extract(context, response))
+    let group_ids = merging::names(group_ids);
+    if let Err(code) = check_enabled(context, D::KIND) {
+        return group_ids.into_iter().map(|id| D::refused(id, code.into())).collect();
+    }
+
+    let descriptions =
+        request_descriptions(context, DescribeApi::Modern(D::KIND), &group_ids).await;
+    let groups = group_ids.into_iter().zip(descriptions).map(|(group_id, description)| {
+        let mut group = check_group_id(&group_id)
+            .and(description)
+            .map_err(GroupError::from)
+            .and_then(|description| extract(context, description))
             .unwrap_or_else(|error| D::refused(group_id, error));
         if include_authorized_operations {
             group.add_authorized_operations(context);
         }
         group
     });
-    batching::call_all(calls).await
-}
-
-async fn request_description(
-    context: &RequestContext,
-    kind: GroupKind,
-    id: &str,
-) -> Result<GroupResponse, GroupError> {
-    check_enabled(context, kind)?;
-    let group_id = id.to_owned();
-    let command = match kind {
-        GroupKind::Consumer => GroupCommand::DescribeConsumerGroup { group_id },
-        GroupKind::Share => GroupCommand::Share(group_id, ShareCommand::Describe),
-        GroupKind::Streams => GroupCommand::DescribeStreamsGroup(group_id),
-    };
-    Ok(call_for_member(context, id, command, CALL_TIMEOUT).await?)
+    groups.collect()
 }
 
 /// Implements [`Description`]. The generated types have the same fields, but no common trait.

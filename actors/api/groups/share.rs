@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use coordinator::groups::{GroupKind, ShareCommand};
+use coordinator::groups::{GroupDescription, GroupKind, ShareCommand};
 use coordinator::shares::{ShareKey, ShareOperation};
 use coordinator::{GroupCommand, GroupResponse};
 use net::task;
@@ -142,11 +142,12 @@ pub async fn describe(
 
 fn visible_group(
     context: &RequestContext,
-    response: GroupResponse,
+    description: GroupDescription,
 ) -> Result<DescribedGroup, GroupError> {
-    let GroupResponse::DescribeShareGroup(group) = response else {
-        return Err(response.into());
+    let GroupDescription::Share(group) = description else {
+        return Err(description.into());
     };
+
     let topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
     check_visible(context, topics.map(|topic| &topic.topic_name))?;
     Ok(group)

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use coordinator::groups::{GroupKind, StreamsHeartbeat};
+use coordinator::groups::{GroupDescription, GroupKind, StreamsHeartbeat};
 use coordinator::{GroupCommand, GroupResponse};
 use mirror::names::name_fault;
 use protocol::api::ApiKey;
@@ -199,11 +199,12 @@ pub async fn describe(
 
 fn visible_group(
     context: &RequestContext,
-    response: GroupResponse,
+    description: GroupDescription,
 ) -> Result<DescribedGroup, GroupError> {
-    let GroupResponse::DescribeStreamsGroup(group) = response else {
-        return Err(response.into());
+    let GroupDescription::Streams(group) = description else {
+        return Err(description.into());
     };
+
     let subtopologies = group.topology.iter().flat_map(|topology| &topology.subtopologies);
     for subtopology in subtopologies.flatten() {
         let internal = subtopology

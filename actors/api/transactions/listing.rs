@@ -16,7 +16,6 @@ use raft::acl::ResourceType::{Topic, TransactionalId};
 
 use super::{CALL_TIMEOUT, call_coordinator};
 use crate::api::{batching, merging};
-use crate::coordinators::locate;
 use crate::request::context::RequestContext;
 
 /// Handles a DescribeTransactions request.
@@ -72,24 +71,24 @@ async fn list_all(
     context: &RequestContext,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<list_transactions_response::TransactionState>, ErrorCode> {
-    let shards = locate::all_shards::<TransactionMachine>(&context.broker.shards);
-    let mut all = Vec::new();
     let filter = TransactionFilter::of(request);
-    for shard in shards.map_err(|refusal| refusal.code())? {
-        let command = TransactionCommand::List(Arc::clone(&filter));
-        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
-            Ok(TransactionResponse::Listed(states)) => all.extend(states),
-            Ok(_) => return Err(ErrorCode::UnknownServerError),
-            // Its transactions have moved to another node.
-            Err(error) if error.code() == ErrorCode::NotCoordinator => {}
-            Err(error) => return Err(error.code()),
-        }
+    let command = || TransactionCommand::List(Arc::clone(&filter));
+    let responses =
+        batching::call_every_shard::<TransactionMachine>(context, command, CALL_TIMEOUT).await?;
+    let mut all = Vec::new();
+    for response in responses {
+        let TransactionResponse::Listed(states) = response else {
+            return Err(ErrorCode::UnknownServerError);
+        };
+        all.extend(states);
     }
+
     let access = context.access();
     all.retain(|transaction| {
         access.allows(Describe, TransactionalId, &transaction.transactional_id)
     });
     all.sort_by(|left, right| left.transactional_id.cmp(&right.transactional_id));
+
     let Some(pattern) = request.transactional_id_pattern.clone() else { return Ok(all) };
     let search =
         context.broker.host.runtimes.run_pattern_search(context.session.owner(), move || {

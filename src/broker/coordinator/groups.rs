@@ -46,8 +46,8 @@ use crate::machine::{
 use crate::standby::offset_call::{OffsetCall, OffsetResult};
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
 pub use commands::{
-    ClientIdentity, ConsumerHeartbeat, Disruption, GroupCommand, GroupResponse, RegexMatches,
-    ShareCommand, StreamsHeartbeat,
+    ClientIdentity, ConsumerHeartbeat, DescribeApi, Disruption, GroupCommand, GroupDescription,
+    GroupResponse, RegexMatches, ShareCommand, StreamsHeartbeat,
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};

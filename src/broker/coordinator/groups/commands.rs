@@ -25,6 +25,7 @@ use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
 use super::listing::GroupFilter;
+use super::modern::GroupKind;
 use crate::machine::TransactionalProducer;
 
 /// The sender of a request.
@@ -62,14 +63,10 @@ pub enum GroupCommand {
     },
     /// ConsumerGroupHeartbeat.
     ConsumerHeartbeat(Box<ConsumerHeartbeat>),
-    /// ConsumerGroupDescribe: one group.
-    DescribeConsumerGroup { group_id: String },
     /// A request for the share group with this id.
     Share(String, ShareCommand),
     /// StreamsGroupHeartbeat.
     StreamsHeartbeat(Box<StreamsHeartbeat>),
-    /// StreamsGroupDescribe: the group with this id.
-    DescribeStreamsGroup(String),
     /// OffsetCommit for partitions that exist; each topic has its name and its id.
     CommitOffsets {
         request: OffsetCommitRequest,
@@ -100,12 +97,8 @@ pub enum GroupCommand {
     FetchStableOffsets(OffsetFetchRequestGroup),
     /// ListGroups: this shard's part of the response.
     ListGroups(Arc<GroupFilter>),
-    /// DescribeGroups: one group.
-    DescribeGroup {
-        group_id: String,
-        /// The request's version: from 6 on a missing group is an error.
-        api_version: i16,
-    },
+    /// Describes the groups with these ids, which are this shard's part of a request.
+    Describe(DescribeApi, Vec<String>),
     /// DeleteGroups: one group.
     DeleteGroup { group_id: String },
     /// OffsetDelete.
@@ -127,6 +120,15 @@ pub enum GroupCommand {
         /// topics do.
         until: TimestampMs,
     },
+}
+
+/// The request that a description is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DescribeApi {
+    /// DescribeGroups, with its version: from 6 on a missing group is an error.
+    Classic { api_version: i16 },
+    /// ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe.
+    Modern(GroupKind),
 }
 
 /// A fault that a test injects into a group.
@@ -161,16 +163,12 @@ pub enum GroupResponse {
     /// To ConsumerHeartbeat, which had no effect: the caller repeats it with the topics that match
     /// this regular expression. Only the caller knows which of them the member may describe.
     ResolveRegex(String),
-    /// To DescribeConsumerGroup.
-    DescribeConsumerGroup(consumer_group_describe_response::DescribedGroup),
     /// To Disrupt, and to any request for a share group or a streams group: an error and its
     /// message.
     Refused(ErrorCode, String),
     /// To a share group's heartbeat. The caller sends the request to the share coordinators, and
     /// reports with [`ShareCommand::Initialized`].
     ShareHeartbeat(ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>),
-    /// To [`ShareCommand::Describe`].
-    DescribeShareGroup(share_group_describe_response::DescribedGroup),
     /// To DeleteGroup, for a share group that has state. The caller sends the request to the share
     /// coordinators, reports with [`ShareCommand::Deleted`], and repeats the command.
     DeleteShareState(DeleteShareGroupStateRequest),
@@ -182,8 +180,6 @@ pub enum GroupResponse {
     ShareStateRecorded,
     /// To StreamsHeartbeat, with the internal topics that the caller has to create.
     StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse>, Vec<CreatableTopic>),
-    /// To DescribeStreamsGroup.
-    DescribeStreamsGroup(Box<streams_group_describe_response::DescribedGroup>),
     /// To CommitOffsets.
     CommitOffsets(OffsetCommitResponse),
     /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
@@ -193,8 +189,8 @@ pub enum GroupResponse {
     FetchOffsets(OffsetFetchResponseGroup, BTreeSet<TopicIdPartition>),
     /// To ListGroups.
     ListGroups(ListGroupsResponse),
-    /// To DescribeGroup.
-    DescribeGroup(DescribedGroup),
+    /// To Describe: one for each id, in the same order.
+    Descriptions(Vec<GroupDescription>),
     /// To DeleteGroup.
     DeleteGroup(ErrorCode),
     /// To DeleteOffsets.
@@ -208,13 +204,22 @@ pub enum GroupResponse {
     TopicsDeleted(ErrorCode),
 }
 
+/// One group, in the form that its [`DescribeApi`] calls for.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GroupDescription {
+    Classic(DescribedGroup),
+    Consumer(consumer_group_describe_response::DescribedGroup),
+    Share(share_group_describe_response::DescribedGroup),
+    Streams(Box<streams_group_describe_response::DescribedGroup>),
+    /// There is no share group or streams group with that id: an error and its message.
+    Refused(ErrorCode, String),
+}
+
 /// A request for one share group.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ShareCommand {
     /// ShareGroupHeartbeat.
     Heartbeat(ShareGroupHeartbeatRequest, ClientIdentity),
-    /// ShareGroupDescribe.
-    Describe,
     /// Lists the partitions that may have a start offset.
     ListPartitions,
     /// AlterShareGroupOffsets, which creates the group if needed.

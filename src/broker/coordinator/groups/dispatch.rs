@@ -33,13 +33,8 @@ impl GroupMachine {
             GroupCommand::ConsumerHeartbeat(body) => {
                 self.on_consumer_heartbeat(now, request, *body)
             }
-            GroupCommand::DescribeConsumerGroup { group_id } => {
-                let group = self.describe_consumer_group(now, group_id);
-                reply(GroupResponse::DescribeConsumerGroup(group))
-            }
             GroupCommand::Share(id, command) => self.on_share(now, request, &id, command),
             GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
-            GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
             GroupCommand::CommitOffsets { request: body, api_version } => {
                 self.on_commit(now, request, body, api_version, CommitSender::Client)
             }
@@ -59,8 +54,9 @@ impl GroupMachine {
                 reply(self.offsets_response(self.fetch_stable_offsets(&body)))
             }
             GroupCommand::ListGroups(body) => reply(GroupResponse::ListGroups(self.list(&body))),
-            GroupCommand::DescribeGroup { group_id, api_version } => {
-                reply(GroupResponse::DescribeGroup(self.describe(&group_id, api_version)))
+            GroupCommand::Describe(api, ids) => {
+                let groups = ids.into_iter().map(|id| self.describe(now, api, id));
+                reply(GroupResponse::Descriptions(groups.collect()))
             }
             GroupCommand::DeleteGroup { group_id } => {
                 self.on_delete_group(now, request, &group_id)

@@ -1,6 +1,6 @@
-//! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6).
+//! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6). The other kinds of groups describe
+//! themselves.
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,11 +11,14 @@ use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGrou
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
-use super::GroupMachine;
 use super::group::{Group, GroupState};
+use super::{DescribeApi, GroupDescription, GroupKind, GroupMachine};
 
 /// The type of classic groups, as named in the types filter.
 const CLASSIC: &str = "classic";
+
+/// The state of a group that has only offsets. It appears as a classic group.
+const EMPTY: &str = "Empty";
 
 /// The first version in which a missing group is an error (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
@@ -39,65 +42,79 @@ impl GroupFilter {
 }
 
 impl GroupMachine {
-    /// A group that has only offsets appears as an empty classic one.
-    fn classic_group(&self, group_id: &str) -> Option<Cow<'_, Group>> {
-        self.groups.classic.get(group_id).map(Cow::Borrowed).or_else(|| {
-            (self.offsets.has_group(group_id) && !self.groups.contains(group_id))
-                .then(|| Cow::Owned(Group::new(group_id, TimestampMs::NONE)))
-        })
-    }
-
-    fn listed(&self, group_id: &str) -> Option<ListedGroup> {
-        let (protocol_type, state, group_type) = match self.groups.modern(group_id) {
-            Some(group) => {
-                (Some(group.kind().name().to_owned()), group.state().name(), group.kind().name())
-            }
-            None => {
-                let group = self.classic_group(group_id)?;
-                (group.protocol_type.clone(), group.state_name(), CLASSIC)
+    /// The groups that pass the filter, in no particular order.
+    pub(super) fn list(&self, filter: &GroupFilter) -> ListGroupsResponse {
+        let mut groups = Vec::new();
+        let mut add = |id: &str, protocol_type: &str, state: &str, group_type: &str| {
+            if passes_filter(&filter.states, state) && passes_filter(&filter.types, group_type) {
+                groups.push(ListedGroup {
+                    group_id: id.to_owned(),
+                    protocol_type: protocol_type.to_owned(),
+                    group_state: state.to_owned(),
+                    group_type: group_type.to_owned(),
+                });
             }
         };
-        Some(ListedGroup {
-            group_id: group_id.to_owned(),
-            protocol_type: protocol_type.unwrap_or_default(),
-            group_state: state.to_owned(),
-            group_type: group_type.to_owned(),
-        })
-    }
 
-    pub(super) fn list(&self, filter: &GroupFilter) -> ListGroupsResponse {
-        let ids: BTreeSet<&String> = self.groups.ids().chain(self.offsets.group_ids()).collect();
-        let groups = ids
-            .into_iter()
-            .filter_map(|id| self.listed(id))
-            .filter(|group| passes_filter(&filter.states, &group.group_state))
-            .filter(|group| passes_filter(&filter.types, &group.group_type))
-            .collect();
+        for (id, group) in &self.groups.classic {
+            let protocol_type = group.protocol_type.as_deref().unwrap_or_default();
+            add(id, protocol_type, group.state_name(), CLASSIC);
+        }
+        for (id, group) in self.groups.all_modern() {
+            add(id, group.kind().name(), group.state().name(), group.kind().name());
+        }
+        for id in self.offsets.group_ids().filter(|id| !self.groups.contains(id)) {
+            add(id, "", EMPTY, CLASSIC);
+        }
+
         ListGroupsResponse { groups, ..ListGroupsResponse::default() }
     }
 
-    pub(super) fn describe(&self, group_id: &str, api_version: i16) -> DescribedGroup {
-        let fault =
-            if self.groups.contains(group_id) { "is not a classic group" } else { "not found" };
-        let dead = DescribedGroup {
-            group_id: group_id.to_owned(),
-            group_state: "Dead".to_owned(),
-            ..DescribedGroup::default()
-        };
-        match self.classic_group(group_id) {
-            Some(group) => group.describe(),
-            None if api_version >= NOT_FOUND_VERSION => DescribedGroup {
-                error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(format!("Group {group_id} {fault}.")),
-                ..dead
-            },
-            None => dead,
+    pub(super) fn describe(
+        &mut self,
+        now: TimestampMs,
+        api: DescribeApi,
+        group_id: String,
+    ) -> GroupDescription {
+        match api {
+            DescribeApi::Classic { api_version } => {
+                GroupDescription::Classic(self.describe_classic_group(group_id, api_version))
+            }
+            DescribeApi::Modern(GroupKind::Consumer) => {
+                GroupDescription::Consumer(self.describe_consumer_group(now, group_id))
+            }
+            DescribeApi::Modern(GroupKind::Share) => self.describe_share_group(now, &group_id),
+            DescribeApi::Modern(GroupKind::Streams) => self.describe_streams_group(now, &group_id),
         }
+    }
+
+    fn describe_classic_group(&self, group_id: String, api_version: i16) -> DescribedGroup {
+        if let Some(group) = self.groups.classic.get(&group_id) {
+            return group.describe(group_id);
+        }
+
+        let is_modern = self.groups.modern(&group_id).is_some();
+        if !is_modern && self.offsets.has_group(&group_id) {
+            return DescribedGroup {
+                group_id,
+                group_state: EMPTY.to_owned(),
+                ..Default::default()
+            };
+        }
+
+        let fault = if is_modern { "is not a classic group" } else { "not found" };
+        let mut dead =
+            DescribedGroup { group_id, group_state: "Dead".to_owned(), ..Default::default() };
+        if api_version >= NOT_FOUND_VERSION {
+            dead.error_code = ErrorCode::GroupIdNotFound.code();
+            dead.error_message = Some(format!("Group {} {fault}.", dead.group_id));
+        }
+        dead
     }
 }
 
 impl Group {
-    fn describe(&self) -> DescribedGroup {
+    fn describe(&self, group_id: String) -> DescribedGroup {
         let is_stable = matches!(self.state, GroupState::Stable { .. });
         let protocol = if is_stable { self.protocol.clone() } else { None };
         let members = self
@@ -118,8 +135,9 @@ impl Group {
                 },
             })
             .collect();
+
         DescribedGroup {
-            group_id: self.id.clone(),
+            group_id,
             group_state: self.state_name().to_owned(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             protocol_data: protocol.unwrap_or_default(),

@@ -24,7 +24,9 @@ use super::modern::records::{EncodedValue, GroupRecordKey, check_size};
 use super::modern::sessions::{HeartbeatSender, invalid_if};
 use super::modern::topics::{TopicsByName, existing, follows_a_mirror, hash};
 use super::modern::{GroupKind, GroupRefusal, MemberOf, ModernGroup, ModernState, Protocol};
-use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
+use super::{
+    ClientIdentity, Context, GroupDescription, GroupMachine, GroupResponse, Groups, ShareCommand,
+};
 use crate::machine::{Effects, RequestId, UnreadableRecord};
 use state::TopicState;
 
@@ -84,6 +86,15 @@ impl Protocol for Share {
 }
 
 impl GroupMachine {
+    pub(super) fn describe_share_group(&mut self, now: TimestampMs, id: &str) -> GroupDescription {
+        let (groups, cx) = self.split(now);
+        let Some(group) = groups.share.get(id) else {
+            let GroupRefusal(code, message) = groups.not_found(&cx, GroupKind::Share, id);
+            return GroupDescription::Refused(code, message);
+        };
+        GroupDescription::Share(group.describe(&cx))
+    }
+
     pub(super) fn on_share(
         &mut self,
         now: TimestampMs,
@@ -100,10 +111,6 @@ impl GroupMachine {
                 groups.share_heartbeat(&mut cx, &request, client)
             }
             (_, None) => Err(groups.not_found(&cx, GroupKind::Share, group_id)),
-            (ShareCommand::Describe, Some(group)) => {
-                cx.reply(to, GroupResponse::DescribeShareGroup(group.describe(&cx)));
-                return cx.out;
-            }
             (ShareCommand::ListPartitions, Some(group)) => {
                 cx.reply(to, group.partitions());
                 return cx.out;

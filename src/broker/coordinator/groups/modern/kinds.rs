@@ -140,6 +140,14 @@ impl Groups {
         consumer.or_else(|| Some(self.share.get(id)?)).or_else(|| Some(self.streams.get(id)?))
     }
 
+    /// The groups of all modern kinds, with their ids.
+    pub(in crate::groups) fn all_modern(&self) -> impl Iterator<Item = (&String, &dyn AnyGroup)> {
+        let consumer = self.consumer.iter().map(|(id, group)| (id, group as &dyn AnyGroup));
+        let share = self.share.iter().map(|(id, group)| (id, group as &dyn AnyGroup));
+        let streams = self.streams.iter().map(|(id, group)| (id, group as &dyn AnyGroup));
+        consumer.chain(share).chain(streams)
+    }
+
     pub(in crate::groups) fn modern_mut(&mut self, id: &str) -> Option<&mut dyn AnyGroup> {
         Some(match self.modern(id)?.kind() {
             GroupKind::Consumer => self.consumer.get_mut(id)?,

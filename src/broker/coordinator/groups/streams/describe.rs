@@ -19,21 +19,21 @@ use super::{Endpoints, Role, Streams, StreamsGroup, Task, assignor};
 use crate::groups::modern::records::value;
 use crate::groups::modern::topics::{existing, hash_bytes};
 use crate::groups::modern::{GroupKind, GroupRefusal, MemberOf};
-use crate::groups::{Context, GroupMachine, GroupResponse};
+use crate::groups::{Context, GroupDescription, GroupMachine};
 
 impl GroupMachine {
     pub(in crate::groups) fn describe_streams_group(
         &mut self,
         now: TimestampMs,
         group_id: &str,
-    ) -> GroupResponse {
+    ) -> GroupDescription {
         let (groups, cx) = self.split(now);
         let Some(group) = groups.streams.get(group_id) else {
             let GroupRefusal(code, message) = groups.not_found(&cx, GroupKind::Streams, group_id);
-            return GroupResponse::Refused(code, message);
+            return GroupDescription::Refused(code, message);
         };
         let members = group.members().iter().map(|(id, member)| group.describe_member(id, member));
-        GroupResponse::DescribeStreamsGroup(Box::new(DescribedGroup {
+        GroupDescription::Streams(Box::new(DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: group.state().name().to_owned(),
             group_epoch: group.epoch,

@@ -313,7 +313,7 @@ impl Script {
                 api_version: words.version(5),
             },
             "beat" => consumer_groups::heartbeat(words, self.cluster.version),
-            "members" => GroupCommand::DescribeConsumerGroup { group_id: words.at(0) },
+            "members" => describe(DescribeApi::Modern(GroupKind::Consumer), words),
             "commit" => commit(words),
             "fetch" => GroupCommand::FetchOffsets(fetch(words)),
             "fetch-stable" => GroupCommand::FetchStableOffsets(fetch(words)),
@@ -325,10 +325,7 @@ impl Script {
                     ..ListGroupsRequest::default()
                 }))
             }
-            "describe" => GroupCommand::DescribeGroup {
-                group_id: words.at(0),
-                api_version: words.version(6),
-            },
+            "describe" => describe(DescribeApi::Classic { api_version: words.version(6) }, words),
             "delete" => GroupCommand::DeleteGroup { group_id: words.at(0) },
             "revoke" => GroupCommand::Disrupt(words.at(0), Disruption::Rebalance),
             "expire" => GroupCommand::Disrupt(words.at(0), Disruption::Expire(words.text("id"))),
@@ -410,6 +407,10 @@ fn delete_offsets(words: &Words<'_>) -> GroupCommand {
         [0, 1].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: words.at(1), partitions: partitions.into() };
     GroupCommand::DeleteOffsets(OffsetDeleteRequest { group_id: words.at(0), topics: vec![topic] })
+}
+
+fn describe(api: DescribeApi, words: &Words<'_>) -> GroupCommand {
+    GroupCommand::Describe(api, vec![words.at(0)])
 }
 
 fn commit(words: &Words<'_>) -> GroupCommand {
@@ -515,9 +516,9 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::EndTransaction(code) => format!("marker {code:?}"),
         GroupResponse::ConsumerHeartbeat(beat) => consumer_groups::show_heartbeat(&beat),
         GroupResponse::ResolveRegex(regex) => format!("resolve {regex}"),
-        GroupResponse::DescribeConsumerGroup(group) => consumer_groups::show_group(&group),
         GroupResponse::FetchOffsets(fetch, _) => show_offsets(&fetch),
-        GroupResponse::ListGroups(list) => {
+        GroupResponse::ListGroups(mut list) => {
+            list.groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
             let groups: Vec<String> = list
                 .groups
                 .iter()
@@ -525,7 +526,11 @@ fn show(response: GroupResponse) -> String {
                 .collect();
             format!("list [{}]", groups.join(", "))
         }
-        GroupResponse::DescribeGroup(group) => show_description(&group),
+        GroupResponse::Descriptions(groups) => match &groups[..] {
+            [GroupDescription::Classic(group)] => show_description(group),
+            [GroupDescription::Consumer(group)] => consumer_groups::show_group(group),
+            other => format!("{other:?}"),
+        },
         GroupResponse::DeleteGroup(deleted) => format!("delete {deleted:?}"),
         GroupResponse::DeleteOffsets(deleted) => {
             let partitions = deleted.topics.iter().flat_map(|topic| &topic.partitions);
@@ -539,13 +544,11 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::Refused(code, why) => format!("refused {code:?}: {why}"),
         other @ (GroupResponse::Failed(_)
         | GroupResponse::ShareHeartbeat(..)
-        | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)
         | GroupResponse::SharePartitions(_)
         | GroupResponse::ResetShareState(_)
         | GroupResponse::ShareStateRecorded
-        | GroupResponse::StreamsHeartbeat(..)
-        | GroupResponse::DescribeStreamsGroup(_)) => format!("{other:?}"),
+        | GroupResponse::StreamsHeartbeat(..)) => format!("{other:?}"),
     }
 }
 
