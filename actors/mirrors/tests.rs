@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::mirror::MirroringState;
 use bytes::Bytes;
 use net::{Client, ClientOptions};
 use protocol::api::{Request, RequestBody, Response};
@@ -22,6 +23,7 @@ use protocol::messages::{
     DescribeMirrorDetailsRequest, ListMirrorsRequest, ProduceRequest, ProduceResponse,
     StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
 };
+use raft::{MirrorDesired, MirrorRole};
 use storage::{ReadMode, ReadUpTo};
 use tokio::time::Instant;
 
@@ -271,13 +273,32 @@ async fn wait_until_copied(
     }
 }
 
-/// A leader that has accepted a write after its stop can be described without a message.
-fn assert_report_is_published(destination: &DevCluster, topic: &str) {
-    let (_, broker, at) = leader(destination, topic, 0).unwrap();
-    let partition = broker.partitions.get(&at).unwrap();
-    let report = partition.shared().published_report().unwrap();
-    assert_eq!(report.state, ::mirror::MirroringState::Stopped);
-    assert_eq!(report.log_end, partition.shared().view().unwrap().log_end());
+/// A leader in a lasting state can be described without a message, but only until the image has a
+/// command or an election that the leader may not have heard of.
+fn assert_report_is_published(destination: &DevCluster, topic: &str, state: MirroringState) {
+    let (_, broker, id) = leader(destination, topic, 0).unwrap();
+    let image = broker.host.image();
+    let role = image.mirror_of(id.topic_id, id.partition).unwrap();
+    let epoch = image.topics.partition(id).unwrap().leader_epoch;
+    let partition = broker.partitions.get(&id).unwrap();
+    let shared = partition.shared();
+
+    let report = shared.published_report(&role, epoch).unwrap();
+    assert_eq!(report.state, state);
+    assert_eq!(report.log_end, shared.view().unwrap().log_end());
+
+    assert!(shared.publication(&role, protocol::ids::LeaderEpoch(epoch.0 + 1)).is_none());
+    for desired in [MirrorDesired::Active, MirrorDesired::Paused, MirrorDesired::Stopped] {
+        let commanded = MirrorRole::Mirroring {
+            mirror: "any".into(),
+            desired,
+            adopted: false,
+            keeps_local_records: false,
+            last_stop: None,
+        };
+        let is_unchanged = (state, desired) == (MirroringState::Mirroring, MirrorDesired::Active);
+        assert_eq!(shared.publication(&commanded, epoch).is_some(), is_unchanged, "{desired:?}");
+    }
 }
 
 async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode) {
@@ -326,6 +347,7 @@ async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode)
     assert_eq!(grown.results[0].error_code, 0);
     produce(&source, &client, ("orders", 2), 3, 3).await.unwrap();
     wait_until_copied(&source, &destination, "orders", 3).await;
+    assert_report_is_published(&destination, "orders", MirroringState::Mirroring);
 
     // The failover needs no source, and what was copied stays.
     let before = bytes_of(&destination, "orders", 0);
@@ -336,7 +358,7 @@ async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode)
     produce(&destination, &writer, ("orders", 0), 1, 1).await.unwrap();
     let after = bytes_of(&destination, "orders", 0);
     assert!(after.len() > before.len() && after[..before.len()] == before[..]);
-    assert_report_is_published(&destination, "orders");
+    assert_report_is_published(&destination, "orders", MirroringState::Stopped);
     destination.stop().await;
 }
 

@@ -16,7 +16,7 @@ use protocol::ids::{
     TopicIdPartition, TopicName,
 };
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
-use raft::{MetadataImage, MirrorRole};
+use raft::{MetadataImage, MirrorRole, TopicImage};
 use replica::{FollowerEvent, IsrOutcome, LeaderEvent};
 use storage::epochs::EpochStart;
 use storage::{Lease, LogConfig, LogId, ReadView};
@@ -29,7 +29,7 @@ use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
 use super::mirror::holes::Holes;
 use super::mirror::older_records::OlderRecords;
-use super::mirror::stop_report::StopReport;
+use super::mirror::published::PublishedReport;
 use super::mirror::totals::MirrorTotals;
 use super::standby::message::PartitionStandbyMsg;
 use super::standby::shared::PartitionStandbyShared;
@@ -80,7 +80,7 @@ pub struct PartitionShared {
     pub(crate) copy_limit: CopyLimit,
     /// The holes that it has copied from a compacted source.
     pub(crate) holes: Holes,
-    pub(super) stop_report: StopReport,
+    pub(super) published: PublishedReport,
     pub(crate) standby: PartitionStandbyShared,
     /// The offsets that the followers hold, while this replica leads.
     pub follower_ranges: FollowerRanges,
@@ -108,7 +108,7 @@ impl PartitionShared {
             older_records: OlderRecords::default(),
             copy_limit: CopyLimit::default(),
             holes: Holes::default(),
-            stop_report: StopReport::default(),
+            published: PublishedReport::default(),
             standby: PartitionStandbyShared::default(),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),
@@ -150,10 +150,12 @@ impl PartitionShared {
     /// deleted. Clients can choose ids, so its id may even be that of a topic with another name by
     /// now, and thus with other ACLs.
     pub(crate) fn is_current(&self, image: &MetadataImage) -> bool {
-        let topic = image.logs().by_id(self.topic_id);
-        topic.is_some_and(|topic| {
-            topic.log_incarnation == self.incarnation && topic.name == self.topic
-        })
+        image.logs().by_id(self.topic_id).is_some_and(|topic| self.belongs_to(topic))
+    }
+
+    /// Like [`PartitionShared::is_current`], given the topic that has its id in an image.
+    pub(crate) fn belongs_to(&self, topic: &TopicImage) -> bool {
+        topic.log_incarnation == self.incarnation && topic.name == self.topic
     }
 
     /// The log start that the leader of a mirror partition applies, given that of its source.

@@ -14,9 +14,9 @@ pub(crate) mod holes;
 pub(crate) mod older_records;
 pub(crate) mod own_log;
 pub(crate) mod preview;
+pub(crate) mod published;
 pub(crate) mod removal;
 pub(crate) mod services;
-pub(crate) mod stop_report;
 pub(crate) mod totals;
 
 mod append;
@@ -51,6 +51,7 @@ use replica::{Leader, LeaderEvent, MirroringEvent};
 use storage::{Lease, ReadView};
 
 use self::demands::Demands;
+use self::published::Publication;
 use self::services::{MirrorServices, SourcePartition};
 use self::timer::Timer;
 use super::standby::report::PartitionStandbyReport;
@@ -166,7 +167,7 @@ pub struct MirrorRunner {
     /// See [`MirrorReport::failure`].
     failure: Option<Problem>,
     /// Keeps the report alive that `shared` refers to.
-    published: Option<Arc<MirrorReport>>,
+    published: Option<Arc<Publication>>,
     /// The task that starts fetching as soon as the mirror's actor runs.
     fetching: Option<AbortOnDrop>,
     /// The comparison with the source's log, while the machine waits for it.
@@ -241,6 +242,7 @@ impl MirrorRunner {
     /// Ends the work that the machine's new state no longer needs, and publishes that state.
     fn on_moved(&mut self, machine: &PartitionMirror, has_source_failed: bool) {
         self.has_moved = true;
+        self.published = None;
         if !matches!(machine.state(), MirroringState::Mirroring | MirroringState::EpochFencing) {
             self.shared.copy_limit.reset();
         }
@@ -373,16 +375,19 @@ impl PartitionState {
         }
     }
 
-    /// Publishes the report of a stopped partition, or withdraws it. The status of forwarding
-    /// changes with the time, so a report with one is not published.
+    /// Publishes the report, or withdraws it while the machine is between two lasting states.
     fn publish_report(&mut self) {
-        let is_constant = self.replica.mirror().write_access() == WriteAccess::Allowed
-            && self.replica.leader().and_then(Leader::forwarding).is_none();
-        let report =
-            self.mirror.as_ref().filter(|_| is_constant).map(|runner| runner.report(self));
+        let machine = self.replica.mirror();
+        let is_lasting = machine.write_access() == WriteAccess::Allowed
+            || matches!(machine.state(), MirroringState::Mirroring | MirroringState::Paused);
+        let publication = self.mirror.as_ref().filter(|_| is_lasting).map(|runner| Publication {
+            report: runner.report(self),
+            leader_epoch: runner.leader_epoch,
+            is_forwarding: self.replica.leader().and_then(Leader::forwarding).is_some(),
+        });
 
         if let Some(runner) = &mut self.mirror {
-            runner.published = report.map(|report| self.shared.stop_report.publish(report));
+            runner.published = publication.map(|new| self.shared.published.publish(new));
         }
     }
 

@@ -497,7 +497,7 @@ async fn stop_of_a_committed_log_needs_no_messages_from_the_partition_to_itself(
     }
     let row = report_of(&leader).await.unwrap().row.unwrap();
     assert_eq!((row.state, row.transition), (MirroringState::Stopped, 3));
-    assert!(leader.shared().published_report().is_none(), "the stop is not recorded");
+    assert!(!leader.shared().has_publication(), "the stop is not recorded");
 }
 
 /// The truncation empties the log. If the replica led meanwhile, everything would be lost.

@@ -5,6 +5,7 @@
 //! itself.
 
 pub(crate) mod rows;
+pub(super) mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +19,13 @@ use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
 use protocol::error_code::MirrorErrorCode;
-use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic, MirrorSync,
 };
 use protocol::messages::{DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse};
 use ractor::RpcReplyPort;
-use raft::{MetadataImage, MirrorRole};
+use raft::{MetadataImage, MirrorRole, PartitionImage};
 use tokio::sync::oneshot;
 
 use self::rows::{DescribedRows, row_of, stored_row, with_losses};
@@ -121,7 +122,7 @@ async fn describe_partitions(
         overviews.extend(here);
         let topics = known.iter().flat_map(|mirror| image.mirror_topics(mirror));
         let lacks_rows = rows.len() < topics.map(|topic| topic.partitions.len()).sum::<usize>();
-        let completing = complete(broker, &image, &known, rows, |_| true);
+        let completing = complete(broker, &image, &known, rows, |_, _| true);
         let (rows, lost) = join(completing, Box::pin(lost_quorum(&broker.host, lacks_rows))).await;
         if let Some(lost) = lost {
             for mirror in &known {
@@ -175,6 +176,16 @@ pub async fn led_here(
     image: &MetadataImage,
     mirrors: &[String],
 ) -> DescribedRows {
+    leader_rows(broker, image, mirrors, |_| true).await
+}
+
+/// The rows of those partitions that this node leads and `includes` accepts.
+async fn leader_rows(
+    broker: &Arc<Broker>,
+    image: &MetadataImage,
+    mirrors: &[String],
+    includes: impl Fn(TopicIdPartition) -> bool,
+) -> DescribedRows {
     let me = broker.host.node_id();
     let mut reports = Vec::new();
     for mirror in mirrors {
@@ -183,11 +194,11 @@ pub async fn led_here(
             let is_offset_topic = offset_topics.matches(&topic.name);
             let source_id = image.mirrors.source_topic_id(topic.id);
             let has_own_topic_id = source_id != topic.id;
-            for (id, partition) in topic.led_by(me) {
+            for (id, partition) in topic.led_by(me).filter(|(id, _)| includes(*id)) {
                 let key = (mirror.clone(), topic.name.to_string(), id.partition);
                 let role = topic.mirror_role(partition);
                 reports.push(async move {
-                    let mut row = report(broker, id, role).await?;
+                    let mut row = report(broker, id, role, partition.leader_epoch).await?;
                     row.is_offset_topic = is_offset_topic;
                     let frozen = standby::descriptions::frozen_phase(image, id);
                     row.backfill_phase = frozen.unwrap_or(row.backfill_phase);
@@ -200,6 +211,7 @@ pub async fn led_here(
             }
         }
     }
+
     let rows = join_many(reports).await.into_iter().flatten().collect();
     with_losses(image, rows)
 }
@@ -208,6 +220,7 @@ async fn report(
     broker: &Arc<Broker>,
     id: TopicIdPartition,
     role: MirrorRole,
+    leader_epoch: LeaderEpoch,
 ) -> Option<DescribedMirrorPartition> {
     let partition = broker
         .partitions
@@ -219,14 +232,10 @@ async fn report(
         }
         MirrorRole::Ordinary { .. } => None,
     };
-    let report = match role {
-        MirrorRole::Stopped { .. } => stopped_report(&partition).await?,
-        MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => {
-            leader_report(&partition).await?
-        }
-    };
+    let report = current_report(&partition, &role, leader_epoch).await?;
 
-    let lag = lag_of(broker, mirror.as_ref(), id, &role, &report);
+    let image = broker.host.image();
+    let lag = lag_of(&image, mirror.as_ref(), id, &role, &report, report.log_end);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let of_leader = DescribedMirrorPartition {
         backfill_phase: report.standby.backfill_phase.map_or(0, |phase| phase.code()),
@@ -249,9 +258,9 @@ async fn report(
         .as_ref()
         .and_then(|mirror| crate::mirrors::check::problems::outage(mirror.shared(), id));
     described.outage = outage.filter(|_| should_copy(state)).unwrap_or_default();
-    let heard_at = mirror.as_ref().and_then(|mirror| {
-        mirror.source_heard_at(&broker.host.image(), id, Offset(described.source_offset))
-    });
+    let heard_at = mirror
+        .as_ref()
+        .and_then(|mirror| mirror.source_heard_at(&image, id, Offset(described.source_offset)));
     described.source_heard_ms = heard_at.map_or(-1, |time| time.0);
 
     explain_progress(broker, &partition, mirror.as_ref(), id, state, &mut described);
@@ -308,19 +317,20 @@ fn held_up_deletion(broker: &Broker, id: TopicIdPartition) -> Option<Problem> {
     is_held_up.then_some(Problem::OlderRecordsKept)
 }
 
-/// The lag to show for a partition in its state.
+/// The lag to show for a partition in the state of its report, whose log ends at `log_end` now.
 fn lag_of(
-    broker: &Broker,
+    image: &MetadataImage,
     mirror: Option<&MirrorHandle>,
     id: TopicIdPartition,
     role: &MirrorRole,
     report: &MirrorReport,
+    log_end: Offset,
 ) -> Lag {
-    let log_end = report.log_end;
     let destination_offset = log_end.0;
     let unknown = Lag { destination_offset, ..LagTracker::unknown() };
     let Some(mirror) = mirror else { return unknown };
-    let lag_at = |end: Offset| mirror.lag(&broker.host.image(), id, end);
+    let lag_at = |end: Offset| mirror.lag(image, id, end);
+
     match report.state {
         MirroringState::Mirroring => lag_at(log_end).while_copying(),
         MirroringState::Stopping | MirroringState::Stopped => match last_copied(role, report) {
@@ -380,10 +390,14 @@ pub async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> 
     tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()
 }
 
-/// Like [`leader_report`], for a partition that has failed over. It uses the published report if
-/// there is one, which saves a message to the partition.
-pub(super) async fn stopped_report(partition: &PartitionHandle) -> Option<MirrorReport> {
-    match partition.shared().published_report() {
+/// Like [`leader_report`], for a partition with this role and leader epoch in the image. It uses
+/// the published report if there is one, which saves a message to the partition.
+pub(super) async fn current_report(
+    partition: &PartitionHandle,
+    role: &MirrorRole,
+    leader_epoch: LeaderEpoch,
+) -> Option<MirrorReport> {
+    match partition.shared().published_report(role, leader_epoch) {
         Some(report) => Some(report),
         None => leader_report(partition).await,
     }
@@ -422,23 +436,6 @@ pub fn should_copy(state: MirroringState) -> bool {
         | MirroringState::Stopped
         | MirroringState::Unknown => false,
     }
-}
-
-/// The partitions that this broker leads. The lowest live broker adds those without a leader.
-/// As in KIP-1279, an unknown mirror is described like an empty one.
-pub(super) async fn describe_own_partitions(
-    broker: &Arc<Broker>,
-    names: Vec<String>,
-) -> Vec<DescribedMirror> {
-    let image = broker.host.image();
-    let me = broker.host.node_id();
-    let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
-    let known: Vec<_> = names.iter().filter(|name| image.mirror_exists(name)).cloned().collect();
-    source_ends::refresh(broker, &image, &known, RefreshScope::AllTopics).await;
-    let rows = led_here(broker, &image, &known).await;
-    let rows =
-        complete(broker, &image, &known, rows, |leader| leader.or(lowest) == Some(me)).await;
-    nested(&names, rows, Overviews::new())
 }
 
 /// Collects what the leaders of all partitions and the mirrors' coordinators know.
@@ -510,26 +507,27 @@ fn works_for_any(image: &MetadataImage, node: NodeId, mirrors: &[String]) -> boo
 }
 
 /// Fills in rows from the coordinators' stored states, for partitions that no leader reported or
-/// whose leader does not know its state. Keeps only partitions whose leader `includes` accepts.
+/// whose leader does not know its state. Keeps only the partitions that `includes` accepts.
 async fn complete(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
     mut rows: DescribedRows,
-    includes: impl Fn(Option<NodeId>) -> bool,
+    includes: impl Fn(TopicIdPartition, &PartitionImage) -> bool,
 ) -> DescribedRows {
     // Another broker's image may have partitions that this one lacks.
     rows.retain(|(mirror, topic, index), _| {
         let Some(topic) = image.topics.by_name(topic) else { return false };
+        let id = TopicIdPartition { topic_id: topic.id, partition: *index };
         topic.mirror.as_ref().is_some_and(|membership| *membership.mirror == *mirror.as_str())
-            && topic.partitions.get(index).is_some_and(|partition| includes(partition.leader))
+            && topic.partitions.get(index).is_some_and(|partition| includes(id, partition))
     });
 
     for mirror in mirrors {
         let mut unreported = Vec::new();
         for topic in image.mirror_topics(mirror) {
             for (id, partition) in
-                topic.partitions_by_id().filter(|(_, partition)| includes(partition.leader))
+                topic.partitions_by_id().filter(|(id, partition)| includes(*id, partition))
             {
                 let key = (mirror.clone(), topic.name.to_string(), id.partition);
                 if rows.get(&key).is_none_or(|row| !knows_its_row(row)) {

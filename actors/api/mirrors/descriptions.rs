@@ -6,9 +6,7 @@ use std::time::Duration;
 use mirror::problem::Problem;
 use protocol::error_code::MirrorErrorCode;
 use protocol::messages::describe_mirror_details_response as detailed;
-use protocol::messages::describe_mirrors_response::{
-    DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic,
-};
+use protocol::messages::describe_mirrors_response::DescribedMirror;
 use protocol::messages::{
     DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse, DescribeMirrorsRequest,
     DescribeMirrorsResponse,
@@ -57,8 +55,8 @@ pub async fn describe_mirrors(
 ) -> DescribeMirrorsResponse {
     let RequestedMirrors { allowed, denied } =
         RequestedMirrors::new(context, request.mirror_names.unwrap_or_default());
-    let described = describe::describe_own_partitions(&context.broker, allowed).await;
-    let mut mirrors: Vec<_> = described.into_iter().map(without_details).collect();
+    let mut mirrors = describe::summary::own_partitions(&context.broker, allowed).await;
+
     if request.include_authorized_operations {
         let access = context.access();
         for mirror in &mut mirrors {
@@ -66,7 +64,10 @@ pub async fn describe_mirrors(
                 access.authorized_operations(ResourceType::ClusterMirror, &mirror.mirror_name);
         }
     }
-    mirrors.extend(denied.into_iter().map(denial).map(without_details));
+
+    let error_code = MirrorErrorCode::MirrorAuthorizationFailed.code();
+    let denial = |mirror_name| DescribedMirror { error_code, mirror_name, ..Default::default() };
+    mirrors.extend(denied.into_iter().map(denial));
     DescribeMirrorsResponse { mirrors, ..DescribeMirrorsResponse::default() }
 }
 
@@ -149,29 +150,4 @@ fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {
 fn denial(mirror_name: String) -> detailed::DescribedMirror {
     let error_code = MirrorErrorCode::MirrorAuthorizationFailed.code();
     detailed::DescribedMirror { error_code, mirror_name, ..Default::default() }
-}
-
-/// Keeps only the fields that KIP-1279 defines.
-fn without_details(mirror: detailed::DescribedMirror) -> DescribedMirror {
-    let topics = mirror.topics.into_iter().map(|topic| DescribedMirrorTopic {
-        topic_name: topic.topic_name,
-        partitions: topic.partitions.into_iter().map(standard_row).collect(),
-    });
-    DescribedMirror {
-        error_code: mirror.error_code,
-        mirror_name: mirror.mirror_name,
-        topics: topics.collect(),
-        ..DescribedMirror::default()
-    }
-}
-
-fn standard_row(row: detailed::DescribedMirrorPartition) -> DescribedMirrorPartition {
-    DescribedMirrorPartition {
-        partition_index: row.partition_index,
-        source_offset: row.source_offset,
-        destination_offset: row.destination_offset,
-        lag: row.lag,
-        state: row.state,
-        last_mirror_epoch: row.last_mirror_epoch,
-    }
 }

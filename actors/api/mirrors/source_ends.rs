@@ -40,44 +40,44 @@ pub async fn refresh(
         let topics = image
             .mirror_topics(name)
             .filter(|topic| scope == RefreshScope::AllTopics || topic.is_active_in(name));
-        let partitions: Vec<UnfetchedPartition> =
-            topics.flat_map(|topic| unfetched(broker, &mirror, topic)).collect();
+        let check = EndCheck::new(broker, &mirror);
+        let partitions: Vec<_> = topics.flat_map(|topic| check.unfetched(topic)).collect();
         (!partitions.is_empty()).then_some(async move { mirror.refresh_ends(partitions).await })
     });
     join_all(queries).await;
 }
 
-/// The partitions of a topic whose end offsets need to be queried.
-fn unfetched(
-    broker: &Broker,
-    mirror: &MirrorHandle,
-    topic: &TopicImage,
-) -> Vec<UnfetchedPartition> {
-    let me = broker.host.node_id();
-    let now = broker.host.clock.now();
-    let partitions = topic.led_by(me).filter_map(|(id, _)| {
-        if !needs_query(broker, mirror, topic, id, now) {
-            return None;
-        }
-        let log_end = broker.partitions.get(&id)?.shared().view()?.log_end();
-        let partition = SourcePartition::new(topic.name.clone(), topic.id, id.partition);
-        Some(UnfetchedPartition { partition, log_end })
-    });
-    partitions.collect()
+/// Finds the partitions of one mirror whose end offsets need to be queried.
+pub(super) struct EndCheck<'a> {
+    broker: &'a Broker,
+    mirror: &'a MirrorHandle,
+    now: TimestampMs,
+    age_max_ms: i64,
 }
 
-fn needs_query(
-    broker: &Broker,
-    mirror: &MirrorHandle,
-    topic: &TopicImage,
-    id: TopicIdPartition,
-    now: TimestampMs,
-) -> bool {
-    let offsets = &mirror.shared().offsets;
-    // A stopped topic's lag was fixed at the stop.
-    if !topic.is_running() {
-        return offsets.is_missing(id, now);
+impl<'a> EndCheck<'a> {
+    pub(super) fn new(broker: &'a Broker, mirror: &'a MirrorHandle) -> EndCheck<'a> {
+        let wait_ms = i64::from(mirror.shared().fetch_config(&broker.host).fetch.wait_max_ms);
+        let age_max_ms = (wait_ms + SLACK_MS).min(AGE_MAX_MS);
+        EndCheck { broker, mirror, now: broker.host.clock.now(), age_max_ms }
     }
-    let wait_ms = i64::from(mirror.shared().fetch_config(&broker.host).fetch.wait_max_ms);
-    offsets.is_outdated(id, now, (wait_ms + SLACK_MS).min(AGE_MAX_MS))
+
+    pub(super) fn needs_query(&self, topic: &TopicImage, id: TopicIdPartition) -> bool {
+        let offsets = &self.mirror.shared().offsets;
+        if topic.is_running() {
+            offsets.is_outdated(id, self.now, self.age_max_ms)
+        } else {
+            // A stopped topic's lag was fixed at the stop.
+            offsets.is_missing(id, self.now)
+        }
+    }
+
+    fn unfetched(&self, topic: &TopicImage) -> impl Iterator<Item = UnfetchedPartition> {
+        let led = topic.led_by(self.broker.host.node_id()).map(|(id, _)| id);
+        led.filter(|id| self.needs_query(topic, *id)).filter_map(|id| {
+            let log_end = self.broker.partitions.get(&id)?.shared().view()?.log_end();
+            let partition = SourcePartition::new(topic.name.clone(), topic.id, id.partition);
+            Some(UnfetchedPartition { partition, log_end })
+        })
+    }
 }

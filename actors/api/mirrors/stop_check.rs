@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::problem::Problem;
 use mirror::removal::{AbortedPart, Certainty};
-use protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition};
+use protocol::ids::{
+    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition,
+};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
@@ -137,10 +139,9 @@ async fn scan_local_logs(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRe
     let mut led = Vec::new();
     for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
         let partitions = topic.led_by(broker.host.node_id());
-        led.extend(
-            partitions
-                .map(|(id, partition)| led_partition(broker, id, topic.mirror_role(partition))),
-        );
+        led.extend(partitions.map(|(id, partition)| {
+            led_partition(broker, id, topic.mirror_role(partition), partition.leader_epoch)
+        }));
     }
     let led = join_many(led).await;
     broker
@@ -186,15 +187,18 @@ async fn led_partition(
     broker: &Broker,
     id: TopicIdPartition,
     role: MirrorRole,
+    leader_epoch: LeaderEpoch,
 ) -> Option<LedPartition> {
     let partition = broker
         .partitions
         .get(&id)
         .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let view = partition.shared().view()?;
-    let (start, end) = match role {
+
+    let (start, end) = match &role {
         MirrorRole::Stopped { stop, .. } => {
-            match describe::stopped_report(&partition).await?.offsets_at_stop {
+            match describe::current_report(&partition, &role, leader_epoch).await?.offsets_at_stop
+            {
                 Some(offsets) => (Some(offsets.start), offsets.end),
                 None => (None, stop.last_mirrored_offset.next().max(Offset::ZERO)),
             }
@@ -203,6 +207,7 @@ async fn led_partition(
             (Some(view.log_start()), view.log_end())
         }
     };
+
     let topic = partition.shared().topic.to_string();
     let index = id.partition.0;
     let log = MirrorLog::new(&broker.host, view);

@@ -7,7 +7,7 @@ use mirror::loss::TopicLoss;
 use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED, StoredState};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{Offset, PartitionIndex, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::{
     DelayedDeletion, DescribedMirrorPartition, ForwardingStatus, SourceOutage,
 };
@@ -69,9 +69,54 @@ fn without_activity(reported: &DescribedMirrorPartition) -> DescribedMirrorParti
     }
 }
 
-/// Builds one partition's row. The controller's record of a stop overrides the coordinator's
-/// state: a partition is STOPPED as soon as it accepts writes, whatever `__mirror_state` says.
-/// `rest` has the fields that only the partition's leader knows.
+/// The part of a partition's row that KIP-1279 defines.
+pub(super) struct Progress {
+    pub state: MirroringState,
+    pub lag: Lag,
+    pub last_mirror_epoch: LeaderEpoch,
+}
+
+impl Progress {
+    /// The controller's record of a stop overrides the coordinator's state: a partition is STOPPED
+    /// as soon as it accepts writes, whatever `__mirror_state` says.
+    pub(super) fn new(
+        role: &MirrorRole,
+        state: MirroringState,
+        stored: Option<&StoredState>,
+        lag: Lag,
+    ) -> Progress {
+        let state = match role {
+            MirrorRole::Stopped { .. } => MirroringState::Stopped,
+            MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. }
+                if state == MirroringState::Stopped =>
+            {
+                MirroringState::Stopping
+            }
+            MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => state,
+        };
+        let lag = match role {
+            MirrorRole::Stopped { stop, .. } if lag.source_offset < 0 => lag_at_stop(lag, stop),
+            MirrorRole::Stopped { .. }
+            | MirrorRole::Mirroring { .. }
+            | MirrorRole::Ordinary { .. } => lag,
+        };
+
+        let stored_epoch = stored.map(|row| row.last_mirror_epoch).filter(|epoch| epoch.0 >= 0);
+        let stop_epoch = last_stop(role).map_or(LeaderEpoch::NONE, |stop| stop.last_mirror_epoch);
+        Progress { state, lag, last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch) }
+    }
+}
+
+fn last_stop(role: &MirrorRole) -> Option<&MirrorStop> {
+    match role {
+        MirrorRole::Ordinary { last_stop } | MirrorRole::Mirroring { last_stop, .. } => {
+            last_stop.as_deref()
+        }
+        MirrorRole::Stopped { stop, .. } => Some(stop),
+    }
+}
+
+/// Builds one partition's row. `rest` has the fields that only the partition's leader knows.
 pub(super) fn row_of(
     index: PartitionIndex,
     role: &MirrorRole,
@@ -80,31 +125,9 @@ pub(super) fn row_of(
     lag: Lag,
     rest: DescribedMirrorPartition,
 ) -> DescribedMirrorPartition {
-    let last_stop = match role {
-        MirrorRole::Ordinary { last_stop } | MirrorRole::Mirroring { last_stop, .. } => {
-            last_stop.as_ref()
-        }
-        MirrorRole::Stopped { stop, .. } => Some(stop),
-    };
-    let shown_state = match role {
-        MirrorRole::Stopped { .. } => MirroringState::Stopped,
-        MirrorRole::Mirroring { desired: MirrorDesired::Stopped, .. }
-            if state == MirroringState::Stopped =>
-        {
-            MirroringState::Stopping
-        }
-        MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => state,
-    };
-    let lag = match role {
-        MirrorRole::Stopped { stop, .. } if lag.source_offset < 0 => lag_at_stop(lag, stop),
-        MirrorRole::Stopped { .. }
-        | MirrorRole::Mirroring { .. }
-        | MirrorRole::Ordinary { .. } => lag,
-    };
-
-    let stored_epoch = stored.map(|row| row.last_mirror_epoch.0).filter(|epoch| *epoch >= 0);
+    let Progress { state, lag, last_mirror_epoch } = Progress::new(role, state, stored, lag);
+    let last_stop = last_stop(role);
     let stored_offset = stored.map(|row| row.last_mirrored_offset.0).filter(|last| *last >= 0);
-    let stop_epoch = last_stop.map_or(-1, |stop| stop.last_mirror_epoch.0);
     let stop_offset = last_stop.map_or(-1, |stop| stop.last_mirrored_offset.0.max(-1));
 
     DescribedMirrorPartition {
@@ -112,8 +135,8 @@ pub(super) fn row_of(
         source_offset: lag.source_offset,
         destination_offset: lag.destination_offset,
         lag: lag.lag,
-        state: shown_state.name().to_owned(),
-        last_mirror_epoch: stored_epoch.unwrap_or(stop_epoch),
+        state: state.name().to_owned(),
+        last_mirror_epoch: last_mirror_epoch.0,
         // Stored states have several negative values for "not retried"; clients see only -1.
         attempt: stored.map_or(0, |row| row.attempt.max(-1)),
         reason: stored.and_then(|row| row.reason.as_ref().map(Problem::encode)),
