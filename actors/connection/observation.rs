@@ -431,8 +431,7 @@ impl Place<'_> {
 
 /// The first offset in the whole batches of a fetch, and the offset that follows them.
 fn offsets_in(records: &Bytes) -> Option<(i64, i64)> {
-    let mut headers =
-        batch::split(records.clone()).map_while(Result::ok).map(|batch| batch.header);
+    let mut headers = batch::whole_headers(records);
     let first = headers.next()?;
     let end = headers.last().as_ref().unwrap_or(&first).next_offset().0;
     Some((first.base_offset.0, end.max(first.base_offset.0)))

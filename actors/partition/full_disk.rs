@@ -36,8 +36,8 @@ pub(super) fn has_stopped_copying(
 
 /// Estimates the size of the committed records that a follower lacks, from those it has fetched.
 fn backlog_bytes(append: &ReplicaAppend) -> i64 {
-    let last = batch::split(append.batches.clone()).map_while(Result::ok).last();
-    let fetched = last.map_or(1, |batch| batch.header.next_offset().since(append.fetched_from));
+    let last = batch::whole_headers(&append.batches).last();
+    let fetched = last.map_or(1, |header| header.next_offset().since(append.fetched_from));
     let missing = append.high_watermark.since(append.fetched_from);
     let bytes = i64::try_from(append.batches.len()).unwrap_or(i64::MAX);
     bytes.saturating_mul(missing) / fetched.max(1)

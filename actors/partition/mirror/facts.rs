@@ -72,9 +72,7 @@ impl MirrorLookup<ActorHandles> for Surroundings<'_> {
 
 /// The epochs of these batches.
 fn epochs_of(batches: &Bytes) -> Vec<EpochStart> {
-    let batches = batch::split(batches.clone()).map_while(Result::ok);
-    let headers = batches.map(|batch| batch.header);
-    headers
+    batch::whole_headers(batches)
         .map(|header| EpochStart { epoch: header.leader_epoch, start: header.base_offset })
         .collect()
 }

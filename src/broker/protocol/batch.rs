@@ -33,7 +33,7 @@ use crate::record::{self, Records};
 pub use self::builder::BatchBuilder;
 pub use self::checksum::{RunningChecksum, crc32c};
 pub use self::filtered::FilteredBatch;
-pub use self::headers::{headers, prefix_checksum};
+pub use self::headers::{headers, prefix_checksum, whole_headers};
 pub use self::produced::{
     ProduceRules, RecordFault, RefusedBatch, RefusedRecord, ValidatedBatch, validate_if_quick,
     validate_produced,
@@ -224,6 +224,26 @@ impl BatchHeader {
         Ok(header)
     }
 
+    /// Parses the header of the batch at the start of `bytes`, which must hold all of that batch.
+    pub fn parse_whole(bytes: &[u8]) -> Result<BatchHeader, Error> {
+        let header = BatchHeader::parse(bytes)?;
+        let needed = header.size_in_bytes();
+        if needed > bytes.len() {
+            let base_offset = header.base_offset;
+            return Err(Error::Torn { base_offset, needed, available: bytes.len() });
+        }
+        Ok(header)
+    }
+
+    /// Compares the checksum with the bytes of the whole `batch`. Reads all of them.
+    pub fn verify_crc(&self, batch: &[u8]) -> Result<(), Error> {
+        let computed = crc32c(&batch[ATTRIBUTES_AT..]);
+        if computed == self.crc {
+            return Ok(());
+        }
+        Err(Error::WrongChecksum { base_offset: self.base_offset, stored: self.crc, computed })
+    }
+
     fn from_bytes(bytes: &[u8; HEADER_BYTES]) -> BatchHeader {
         BatchHeader {
             base_offset: Offset(i64::from_be_bytes(field(bytes, BASE_OFFSET_AT))),
@@ -277,6 +297,13 @@ impl BatchHeader {
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.last_offset().next()
+    }
+
+    /// Whether the batch has a record for every offset from `offset` to its end, and no others.
+    #[must_use]
+    pub fn is_complete_from(&self, offset: Offset) -> bool {
+        self.base_offset == offset
+            && i64::from(self.record_count) == self.next_offset().since(offset)
     }
 
     /// The sequence of the last record; [`Sequence::NONE`] for a batch without sequences.
@@ -394,13 +421,7 @@ impl RecordBatch {
 
     /// Compares the checksum with the bytes. Reads all of them.
     pub fn verify_crc(&self) -> Result<(), Error> {
-        let computed = crc32c(&self.bytes[ATTRIBUTES_AT..]);
-        if computed == self.header.crc {
-            return Ok(());
-        }
-        let base_offset = self.header.base_offset;
-        let stored = self.header.crc;
-        Err(Error::WrongChecksum { base_offset, stored, computed })
+        self.header.verify_crc(&self.bytes)
     }
 
     /// The records in order, decompressed up to [`DECOMPRESSED_BYTES_MAX`].
@@ -526,15 +547,10 @@ impl Split {
     }
 
     fn split_first(&mut self) -> Result<RecordBatch, Error> {
-        let header = BatchHeader::parse(&self.rest)?;
-        let needed = header.size_in_bytes();
-        if needed > self.rest.len() {
-            let base_offset = header.base_offset;
-            let available = self.rest.len();
-            return Err(Error::Torn { base_offset, needed, available });
-        }
-        self.position += needed;
-        Ok(RecordBatch { header, bytes: self.rest.split_to(needed) })
+        let header = BatchHeader::parse_whole(&self.rest)?;
+        let size = header.size_in_bytes();
+        self.position += size;
+        Ok(RecordBatch { header, bytes: self.rest.split_to(size) })
     }
 }
 

@@ -137,20 +137,27 @@ impl ActiveSegment {
         config: &LogConfig,
         now: TimestampMs,
     ) -> bool {
+        self.exceeds_limits(header, config, now) || (self.bytes > 0 && self.indexes_full(config))
+    }
+
+    /// Whether the batch is too far, too large or too late for this segment.
+    fn exceeds_limits(&self, header: &BatchHeader, config: &LogConfig, now: TimestampMs) -> bool {
         if relative_offset(self.segment.base, header.last_offset()).is_none() {
             return true;
         }
         if self.bytes == 0 {
             return false;
         }
+
         let size = crate::scan::size_of_batch(header);
         if self.bytes + size > u64::from(config.segment_bytes) {
             return true;
         }
+
         let clock =
             if header.max_timestamp >= TimestampMs(0) { header.max_timestamp } else { now };
         let waited = self.first_timestamp.map_or(0, |first| clock.0.saturating_sub(first.0));
-        waited > config.roll_ms(self.jitter_seed) || self.indexes_full(config)
+        waited > config.roll_ms(self.jitter_seed)
     }
 
     fn indexes_full(&self, config: &LogConfig) -> bool {
@@ -162,6 +169,34 @@ impl ActiveSegment {
         })
     }
 
+    /// Notes the first batch of `run`, and the following ones until the segment is full. Returns
+    /// those that it has noted.
+    pub(crate) fn note_run<'a>(
+        &mut self,
+        run: &'a [BatchHeader],
+        config: &LogConfig,
+        now: TimestampMs,
+    ) -> &'a [BatchHeader] {
+        // Looking at the indexes takes a lock, and only a new entry can fill them.
+        let mut indexes_have_room = false;
+        for (noted, header) in run.iter().enumerate() {
+            if noted > 0 {
+                indexes_have_room = indexes_have_room || !self.indexes_full(config);
+                if !indexes_have_room || self.exceeds_limits(header, config, now) {
+                    return &run[..noted];
+                }
+            }
+
+            indexes_have_room &= !self.is_entry_due(config);
+            self.note_batch(header, config);
+        }
+        run
+    }
+
+    fn is_entry_due(&self, config: &LogConfig) -> bool {
+        self.bytes_since_entry > u64::from(config.index_interval_bytes)
+    }
+
     /// Adds a batch to the segment's size, and to its indexes if an entry is due.
     pub(crate) fn note_batch(&mut self, header: &BatchHeader, config: &LogConfig) {
         let size = crate::scan::size_of_batch(header);
@@ -169,7 +204,8 @@ impl ActiveSegment {
         if self.first_timestamp.is_none() && header.max_timestamp >= TimestampMs(0) {
             self.first_timestamp = Some(header.max_timestamp);
         }
-        if self.bytes_since_entry > u64::from(config.index_interval_bytes) {
+
+        if self.is_entry_due(config) {
             let position = self.bytes;
             let largest = self.largest;
             self.segment.change_indexes(|indexes| {
@@ -178,6 +214,7 @@ impl ActiveSegment {
             });
             self.bytes_since_entry = 0;
         }
+
         self.last_batch = Some((header.last_offset(), self.bytes));
         self.is_summary_due |= self.extent.add(header);
         self.bytes += size;

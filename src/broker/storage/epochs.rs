@@ -102,6 +102,12 @@ impl Epochs {
         after.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
+    /// Where the first epoch above `offset` begins, if there is one.
+    #[must_use]
+    pub fn next_start(&self, offset: Offset) -> Option<Offset> {
+        self.entries.get(self.written(offset.next()).len()).map(|entry| entry.start)
+    }
+
     /// Whether a batch of this log has another epoch than the one recorded for its offsets. A
     /// batch from an old source may have none.
     #[must_use]

@@ -263,8 +263,21 @@ impl ProducerStates {
         aborted
     }
 
-    /// Applies a batch that is already in the log, for recovery. Returns the transactions that it
-    /// aborted, for the segment's index.
+    /// As [`Self::replay`] for each batch of `run`, which has no control batch.
+    ///
+    /// # Errors
+    /// None with the present rules: a replica accepts all data.
+    pub fn replay_data(&mut self, run: &[BatchHeader]) -> Result<(), Error> {
+        let mut update = self.begin(Origin::Replica);
+        run.iter().try_for_each(|header| update.add_data(header, header.base_offset))?;
+        let changes = update.finish();
+
+        self.commit(changes, run.last().map_or(self.end, BatchHeader::next_offset));
+        Ok(())
+    }
+
+    /// Applies a batch that a leader has accepted. Returns the transactions that it aborted, for
+    /// the segment's index.
     ///
     /// # Errors
     /// [`Error::Control`] if a control batch cannot be read.

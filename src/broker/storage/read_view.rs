@@ -32,6 +32,7 @@ use crate::producers::{
 };
 use crate::segment::Segment;
 
+pub(crate) use self::buffers::BUFFERS;
 pub(crate) use self::change::LogState;
 pub use self::lookup::TimestampedOffset;
 pub use self::tail::{Tail, TailBudget};

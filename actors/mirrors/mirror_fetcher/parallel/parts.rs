@@ -105,12 +105,12 @@ impl Piece {
         let records = self.data.records.clone().filter(|_| self.from <= end).unwrap_or_default();
         let mut known = 0;
         let mut length = 0;
-        for batch in batch::split(records.clone()).map_while(Result::ok) {
-            let next = batch.header.next_offset();
+        for header in batch::whole_headers(&records) {
+            let next = header.next_offset();
             if length == 0 && next <= end {
-                known += batch.bytes.len();
-            } else if batch.header.base_offset >= end && next > end {
-                length += batch.bytes.len();
+                known += header.size_in_bytes();
+            } else if header.base_offset >= end && next > end {
+                length += header.size_in_bytes();
                 end = next;
             } else {
                 break;

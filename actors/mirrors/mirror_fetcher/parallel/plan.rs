@@ -54,8 +54,7 @@ struct Extent {
 
 impl Extent {
     fn of(records: &Bytes) -> Option<Extent> {
-        let mut headers =
-            batch::split(records.clone()).map_while(Result::ok).map(|batch| batch.header);
+        let mut headers = batch::whole_headers(records);
         let first = headers.next()?;
         let (batches, end) = headers.fold((1, first.next_offset()), |(count, _), header| {
             (count + 1, header.next_offset())

@@ -5,8 +5,7 @@ use super::{ATTRIBUTES_AT, BatchHeader};
 /// The CRC-32C (Castagnoli) of `bytes`.
 #[must_use]
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    let checksum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
-    u32::try_from(checksum).expect("a CRC of 32 bits fits")
+    crc_fast::crc32_iscsi(bytes)
 }
 
 /// The checksum of a batch whose records are added a few bytes at a time.

@@ -11,6 +11,15 @@ pub fn headers(mut bytes: &[u8]) -> impl Iterator<Item = BatchHeader> {
     })
 }
 
+/// As [`headers`], but without that of a last batch which is incomplete. Unlike [`super::split`],
+/// this counts no reference to the buffer for each batch.
+pub fn whole_headers(bytes: &[u8]) -> impl Iterator<Item = BatchHeader> {
+    headers(bytes).scan(bytes.len(), |left, header| {
+        *left = left.checked_sub(header.size_in_bytes())?;
+        Some(header)
+    })
+}
+
 /// A checksum of what the CRCs of these batches do not cover: their base offsets, lengths and
 /// leader epochs. A wrong magic byte changes it too. Leaders send it to their followers.
 ///

@@ -13,6 +13,7 @@ mod hostile;
 mod recovery;
 mod repair;
 mod retention;
+mod runs;
 mod several_writers;
 mod standby;
 mod stop;

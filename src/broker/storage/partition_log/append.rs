@@ -1,7 +1,10 @@
 //! Appends to a log: everything is checked before anything changes, then the batches are staged
 //! for the group's write. Writes immediately only if a segment must roll in between.
+//!
+//! Copied batches are admitted in *runs*, so that many small ones cost one update of the epochs
+//! and of the producers. See [`is_same_run`].
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use protocol::batch::{self, BatchHeader, PREFIX_BYTES, RecordBatch, TimestampType, prefix};
 use protocol::control::mirror_pid_reset;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
@@ -29,6 +32,7 @@ pub(super) struct PlacedBatch {
 }
 
 type Batches = SmallVec<PlacedBatch, 1>;
+type Headers = SmallVec<BatchHeader, 1>;
 
 /// An append that waits for the write of its group.
 pub(super) struct StagedAppend {
@@ -52,10 +56,8 @@ impl PartitionLog {
     }
 
     pub(super) fn claim_space(&self, append: &LogAppend) -> Result<SpaceClaim, Error> {
-        let is_control = || {
-            let mut batches = batch::split(append.batches.clone()).map_while(Result::ok);
-            batches.all(|batch| batch.header.is_control())
-        };
+        let is_control =
+            || batch::whole_headers(&append.batches).all(|header| header.is_control());
         if self.config.priority == WritePriority::Staging {
             return self.files.space.claim(WritePriority::Staging, append.batches.len() as u64);
         }
@@ -71,8 +73,10 @@ impl PartitionLog {
         if let Some(expected) = append.log_end.filter(|end| *end != self.next_offset) {
             return Err(Error::OtherEnd { expected, log_end: self.next_offset });
         }
-        let mut batches = split_batches(append)?;
+
+        let headers = verified_headers(append)?;
         if append.origin.assigns_offsets() {
+            let mut batches = select_batches(&append.batches, &headers, |_| true);
             let reset = self.due_reset(append)?;
             if append.origin == Origin::Client {
                 for placed in &batches {
@@ -81,6 +85,7 @@ impl PartitionLog {
                     }
                 }
             }
+
             let first_offset =
                 reset.as_ref().map_or(self.next_offset, |batch| batch.header.next_offset());
             self.assign(append, &mut batches, first_offset)?;
@@ -90,10 +95,13 @@ impl PartitionLog {
             self.check_producers(append, &batches)?;
             self.stage_assigned(append, &batches, first_offset)
         } else {
-            self.check_kept(append, &batches)?;
-            self.check_producers(append, &batches)?;
-            self.begin_below_start(&batches[0].header)?;
-            self.stage_kept(append, &batches)
+            self.check_kept(append, &headers)?;
+            // No rule about producers refuses copied data, but control batches must be readable.
+            let control = select_batches(&append.batches, &headers, BatchHeader::is_control);
+            self.check_producers(append, &control)?;
+
+            self.begin_below_start(&headers[0])?;
+            self.stage_kept(append, &headers)
         }
     }
 
@@ -212,13 +220,13 @@ impl PartitionLog {
 
     /// Checks batches copied from a leader, here or at a mirror's source. They are kept unchanged
     /// or refused.
-    fn check_kept(&self, append: &LogAppend, batches: &Batches) -> Result<(), Error> {
+    fn check_kept(&self, append: &LogAppend, headers: &[BatchHeader]) -> Result<(), Error> {
         let mut next = self.next_offset;
         let mut latest = self.view.with_epochs(|epochs| epochs.last_written(next));
-        for (at, placed) in batches.iter().enumerate() {
-            let BatchHeader { base_offset, leader_epoch: epoch, .. } = placed.header;
-            placed.header.check_offsets().map_err(Error::from_batch_error)?;
-            if base_offset < next && (at > 0 || !self.may_begin_below(&placed.header)) {
+        for (at, header) in headers.iter().enumerate() {
+            let BatchHeader { base_offset, leader_epoch: epoch, .. } = *header;
+            header.check_offsets().map_err(Error::from_batch_error)?;
+            if base_offset < next && (at > 0 || !self.may_begin_below(header)) {
                 return Err(Error::NotContiguous { base_offset, log_end: next });
             }
             if epoch != LeaderEpoch::NONE && epoch < latest {
@@ -229,7 +237,7 @@ impl PartitionLog {
                 return Err(Error::EpochAboveLeader { base_offset, epoch, leader_epoch });
             }
             latest = latest.max(epoch);
-            next = placed.header.next_offset();
+            next = header.next_offset();
             if append.origin == Origin::Mirror {
                 check_source_offset(next)?;
             }
@@ -280,11 +288,13 @@ impl PartitionLog {
                     self.id
                 );
             }
-            self.admit(placed, append.now)?;
+
+            self.admit(&[placed.header], &placed.batch.bytes, append.now)?;
             let BatchHeader { base_offset, batch_length, leader_epoch, .. } = placed.header;
             self.active.stage(Chunk::Prefix(prefix(base_offset, batch_length, leader_epoch)));
             self.active.stage(Chunk::Shared(placed.batch.bytes.slice(PREFIX_BYTES..)));
         }
+
         let last = batches.last().expect("split gives at least one batch");
         let log_append_time = match last.header.timestamp_type() {
             TimestampType::CreateTime => TimestampMs::NONE,
@@ -293,54 +303,72 @@ impl PartitionLog {
         Ok(self.appended(first_offset, log_append_time))
     }
 
-    fn stage_kept(&mut self, append: &LogAppend, batches: &Batches) -> Result<Appended, Error> {
+    fn stage_kept(
+        &mut self,
+        append: &LogAppend,
+        headers: &[BatchHeader],
+    ) -> Result<Appended, Error> {
         // Batches are contiguous in the received buffer: one slice covers all of a segment's.
-        let mut position = 0;
-        let mut begin = 0;
-        for placed in batches {
-            if self.active.is_full_for(&placed.header, &self.config, append.now) {
-                self.stage_slice(&append.batches, begin, position);
-                begin = position;
+        let mut unstaged = append.batches.clone();
+        let mut rest = unstaged.clone();
+        for mut run in headers.chunk_by(is_same_run) {
+            while let Some(first) = run.first() {
+                if self.active.is_full_for(first, &self.config, append.now) {
+                    self.stage_until(&mut unstaged, &rest);
+                }
+                let noted = self.note_copied(first, append);
+                self.or_close(noted)?;
+
+                let admitted = self.admit(run, &rest, append.now)?;
+                rest.advance(admitted.iter().map(BatchHeader::size_in_bytes).sum());
+                run = &run[admitted.len()..];
             }
-            let noted = self.note_copied(&placed.header, append);
-            self.or_close(noted)?;
-            self.admit(placed, append.now)?;
-            position += placed.batch.bytes.len();
         }
-        self.stage_slice(&append.batches, begin, position);
-        Ok(self.appended(batches[0].header.base_offset, TimestampMs::NONE))
+
+        self.stage_until(&mut unstaged, &rest);
+        Ok(self.appended(headers[0].base_offset, TimestampMs::NONE))
     }
 
-    fn stage_slice(&mut self, buffer: &Bytes, begin: usize, end: usize) {
-        if begin < end {
-            self.active.stage(Chunk::Shared(buffer.slice(begin..end)));
+    /// Stages the bytes of `unstaged` that precede `rest`, which is its end.
+    fn stage_until(&mut self, unstaged: &mut Bytes, rest: &[u8]) {
+        let bytes = unstaged.split_to(unstaged.len() - rest.len());
+        if !bytes.is_empty() {
+            self.active.stage(Chunk::Shared(bytes));
         }
     }
 
-    /// Updates the log's state for one batch: segment, epochs, producers, end. The caller stages
-    /// its bytes.
-    fn admit(&mut self, placed: &PlacedBatch, now: TimestampMs) -> Result<(), Error> {
-        let header = &placed.header;
+    /// Updates the log's state for as many batches of a run as fit into one segment, and at least
+    /// for one: segment, epochs, producers, end. `bytes` begins with the run. Returns the admitted
+    /// batches, whose bytes the caller stages.
+    fn admit<'a>(
+        &mut self,
+        run: &'a [BatchHeader],
+        bytes: &Bytes,
+        now: TimestampMs,
+    ) -> Result<&'a [BatchHeader], Error> {
+        let header = &run[0];
         assert!(self.closed.is_none(), "{}: a log accepts nothing after a failed write", self.id);
         assert!(header.next_offset() > self.next_offset, "{}: offsets only rise", self.id);
+
         // Before a roll, which writes the epochs file: it must not contain an epoch that this
         // batch replaces.
         self.assign_epoch(header.leader_epoch, header.base_offset);
         debug_assert!(
-            !self.view.with_epochs(|epochs| epochs.contradicts(header)),
+            self.view.with_epochs(|epochs| !run.iter().any(|header| epochs.contradicts(header))),
             "{}: epochs never fall, and each is recorded before its first batch",
             self.id
         );
         if self.active.is_full_for(header, &self.config, now) {
             self.roll(header.base_offset)?;
         }
+
         self.changed = true;
-        self.active.note_batch(header, &self.config);
-        self.next_offset = header.next_offset();
-        let committed = self.commit_producers(placed);
+        let admitted = self.active.note_run(run, &self.config, now);
+        self.next_offset = admitted.last().unwrap_or(header).next_offset();
+        let committed = self.commit_producers(admitted, bytes);
         let aborted = self.or_close(committed)?;
         self.staged_aborts.extend(aborted);
-        Ok(())
+        Ok(admitted)
     }
 
     fn appended(&self, first_offset: Offset, log_append_time: TimestampMs) -> Appended {
@@ -385,24 +413,56 @@ pub fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
     })
 }
 
-/// Splits an append into batches and verifies their CRCs.
-fn split_batches(append: &LogAppend) -> Result<Batches, Error> {
-    let mut batches = Batches::new();
-    for batch in batch::split(append.batches.clone()) {
-        match batch {
-            Ok(batch) => {
-                if !append.crc_verified {
-                    batch.verify_crc().map_err(Error::from_batch_error)?;
-                }
-                batches.push(PlacedBatch { header: batch.header, batch });
-            }
+/// Whether `next` can be admitted together with the batch before it: it begins no epoch, shows no
+/// trace of compaction, and neither batch ends a transaction or resets the producers.
+fn is_same_run(previous: &BatchHeader, next: &BatchHeader) -> bool {
+    next.leader_epoch == previous.leader_epoch
+        && next.is_complete_from(previous.next_offset())
+        && !previous.is_control()
+        && !next.is_control()
+}
+
+/// The headers of an append's batches, at least one, after verifying their CRCs.
+fn verified_headers(append: &LogAppend) -> Result<Headers, Error> {
+    let mut headers = Headers::new();
+    let mut rest = &append.batches[..];
+    while !rest.is_empty() {
+        let header = match BatchHeader::parse_whole(rest) {
+            Ok(header) => header,
             // A fetch response is truncated at its size limit, not at a batch.
             Err(batch::Error::Torn { .. }) if !append.origin.assigns_offsets() => break,
             Err(error) => return Err(Error::from_batch_error(error)),
+        };
+
+        let (batch, after) = rest.split_at(header.size_in_bytes());
+        if !append.crc_verified {
+            header.verify_crc(batch).map_err(Error::from_batch_error)?;
         }
+        headers.push(header);
+        rest = after;
     }
-    if batches.is_empty() {
+
+    if headers.is_empty() {
         return Err(Error::NoWholeBatch { bytes: append.batches.len() });
     }
-    Ok(batches)
+    Ok(headers)
+}
+
+/// The wanted ones among the batches at the start of `bytes`, which have these headers.
+fn select_batches(
+    bytes: &Bytes,
+    headers: &[BatchHeader],
+    is_wanted: impl Fn(&BatchHeader) -> bool,
+) -> Batches {
+    let mut batches = Batches::new();
+    let mut position = 0;
+    for &header in headers {
+        let end = position + header.size_in_bytes();
+        if is_wanted(&header) {
+            let batch = RecordBatch { header, bytes: bytes.slice(position..end) };
+            batches.push(PlacedBatch { batch, header });
+        }
+        position = end;
+    }
+    batches
 }

@@ -321,9 +321,7 @@ impl PartitionLog {
         header: &BatchHeader,
         append: &LogAppend,
     ) -> Result<(), Error> {
-        let is_whole = header.base_offset == self.next_offset
-            && i64::from(header.record_count) == header.next_offset().since(header.base_offset);
-        if is_whole || self.config.compaction.is_none() {
+        if header.is_complete_from(self.next_offset) || self.config.compaction.is_none() {
             return Ok(());
         }
         let mut is_new = false;

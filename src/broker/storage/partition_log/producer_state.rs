@@ -19,7 +19,6 @@ use crate::disk::ReadMode;
 use crate::error::{Error, FileOperation};
 use crate::lease::LogAppend;
 use crate::open_files::Files;
-use crate::origin::Origin;
 use crate::producers::{ProducerSnapshots, ProducerStates};
 use crate::saved_states::SavedState;
 use crate::scan::Scan;
@@ -50,17 +49,19 @@ impl PartitionLog {
         })
     }
 
-    /// Applies a checked batch to the producers' state. Returns the transactions it aborts.
+    /// Applies checked batches to the producers' state: data batches, or one control batch.
+    /// `bytes` begins with them. Returns the transactions that they abort.
     pub(super) fn commit_producers(
         &self,
-        placed: &PlacedBatch,
+        run: &[BatchHeader],
+        bytes: &Bytes,
     ) -> Result<SmallVec<AbortedTransaction, 1>, Error> {
-        self.view.change_producers(|states| {
-            let mut update = states.begin(Origin::Replica);
-            update.add(&placed.batch, placed.header.base_offset)?;
-            let changes = update.finish();
-            Ok(states.commit(changes, placed.header.next_offset()))
-        })
+        let aborted = self.view.change_producers(|states| match *run {
+            [header] if header.is_control() => states
+                .replay(&RecordBatch { header, bytes: bytes.slice(..header.size_in_bytes()) }),
+            _ => states.replay_data(run).map(|()| SmallVec::new()),
+        });
+        Ok(aborted?)
     }
 
     /// Writes the producers at the log's end as a snapshot for `end`: there is no batch between

@@ -34,6 +34,14 @@ struct Checks {
 }
 
 impl Checks {
+    fn check_epoch(self, header: &BatchHeader, entry: &ProducerEntry) -> Result<(), Error> {
+        let BatchHeader { producer_id, producer_epoch: epoch, .. } = *header;
+        if self.epochs && epoch < entry.epoch {
+            return Err(Error::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch });
+        }
+        Ok(())
+    }
+
     fn of(origin: Origin) -> Checks {
         match origin {
             Origin::Client => Checks { sequences: true, epochs: true },
@@ -69,7 +77,7 @@ impl<'a> ProducerUpdate<'a> {
     /// first, with [`ProducerStates::duplicate`].
     ///
     /// # Errors
-    /// The rule that the batch violates.
+    /// The rule that the batch violates. The update must then be dropped.
     pub fn add(&mut self, batch: &RecordBatch, base_offset: Offset) -> Result<(), Error> {
         let header = &batch.header;
         if header.is_control() {
@@ -78,9 +86,6 @@ impl<'a> ProducerUpdate<'a> {
                 Some(record) => self.add_control(header, &record, base_offset),
                 None => Ok(()),
             };
-        }
-        if !header.has_producer_id() {
-            return Ok(());
         }
         self.add_data(header, base_offset)
     }
@@ -91,29 +96,40 @@ impl<'a> ProducerUpdate<'a> {
         self.changes
     }
 
-    fn add_data(&mut self, header: &BatchHeader, base_offset: Offset) -> Result<(), Error> {
+    /// As [`Self::add`], for a batch that is no control batch.
+    pub(super) fn add_data(
+        &mut self,
+        header: &BatchHeader,
+        base_offset: Offset,
+    ) -> Result<(), Error> {
+        if !header.has_producer_id() {
+            return Ok(());
+        }
+
+        let ProducerUpdate { states, checks, guard, .. } = *self;
         let producer_id = header.producer_id;
-        let mut entry = self.entry(producer_id);
-        let epoch_check = self.check_epoch(producer_id, header.producer_epoch, &entry);
-        if let TransactionGuard::Verified { log_end, .. } = self.guard
-            && let Some(&marker_offset) = self.states.last_markers.get(&producer_id)
+        let entry = self.entry(producer_id);
+        let epoch_check = checks.check_epoch(header, entry);
+        if let TransactionGuard::Verified { log_end, .. } = guard
+            && let Some(&marker_offset) = states.last_markers.get(&producer_id)
             && marker_offset >= log_end
         {
             return epoch_check.and(Err(Error::TransactionEnded { producer_id, marker_offset }));
         }
         // The coordinator has just confirmed this epoch, so a higher one is an earlier producer's.
-        let is_verified = matches!(self.guard, TransactionGuard::Verified { .. });
+        let is_verified = matches!(guard, TransactionGuard::Verified { .. });
         if !is_verified || entry.transaction_start.is_some() {
             epoch_check?;
         }
         // An unknown producer may have expired in the middle of its epoch, unless that is new.
         let is_known = entry.epoch != ProducerEpoch::NONE;
-        if self.checks.sequences && (is_known || self.guard == TransactionGuard::OwnEpoch) {
-            check_sequence(header, &entry)?;
+        if checks.sequences && (is_known || guard == TransactionGuard::OwnEpoch) {
+            check_sequence(header, entry)?;
         }
+
         entry.add(header, base_offset);
         match entry.transaction_start {
-            Some(first_offset) if !header.is_transactional() && self.checks.epochs => {
+            Some(first_offset) if !header.is_transactional() && checks.epochs => {
                 return Err(Error::TransactionOpen { producer_id, first_offset });
             }
             None if header.is_transactional() => {
@@ -126,7 +142,6 @@ impl<'a> ProducerUpdate<'a> {
             }
             Some(_) | None => {}
         }
-        self.changes.entries.insert(producer_id, Box::new(entry));
         Ok(())
     }
 
@@ -165,8 +180,7 @@ impl<'a> ProducerUpdate<'a> {
         let open: Vec<OpenTransaction> =
             started.filter(|open| !completed.contains(&open.first_offset)).copied().collect();
         for OpenTransaction { producer_id, first_offset, .. } in open {
-            let entry = ProducerEntry { transaction_start: None, ..self.entry(producer_id) };
-            self.changes.entries.insert(producer_id, Box::new(entry));
+            self.entry(producer_id).transaction_start = None;
             let end = TransactionEnd::Abort;
             self.changes.markers.push((producer_id, last_offset, end));
             let aborted = CompletedTransaction { producer_id, first_offset, last_offset, end };
@@ -181,12 +195,13 @@ impl<'a> ProducerUpdate<'a> {
         coordinator_epoch: i32,
         marker_offset: Offset,
     ) -> Result<(), Error> {
+        let ProducerUpdate { checks, guard, .. } = *self;
         let producer_id = header.producer_id;
-        let mut entry = self.entry(producer_id);
-        self.check_epoch(producer_id, header.producer_epoch, &entry)?;
+        let entry = self.entry(producer_id);
+        checks.check_epoch(header, entry)?;
         // Without an open transaction, this only repeats the last marker. The highest epoch cannot
         // be raised.
-        if self.guard == TransactionGuard::OwnEpoch
+        if guard == TransactionGuard::OwnEpoch
             && header.producer_epoch == entry.epoch
             && entry.transaction_start.is_some()
             && entry.epoch != ProducerEpoch(i16::MAX)
@@ -196,19 +211,22 @@ impl<'a> ProducerUpdate<'a> {
         // A transaction with its own epoch has one outcome, whichever coordinator reports it. An
         // id that was issued again may belong to another coordinator, with a lower epoch.
         let is_first_marker =
-            self.guard == TransactionGuard::OwnEpoch && header.producer_epoch > entry.epoch;
-        if self.checks.epochs && !is_first_marker && coordinator_epoch < entry.coordinator_epoch {
+            guard == TransactionGuard::OwnEpoch && header.producer_epoch > entry.epoch;
+        if checks.epochs && !is_first_marker && coordinator_epoch < entry.coordinator_epoch {
             return Err(Error::CoordinatorFenced {
                 producer_id,
                 epoch: coordinator_epoch,
                 current: entry.coordinator_epoch,
             });
         }
+
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = coordinator_epoch;
         entry.set_last_timestamp(header);
+        let transaction_start = entry.transaction_start.take();
+
         self.changes.markers.push((producer_id, marker_offset, end));
-        if let Some(first_offset) = entry.transaction_start.take() {
+        if let Some(first_offset) = transaction_start {
             let last_offset = marker_offset;
             self.changes.completed.push(CompletedTransaction {
                 producer_id,
@@ -217,44 +235,25 @@ impl<'a> ProducerUpdate<'a> {
                 end,
             });
         }
-        self.changes.entries.insert(producer_id, Box::new(entry));
         Ok(())
     }
 
-    fn check_epoch(
-        &self,
-        producer_id: ProducerId,
-        epoch: ProducerEpoch,
-        entry: &ProducerEntry,
-    ) -> Result<(), Error> {
-        if self.checks.epochs && epoch < entry.epoch {
-            return Err(Error::InvalidProducerEpoch { producer_id, epoch, current: entry.epoch });
-        }
-        Ok(())
-    }
+    /// The state of a producer after the batches so far. It is copied once for each update.
+    fn entry(&mut self, producer_id: ProducerId) -> &mut ProducerEntry {
+        let states = self.states;
+        let Changes { entries, started, completed, reset, .. } = &mut self.changes;
+        entries.entry(producer_id).or_insert_with(|| {
+            if let Some(entry) = states.entries.get(&producer_id).filter(|_| !*reset) {
+                return entry.clone();
+            }
 
-    /// The state of a producer after the batches so far.
-    fn entry(&self, producer_id: ProducerId) -> ProducerEntry {
-        if let Some(entry) = self.changes.entries.get(&producer_id) {
-            return ProducerEntry::clone(entry);
-        }
-        match self.states.entries.get(&producer_id) {
-            Some(entry) if !self.changes.reset => ProducerEntry::clone(entry),
-            Some(_) | None => ProducerEntry::unknown(self.orphaned_transaction(producer_id)),
-        }
-    }
-
-    /// Where the producer's open transaction begins, if a reset removed the producer's entry.
-    fn orphaned_transaction(&self, producer_id: ProducerId) -> Option<Offset> {
-        let is_completed = |first_offset: Offset| {
-            self.changes.completed.iter().any(|completed| completed.first_offset == first_offset)
-        };
-        self.states
-            .open
-            .values()
-            .chain(&self.changes.started)
-            .find(|open| open.producer_id == producer_id && !is_completed(open.first_offset))
-            .map(|open| open.first_offset)
+            // A reset may have removed the entry of a producer whose transaction is still open.
+            let orphaned = states.open.values().chain(&*started).find(|open| {
+                open.producer_id == producer_id
+                    && completed.iter().all(|ended| ended.first_offset != open.first_offset)
+            });
+            Box::new(ProducerEntry::unknown(orphaned.map(|open| open.first_offset)))
+        })
     }
 }
 

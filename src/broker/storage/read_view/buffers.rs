@@ -1,5 +1,9 @@
 //! Reuses the buffers of large reads. A new buffer must be zeroed before a file can be read into
 //! it, which costs nearly as much as the read itself.
+//!
+//! Buffers of any size are kept while reads find them useful. The unused ones are cut down to
+//! [`FREE_BYTES_MAX`] before a new one is allocated, so all together exceed the peak of the reads
+//! by no more than that. The same happens at each tick, so an idle process keeps little.
 
 use std::collections::VecDeque;
 
@@ -8,17 +12,18 @@ use parking_lot::Mutex;
 
 /// Smaller buffers are cheap to allocate.
 const BUFFER_BYTES_MIN: usize = 64 * 1024;
-/// Sizes are rounded up to a multiple of this, so that similar reads share their buffers.
-const STEP_BYTES: usize = 8 * 1024;
-/// Maximum bytes of unused buffers.
+/// Sizes are rounded up to this many steps between two powers of two, so that similar reads share
+/// their buffers.
+const STEPS: usize = 16;
+/// The bytes of unused buffers that [`BufferPool::trim`] keeps.
 const FREE_BYTES_MAX: usize = 3 << 20;
 
 /// The pool of this process.
-pub(super) static BUFFERS: BufferPool = BufferPool::new();
+pub(crate) static BUFFERS: BufferPool = BufferPool::new();
 
 /// Keeps unused buffers. The most recently used one comes first, because it may still be in the
 /// processor's cache.
-pub(super) struct BufferPool {
+pub(crate) struct BufferPool {
     free: Mutex<VecDeque<Vec<u8>>>,
 }
 
@@ -40,10 +45,10 @@ impl BufferPool {
         size: usize,
         read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Result<Bytes, E> {
-        let is_pooled = (BUFFER_BYTES_MIN..=FREE_BYTES_MAX).contains(&size);
-        let mut buffer =
-            if is_pooled { self.take(size.next_multiple_of(STEP_BYTES)) } else { vec![0; size] };
+        let is_pooled = size >= BUFFER_BYTES_MIN;
+        let mut buffer = if is_pooled { self.take(size) } else { vec![0; size] };
         let filled = read(&mut buffer[..size])?;
+
         let mut bytes = if is_pooled {
             Bytes::from_owner(PooledBuffer { pool: self, buffer })
         } else {
@@ -53,12 +58,33 @@ impl BufferPool {
         Ok(bytes)
     }
 
-    fn take(&self, size: usize) -> Vec<u8> {
+    /// Frees the least recently used buffers that exceed [`FREE_BYTES_MAX`].
+    pub(crate) fn trim(&self) {
+        let mut total = 0;
+        let mut free = self.free.lock();
+        let fitting = free.iter().take_while(|buffer| {
+            total += buffer.len();
+            total <= FREE_BYTES_MAX
+        });
+        let kept = fitting.count();
+        let excess = free.split_off(kept);
+
+        // Freeing may call the kernel, which readers must not wait for.
+        drop(free);
+        drop(excess);
+    }
+
+    fn take(&self, size_min: usize) -> Vec<u8> {
+        let size = size_min.next_multiple_of((1 << size_min.ilog2()) / STEPS);
         let mut free = self.free.lock();
         let position = free.iter().position(|buffer| buffer.len() == size);
         let found = position.and_then(|index| free.remove(index));
         drop(free);
-        found.unwrap_or_else(|| vec![0; size])
+
+        found.unwrap_or_else(|| {
+            self.trim();
+            vec![0; size]
+        })
     }
 }
 
@@ -70,14 +96,7 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        let mut free = self.pool.free.lock();
-        free.push_front(std::mem::take(&mut self.buffer));
-        // Free the least recently used buffers that exceed the limit.
-        let mut total = 0;
-        free.retain(|buffer| {
-            total += buffer.len();
-            total <= FREE_BYTES_MAX
-        });
+        self.pool.free.lock().push_front(std::mem::take(&mut self.buffer));
     }
 }
 
@@ -114,9 +133,24 @@ mod tests {
     }
 
     #[test]
-    fn unused_buffers_are_bounded() {
+    fn trimming_bounds_the_unused_buffers() {
         static POOL: BufferPool = BufferPool::new();
         drop((0..100).map(|_| fill(&POOL, 1, 1)).collect::<Vec<_>>());
+        POOL.trim();
         assert_eq!(POOL.free.lock().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
+    }
+
+    #[test]
+    fn large_buffer_is_reused_for_a_similar_size_and_freed_for_another() {
+        static POOL: BufferPool = BufferPool::new();
+        let is_new = |size| {
+            let is_new = |buffer: &mut [u8]| Ok::<_, ()>(usize::from(buffer[0] == 0));
+            let read = POOL.fill(size, |buffer| is_new(buffer).inspect(|_| buffer[0] = 1));
+            !read.unwrap().is_empty()
+        };
+        assert!(is_new(8_000_000));
+        assert!(!is_new(8_010_000));
+        assert!(is_new(5_000_000));
+        assert_eq!(POOL.free.lock().len(), 1);
     }
 }

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use protocol::batch::BatchHeader;
-use protocol::ids::Offset;
+use protocol::ids::{LeaderEpoch, Offset};
 
 use super::ReadView;
 use crate::disk::ReadMode;
@@ -39,6 +39,18 @@ pub(crate) struct SearchEnd {
     /// The first batch that ends at or above the offset, with the bytes from its start on that
     /// were read with its header.
     pub(crate) found: Option<(FoundBatch, Vec<u8>)>,
+}
+
+/// A leader epoch that the log's epochs allow for every batch that ends within `offsets`.
+pub(super) struct CheckedEpoch {
+    epoch: LeaderEpoch,
+    offsets: Range<Offset>,
+}
+
+impl CheckedEpoch {
+    pub(super) fn covers(&self, header: &BatchHeader) -> bool {
+        header.leader_epoch == self.epoch && self.offsets.contains(&header.last_offset())
+    }
 }
 
 impl ReadView {
@@ -150,15 +162,19 @@ impl ReadView {
         &self,
         segment: &Segment,
         header: &BatchHeader,
-    ) -> Result<(), Error> {
-        if self.with_epochs(|epochs| epochs.contradicts(header)) {
+    ) -> Result<CheckedEpoch, Error> {
+        let epoch = header.leader_epoch;
+        let last = header.last_offset();
+        let (contradicts, next_start) =
+            self.with_epochs(|epochs| (epochs.contradicts(header), epochs.next_start(last)));
+        if contradicts {
             let offset = header.base_offset;
-            let epoch = header.leader_epoch;
             return Err(segment.damaged(format!(
                 "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
             )));
         }
-        Ok(())
+
+        Ok(CheckedEpoch { epoch, offsets: last..next_start.unwrap_or(Offset(i64::MAX)) })
     }
 
     /// Checks the segments between `offset` and the batch found for it after a gap.

@@ -11,22 +11,26 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
+use protocol::batch::{BatchHeader, HEADER_BYTES};
 use protocol::ids::Offset;
 
 use super::buffers::BUFFERS;
-use super::check::KnownPlace;
+use super::check::{CheckedEpoch, KnownPlace};
 use super::lookup::aborted_in;
 use super::{ReadBatches, ReadUpTo, ReadView};
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::scan::{FoundBatch, size_of_batch};
+use crate::scan::{FoundBatch, Scan, size_of_batch};
 use crate::segment::Segment;
 
 /// Maximum attempts of a read that truncations interrupt.
 const ATTEMPTS: u32 = 8;
 /// How many readers' last positions are remembered.
 const HINTS: usize = 8;
+/// Copying this many bytes from a file takes several times as long as a system call.
+const LARGE_BATCH_BYTES: usize = 64 * 1024;
+/// How many headers are read at most to find where a read should end.
+const HEADER_READS_MAX: usize = 8;
 
 /// Where recent reads ended, so that the next ones need no index.
 #[derive(Default)]
@@ -330,6 +334,8 @@ impl ReadView {
         if bytes < first_bytes || first.header.next_offset() > bound {
             return Ok((Bytes::new(), WholeBatches::default()));
         }
+
+        let bytes = self.useful_bytes(segment, first, bytes, request.mode);
         let buffer = match read_ahead.get(..bytes) {
             // A reader at the end of the log often needs no second system call.
             Some(known) => Bytes::copy_from_slice(known),
@@ -341,6 +347,7 @@ impl ReadView {
             let position = first.position;
             return Err(segment.damaged(format!("two reads at position {position} differ")));
         }
+
         let mut whole = whole_batches(self, segment, first.position, &buffer, bound)?;
         // If the last batch follows a gap, no later one has confirmed its offsets yet.
         if let Some(last) = &whole.after_last_gap
@@ -348,12 +355,13 @@ impl ReadView {
         {
             match self.check_end(segments, segment, last, request.mode) {
                 Err(Error::CorruptBatch { .. }) => {
-                    let intact = buffer.slice(..whole.bytes - last.header.size_in_bytes());
-                    whole = whole_batches(self, segment, first.position, &intact, bound)?;
+                    let intact = &buffer[..whole.bytes - last.header.size_in_bytes()];
+                    whole = whole_batches(self, segment, first.position, intact, bound)?;
                 }
                 checked => checked?,
             }
         }
+
         if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
             return Err(match request.mode {
@@ -364,6 +372,32 @@ impl ReadView {
             });
         }
         Ok((buffer, whole))
+    }
+
+    /// How many of the `bytes_max` bytes from `first` on are worth reading. The start of a batch
+    /// that does not fit is read in vain, and among large batches that can be half of all bytes.
+    fn useful_bytes(
+        &self,
+        segment: &Segment,
+        first: &FoundBatch,
+        bytes_max: usize,
+        mode: ReadMode,
+    ) -> usize {
+        let large = LARGE_BATCH_BYTES.max(bytes_max / HEADER_READS_MAX);
+        let mut scan = Scan::headers(segment, &self.files, first.end(), segment.bytes(), mode)
+            .with_window(HEADER_BYTES);
+        let mut size = first.header.size_in_bytes();
+        let mut total = size;
+        while size >= large && total < bytes_max {
+            // Errors are left to the read itself, which serves the batches before the damage.
+            let Ok(Some(next)) = scan.next() else { break };
+            size = next.header.size_in_bytes();
+            if size > bytes_max - total {
+                return total;
+            }
+            total += size;
+        }
+        bytes_max
     }
 }
 
@@ -383,13 +417,21 @@ fn whole_batches(
     view: &ReadView,
     segment: &Segment,
     position: u64,
-    buffer: &Bytes,
+    buffer: &[u8],
     bound: Offset,
 ) -> Result<WholeBatches, Error> {
+    let mut checked: Option<CheckedEpoch> = None;
+    let mut check_epoch = |header: &BatchHeader| {
+        if !checked.as_ref().is_some_and(|checked| checked.covers(header)) {
+            checked = Some(view.check_epoch(segment, header)?);
+        }
+        Ok(())
+    };
+
     let mut whole = WholeBatches::default();
     while buffer.len() - whole.bytes >= HEADER_BYTES {
-        let verified = match undamaged(buffer, whole.bytes, bound) {
-            Ok(Some(header)) => view.check_epoch(segment, &header).map(|()| header),
+        let verified = match undamaged(&buffer[whole.bytes..], bound) {
+            Ok(Some(header)) => check_epoch(&header).map(|()| header),
             Ok(None) => break,
             Err(error) => Err(segment.damaged(error)),
         };
@@ -398,6 +440,7 @@ fn whole_batches(
             (Ok(header), Some(expected)) if header.base_offset >= expected => header,
             (Ok(_) | Err(_), Some(_)) => break,
         };
+
         if whole.next_offset.is_some_and(|expected| expected < header.base_offset) {
             let position = position + u64::try_from(whole.bytes).expect("a length fits");
             whole.after_last_gap = Some(FoundBatch { position, header });
@@ -408,18 +451,13 @@ fn whole_batches(
     Ok(whole)
 }
 
-/// Verifies the batch that begins `at` bytes into `buffer`; `None` if it ends beyond the buffer or
-/// above `bound`.
-fn undamaged(
-    buffer: &Bytes,
-    position: usize,
-    bound: Offset,
-) -> Result<Option<BatchHeader>, protocol::batch::Error> {
-    let header = BatchHeader::parse(&buffer[position..])?;
-    let size = header.size_in_bytes();
-    if size > buffer.len() - position || header.next_offset() > bound {
-        return Ok(None);
+/// Verifies the batch at the start of `bytes`; `None` if it ends beyond them or above `bound`.
+fn undamaged(bytes: &[u8], bound: Offset) -> Result<Option<BatchHeader>, protocol::batch::Error> {
+    let header = BatchHeader::parse(bytes)?;
+    match bytes.get(..header.size_in_bytes()) {
+        Some(batch) if header.next_offset() <= bound => {
+            header.verify_crc(batch).map(|()| Some(header))
+        }
+        Some(_) | None => Ok(None),
     }
-    RecordBatch { header, bytes: buffer.slice(position..position + size) }.verify_crc()?;
-    Ok(Some(header))
 }

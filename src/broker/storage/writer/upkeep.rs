@@ -17,6 +17,7 @@ use crate::disk_space::WritePriority;
 use crate::error::Error;
 use crate::lease::LogReply;
 use crate::partition_log::PartitionLog;
+use crate::read_view::BUFFERS;
 use crate::set_aside::review;
 use crate::strays;
 
@@ -66,6 +67,7 @@ impl LogWriter {
         self.remove_files(now);
 
         self.files.open.close_idle(now);
+        BUFFERS.trim();
         if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, FirstRun::Now) {
             for log in self.logs.iter().flatten() {
                 log.forget_idle_indexes();
