@@ -101,6 +101,11 @@ impl LongWork {
         LongWork { semaphore: FairSemaphore::new(threads) }
     }
 
+    /// Whether work would begin without waiting for its turn.
+    pub(crate) fn has_free_thread(&self) -> bool {
+        self.semaphore.has_free_permit()
+    }
+
     /// Waits for its turn and for the result; `None` if the node is stopping.
     pub async fn run<T: Send + 'static>(
         &self,

@@ -71,6 +71,11 @@ impl FairSemaphore {
         OnlyPermit { permit, _head: head, _waiter: waiter }
     }
 
+    /// Whether a permit is free and nobody waits for one.
+    pub fn has_free_permit(&self) -> bool {
+        self.permits.available_permits() > 0 && self.queues.lock().is_empty()
+    }
+
     /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or is waiting for a permit.
     pub(crate) fn is_exhausted_with(&self, owner: &BudgetOwner) -> bool {
         self.permits.available_permits() == 0 && self.queues.lock().contains_key(owner)

@@ -26,17 +26,17 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX};
+use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use crate::record::{self, Records};
+use crate::record::{self, RecordShape, Records};
 
 pub use self::builder::BatchBuilder;
 pub use self::checksum::{RunningChecksum, crc32c};
 pub use self::filtered::FilteredBatch;
 pub use self::headers::{headers, prefix_checksum, whole_headers};
 pub use self::produced::{
-    ProduceRules, RecordFault, RefusedBatch, RefusedRecord, ValidatedBatch, validate_if_quick,
-    validate_produced,
+    ProduceRules, QuickValidation, RecordFault, RefusedBatch, RefusedRecord, UnfinishedValidation,
+    ValidatedBatch, validate_if_quick, validate_produced,
 };
 
 mod builder;
@@ -44,6 +44,7 @@ mod checksum;
 mod filtered;
 mod headers;
 mod produced;
+mod search;
 
 const BASE_OFFSET_AT: usize = 0;
 const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
@@ -374,6 +375,20 @@ impl BatchHeader {
         })
     }
 
+    /// The timestamp of one of the batch's records.
+    fn timestamp_of(&self, shape: &RecordShape) -> TimestampMs {
+        match self.timestamp_type() {
+            TimestampType::CreateTime => {
+                TimestampMs(self.base_timestamp.0.wrapping_add(shape.timestamp_delta))
+            }
+            TimestampType::LogAppendTime => self.max_timestamp,
+        }
+    }
+
+    fn compression_error(&self, source: compression::Error) -> Error {
+        Error::Compression { base_offset: self.base_offset, source }
+    }
+
     fn set_timestamp_type(&mut self, timestamp_type: TimestampType) {
         match timestamp_type {
             TimestampType::CreateTime => self.attributes &= !APPEND_TIME_BIT,
@@ -483,17 +498,34 @@ impl RecordBatch {
         compression: Compression,
         levels: CompressionLevels,
     ) -> Result<RecordBatch, Error> {
-        let payload = compression.compress_at(levels, &self.plain(DECOMPRESSED_BYTES_MAX)?);
+        Ok(self.with_records(&self.plain(DECOMPRESSED_BYTES_MAX)?, compression, levels))
+    }
+
+    /// A copy of the batch, whose decompressed records are `plain`, with another compression.
+    fn with_records(
+        &self,
+        plain: &[u8],
+        compression: Compression,
+        levels: CompressionLevels,
+    ) -> RecordBatch {
         let attributes = (self.header.attributes & !COMPRESSION_MASK) | compression.id();
-        Ok(rebuild(BatchHeader { attributes, ..self.header }, &payload))
+        rebuild(BatchHeader { attributes, ..self.header }, &compression.compress_at(levels, plain))
     }
 
     fn plain(&self, limit: usize) -> Result<Bytes, Error> {
-        let base_offset = self.header.base_offset;
-        self.header
-            .compression()?
-            .decompress(&self.payload(), limit)
-            .map_err(|source| Error::Compression { base_offset, source })
+        let plain = self.header.compression()?.decompress(&self.payload(), limit);
+        plain.map_err(|source| self.header.compression_error(source))
+    }
+
+    /// The records' bytes as a stream; `None` if they are not compressed.
+    fn unpacker(&self) -> Result<Option<Unpacker>, Error> {
+        let compression = self.header.compression()?;
+        if compression == Compression::None {
+            return Ok(None);
+        }
+
+        let unpacker = Unpacker::new(compression, self.payload());
+        unpacker.map(Some).map_err(|source| self.header.compression_error(source))
     }
 }
 

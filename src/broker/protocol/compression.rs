@@ -9,17 +9,26 @@
 //! | 2 | snappy | snappy-java's: a header, blocks of 32 KiB | the same; one raw block |
 //! | 3 | lz4 | frame with independent blocks of 64 KiB | frames |
 //! | 4 | zstd | one frame | frames |
+//!
+//! The contexts that are expensive to set up are reused: see `compression/pool.rs`. Those of lz4
+//! and snappy are one small table, which each block clears anyway.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, Cursor, Read, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use self::snappy::SnappyReader;
+pub(crate) use self::unpacker::Unpacker;
+use self::zstandard::ZstdReader;
 
+mod gzip;
+mod pool;
 mod snappy;
+mod unpacker;
+mod zstandard;
 
 /// The default limit for the decompressed records of one batch.
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -119,12 +128,29 @@ impl Compression {
     pub(crate) fn compress_at(self, levels: CompressionLevels, plain: &[u8]) -> Vec<u8> {
         let written = match self {
             Compression::None => Ok(plain.to_vec()),
-            Compression::Gzip => gzip(plain, levels.gzip),
+            Compression::Gzip => gzip::compress(plain, levels.gzip),
             Compression::Snappy => Ok(snappy::compress(plain)),
             Compression::Lz4 => lz4(plain),
-            Compression::Zstd => zstd(plain, levels.zstd),
+            Compression::Zstd => zstandard::compress(plain, levels.zstd),
         };
         written.expect("compressing into memory cannot fail")
+    }
+
+    /// Estimates from above how long compressing takes, as the number of bytes that could be
+    /// decompressed in that time.
+    pub(crate) fn effort(self, levels: CompressionLevels, plain_bytes: usize) -> usize {
+        /// Clearing the tables takes as long as compressing this many bytes.
+        const SETUP_BYTES: usize = 512;
+        let per_byte = match self {
+            Compression::None => 1,
+            Compression::Snappy | Compression::Lz4 => 4,
+            Compression::Gzip if levels.gzip <= 6 => 32,
+            Compression::Gzip => 256,
+            Compression::Zstd if levels.zstd <= zstd_safe::CLEVEL_DEFAULT => 8,
+            Compression::Zstd if levels.zstd <= 9 => 64,
+            Compression::Zstd => 1024,
+        };
+        plain_bytes.saturating_add(SETUP_BYTES).saturating_mul(per_byte)
     }
 
     /// Decompresses all of `compressed`, or fails once it has grown beyond `limit` bytes.
@@ -145,19 +171,16 @@ impl Compression {
     }
 
     /// Decompresses `compressed` as a stream; only the decoder's window is in memory.
-    pub fn reader(self, compressed: &[u8]) -> io::Result<Reader<'_>> {
+    pub fn reader<B: AsRef<[u8]>>(self, compressed: B) -> io::Result<Reader<B>> {
+        let input = Cursor::new(compressed);
         Ok(match self {
-            Compression::None => Reader::Plain(compressed),
+            Compression::None => Reader::Plain(input),
             Compression::Gzip => {
-                Reader::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(compressed)))
+                Reader::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(input)))
             }
-            Compression::Snappy => Reader::Snappy(SnappyReader::new(compressed)),
-            Compression::Lz4 => {
-                Reader::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(compressed)))
-            }
-            Compression::Zstd => {
-                Reader::Zstd(Box::new(zstd::stream::read::Decoder::with_buffer(compressed)?))
-            }
+            Compression::Snappy => Reader::Snappy(SnappyReader::new(input.into_inner())),
+            Compression::Lz4 => Reader::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(input))),
+            Compression::Zstd => Reader::Zstd(ZstdReader::new(input)?),
         })
     }
 }
@@ -180,20 +203,20 @@ impl FromStr for Compression {
 }
 
 /// Decompressed bytes as a stream. Made by [`Compression::reader`].
-pub enum Reader<'a> {
+pub enum Reader<B: AsRef<[u8]>> {
     /// Not compressed.
-    Plain(&'a [u8]),
+    Plain(Cursor<B>),
     /// See [`Compression::Gzip`].
-    Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
+    Gzip(Box<flate2::bufread::MultiGzDecoder<Cursor<B>>>),
     /// See [`Compression::Snappy`].
-    Snappy(SnappyReader<'a>),
+    Snappy(SnappyReader<B>),
     /// See [`Compression::Lz4`].
-    Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
+    Lz4(Box<lz4_flex::frame::FrameDecoder<Cursor<B>>>),
     /// See [`Compression::Zstd`].
-    Zstd(Box<zstd::stream::read::Decoder<'static, &'a [u8]>>),
+    Zstd(ZstdReader<Cursor<B>>),
 }
 
-impl Read for Reader<'_> {
+impl<B: AsRef<[u8]>> Read for Reader<B> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match self {
             Reader::Plain(reader) => reader.read(buffer),
@@ -216,28 +239,8 @@ pub struct CompressionLevels {
 
 impl Default for CompressionLevels {
     fn default() -> CompressionLevels {
-        CompressionLevels { gzip: -1, zstd: zstd::DEFAULT_COMPRESSION_LEVEL }
+        CompressionLevels { gzip: -1, zstd: zstd_safe::CLEVEL_DEFAULT }
     }
-}
-
-fn zstd(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
-    /// A window of 1 MiB covers an ordinary batch.
-    const WINDOW_LOG: u32 = 20;
-    let mut encoder = zstd::stream::Encoder::new(Vec::new(), level)?;
-    if level > zstd::DEFAULT_COMPRESSION_LEVEL {
-        // Without these bounds, the highest levels allocate hundreds of megabytes.
-        encoder.set_pledged_src_size(u64::try_from(plain.len()).ok())?;
-        encoder.window_log(WINDOW_LOG)?;
-    }
-    encoder.write_all(plain)?;
-    encoder.finish()
-}
-
-fn gzip(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
-    let level = u32::try_from(level).map(flate2::Compression::new).unwrap_or_default();
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-    encoder.write_all(plain)?;
-    encoder.finish()
 }
 
 fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
@@ -253,6 +256,7 @@ fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -274,6 +278,57 @@ mod tests {
             let error = compression.decompress(&compressed, 99_999).unwrap_err();
             assert!(matches!(error, Error::TooLarge { limit: 99_999, .. }), "{error}");
             assert_eq!(compression.decompress(&compressed, 100_000).unwrap(), plain);
+        }
+    }
+
+    #[test]
+    fn zstd_frames_are_read_as_one_and_must_be_complete() {
+        let frame = Compression::Zstd.compress(b"one frame ");
+        let read = |bytes: &[u8]| Compression::Zstd.decompress(&bytes.to_vec().into(), 100);
+        let both = frame.repeat(2);
+        assert_eq!(read(&both).unwrap(), "one frame one frame ");
+        for end in (0..both.len()).filter(|end| *end != frame.len()) {
+            assert!(read(&both[..end]).is_err(), "{end}");
+        }
+    }
+
+    /// Bytes with many matches of different lengths.
+    fn text() -> impl Strategy<Value = Vec<u8>> {
+        (proptest::collection::vec(0u8..3, 0..1_500), 1usize..40)
+            .prop_map(|(seed, repeats)| seed.repeat(repeats))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 40,
+            rng_seed: RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn failed_or_abandoned_data_leaves_nothing_in_a_reused_context(
+            plain in text(),
+            other in text(),
+            gzip in 1..=9,
+            zstd in -2..8,
+            at: proptest::sample::Index,
+        ) {
+            for compression in Compression::ALL {
+                let compressed = Bytes::from(compression.compress(&plain));
+                let intact = compression.compress_at(CompressionLevels { gzip, zstd }, &other);
+                let mut damaged = intact.clone();
+                let at = at.index(intact.len() + 1);
+                damaged.iter_mut().skip(at).take(3).for_each(|byte| *byte ^= 0x55);
+
+                let truncated = intact[..at].to_vec();
+                for (bad, limit) in [(damaged, 1 << 20), (truncated, 1 << 20), (intact, 10)] {
+                    let _ = compression.decompress(&bad.into(), limit);
+                    let read = compression.decompress(&compressed, plain.len()).unwrap();
+                    prop_assert_eq!(&read, &plain);
+                }
+                // A simulation repeats only if the bytes do not depend on earlier batches.
+                prop_assert_eq!(compression.compress(&plain), compressed);
+            }
         }
     }
 

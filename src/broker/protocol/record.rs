@@ -305,11 +305,6 @@ impl<R: BufRead> RecordScan<R> {
         RecordScan { record_bytes_max, ..self }
     }
 
-    /// The number of decompressed bytes read so far.
-    pub(crate) fn consumed(&self) -> i64 {
-        self.consumed
-    }
-
     /// The next record; `None` after the last one, if no bytes follow it.
     pub(crate) fn next_shape(&mut self) -> Result<Option<RecordShape>, Error> {
         if self.index >= self.count {

@@ -120,6 +120,11 @@ impl<'a> Scan<'a> {
     pub(crate) fn bytes_of(&mut self, found: &FoundBatch) -> Result<Bytes, Error> {
         let size = usize::try_from(size_of_batch(&found.header)).expect("a batch fits memory");
         self.fill(found.position, size)?;
+
+        // The window was made for a batch that is larger than usual, and has nothing else.
+        if size > self.window_bytes && self.window.capacity() == size {
+            return Ok(std::mem::take(&mut self.window).into());
+        }
         Ok(Bytes::copy_from_slice(&self.at(found.position)[..size]))
     }
 

@@ -13,18 +13,15 @@
 //! Kafka rebuilds a compressed batch whose inner offsets have gaps, which clients before 0.11
 //! sent; here such a batch is refused.
 
-use std::io::{BufReader, Read};
-
 use bytes::Bytes;
 
 use super::{BatchHeader, Error, HEADER_BYTES, MAGIC, RecordBatch, Split, TimestampType, split};
-use crate::compression::{Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX};
+use crate::compression::{Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, TimestampMs};
-use crate::record::{self, RecordScan, RecordShape};
+use crate::record::{RecordScan, RecordShape};
 
 const ZSTD_PRODUCE_VERSION_MIN: i16 = 7;
-const DECODE_BUFFER_BYTES: usize = 16 * 1024;
 /// How many bad records of a batch the response lists at most.
 const RECORD_REFUSALS_MAX: usize = 1_000;
 
@@ -78,8 +75,6 @@ pub struct ValidatedBatch {
     pub batch: RecordBatch,
     /// The offset delta of the record that has the batch's max timestamp.
     pub max_timestamp_delta: i32,
-    /// The decompressed size of the records, in bytes.
-    pub plain_bytes: i64,
 }
 
 /// A fault in one record.
@@ -231,63 +226,115 @@ impl RefusedBatch {
     }
 }
 
+/// The result of [`validate_if_quick`].
+pub enum QuickValidation {
+    /// What [`validate_produced`] returns.
+    Done(Result<ValidatedBatch, RefusedBatch>),
+    /// The rest may take long.
+    Unfinished(Box<UnfinishedValidation>),
+}
+
+/// A well-formed batch whose records have yet to be checked.
+pub struct UnfinishedValidation {
+    batch: RecordBatch,
+    rules: ProduceRules,
+    /// Has the records that are decompressed already.
+    unpacker: Option<Unpacker>,
+}
+
 /// Checks the records that a client sent for one partition, and makes the changes that the topic's
-/// settings demand. Decompresses once, in constant memory; a batch that needs no change keeps the
-/// client's bytes.
+/// settings demand. Decompresses once, and in constant memory unless the compression has to
+/// change; a batch that needs no change keeps the client's bytes.
 pub fn validate_produced(
     records: &Bytes,
     rules: &ProduceRules,
 ) -> Result<ValidatedBatch, RefusedBatch> {
-    let batch = well_formed_batch(records, rules)?;
-    let scan = scan(&batch, rules, DECOMPRESSED_BYTES_MAX);
-    finish(batch, &scan.outcome?, rules)
+    UnfinishedValidation::begin(records, rules)?.finish(DECOMPRESSED_BYTES_MAX)
 }
 
-/// Does what [`validate_produced`] does if that takes little time: `None` if the batch must be
-/// recompressed or decompresses to `plain_bytes_max` bytes or more. A small batch may stand for
-/// gigabytes.
+/// Does what [`validate_produced`] does as far as `effort_left` allows, and subtracts what it has
+/// used. Decompressing one byte is the unit of effort. A small batch may stand for gigabytes.
 pub fn validate_if_quick(
     records: &Bytes,
     rules: &ProduceRules,
-    plain_bytes_max: usize,
-) -> Option<Result<ValidatedBatch, RefusedBatch>> {
-    let batch = match well_formed_batch(records, rules) {
-        Ok(batch) => batch,
-        Err(refusal) => return Some(Err(refusal)),
-    };
-    let has = batch.header.compression().ok();
-    if rules.compression.is_some_and(|required| has != Some(required)) {
-        return None;
+    effort_left: &mut usize,
+) -> QuickValidation {
+    let begun = UnfinishedValidation::begin(records, rules)
+        .and_then(|mut validation| Ok((validation.prepare(effort_left)?, validation)));
+    match begun {
+        Ok((true, validation)) => QuickValidation::Done(validation.finish(DECOMPRESSED_BYTES_MAX)),
+        Ok((false, validation)) => QuickValidation::Unfinished(Box::new(validation)),
+        Err(refusal) => QuickValidation::Done(Err(refusal)),
     }
-    let scan = scan(&batch, rules, plain_bytes_max);
-    if scan.reached_limit {
-        return None;
-    }
-    Some(scan.outcome.and_then(|scanned| finish(batch, &scanned, rules)))
 }
 
-fn well_formed_batch(records: &Bytes, rules: &ProduceRules) -> Result<RecordBatch, RefusedBatch> {
-    let batch = only_batch(records, rules)?;
-    check_bytes(&batch, rules)?;
-    check_header(&batch.header)?;
-    Ok(batch)
-}
+impl UnfinishedValidation {
+    fn begin(records: &Bytes, rules: &ProduceRules) -> Result<Self, RefusedBatch> {
+        let batch = only_batch(records, rules)?;
+        check_bytes(&batch, rules)?;
+        check_header(&batch.header)?;
+        Ok(UnfinishedValidation { batch, rules: *rules, unpacker: None })
+    }
 
-fn finish(
-    batch: RecordBatch,
-    scanned: &Scanned,
-    rules: &ProduceRules,
-) -> Result<ValidatedBatch, RefusedBatch> {
-    let max_timestamp = match rules.timestamp_type {
-        TimestampType::CreateTime => scanned.max_timestamp,
-        TimestampType::LogAppendTime => rules.now,
-    };
-    let batch = adjust(batch, max_timestamp, rules)?;
-    let max_timestamp_delta = match rules.timestamp_type {
-        TimestampType::CreateTime => scanned.max_timestamp_delta,
-        TimestampType::LogAppendTime => batch.header.last_offset_delta,
-    };
-    Ok(ValidatedBatch { batch, max_timestamp_delta, plain_bytes: scanned.plain_bytes })
+    /// Decompresses within `effort_left`. Returns whether that also covers the rest of the work.
+    fn prepare(&mut self, effort_left: &mut usize) -> Result<bool, Error> {
+        let mut plain_bytes = self.batch.bytes.len() - HEADER_BYTES;
+        self.unpacker = self.batch.unpacker()?;
+        if let Some(unpacker) = &mut self.unpacker {
+            let is_complete = unpacker.unpack_ahead(*effort_left);
+            plain_bytes = unpacker.total();
+            *effort_left = effort_left.saturating_sub(plain_bytes);
+            if !is_complete.map_err(|source| self.batch.header.compression_error(source))? {
+                return Ok(false);
+            }
+        }
+
+        let levels = self.rules.compression_levels;
+        let effort = self.new_compression().map_or(0, |new| new.effort(levels, plain_bytes));
+        let Some(left) = effort_left.checked_sub(effort) else { return Ok(false) };
+        *effort_left = left;
+        Ok(true)
+    }
+
+    /// Frees the decoder and the records that it has decompressed, for a validation that has to
+    /// wait. It will then start over.
+    pub fn release_memory(&mut self) {
+        self.unpacker = None;
+    }
+
+    /// Completes the validation. Refuses records that decompress to more than `limit` bytes.
+    pub fn finish(self, limit: usize) -> Result<ValidatedBatch, RefusedBatch> {
+        let new_compression = self.new_compression();
+        let UnfinishedValidation { batch, rules, unpacker } = self;
+        let header = &batch.header;
+        let unpacker = if unpacker.is_some() { unpacker } else { batch.unpacker()? };
+        let mut unpacker = unpacker.map(|unpacker| unpacker.with_limit(limit));
+
+        let (scanned, plain) = if let Some(unpacker) = &mut unpacker {
+            if new_compression.is_some() {
+                unpacker.keep_all();
+            }
+            let scan = RecordScan::new(&mut *unpacker, header.record_count)
+                .with_record_bytes_max(rules.decompressed_record_bytes_max);
+            let scanned = scan_records(header, scan, &rules);
+            unpacker.check_limit().map_err(|source| header.compression_error(source))?;
+            (scanned?, unpacker.kept())
+        } else {
+            let plain = &batch.bytes[HEADER_BYTES..];
+            (scan_records(header, RecordScan::new(plain, header.record_count), &rules)?, plain)
+        };
+
+        let batch = match new_compression {
+            Some(new) => batch.with_records(plain, new, rules.compression_levels),
+            None => batch,
+        };
+        set_timestamps(batch, &scanned, &rules)
+    }
+
+    /// The compression that the topic demands, if the batch has another.
+    fn new_compression(&self) -> Option<Compression> {
+        self.rules.compression.filter(|new| self.batch.header.compression().ok() != Some(*new))
+    }
 }
 
 fn only_batch(records: &Bytes, rules: &ProduceRules) -> Result<RecordBatch, RefusedBatch> {
@@ -353,53 +400,6 @@ fn check_header(header: &BatchHeader) -> Result<(), RefusedBatch> {
 struct Scanned {
     max_timestamp: TimestampMs,
     max_timestamp_delta: i32,
-    plain_bytes: i64,
-}
-
-struct Scan {
-    outcome: Result<Scanned, RefusedBatch>,
-    /// The records decompress to at least the limit, so the outcome may not be about all of them.
-    reached_limit: bool,
-}
-
-/// Reads all records, decompressed up to `plain_bytes_max` bytes.
-fn scan(batch: &RecordBatch, rules: &ProduceRules, plain_bytes_max: usize) -> Scan {
-    let mut left = u64::try_from(plain_bytes_max).unwrap_or(u64::MAX);
-    let outcome = scan_within(batch, rules, &mut left);
-    let is_plain = matches!(batch.header.compression(), Ok(Compression::None));
-    Scan { outcome, reached_limit: left == 0 && !is_plain }
-}
-
-/// Subtracts the decompressed bytes from `left`, and stops when none are left.
-fn scan_within(
-    batch: &RecordBatch,
-    rules: &ProduceRules,
-    left: &mut u64,
-) -> Result<Scanned, RefusedBatch> {
-    let header = &batch.header;
-    let base_offset = header.base_offset;
-    let payload = &batch.bytes[HEADER_BYTES..];
-    match header.compression()? {
-        Compression::None => {
-            scan_records(header, RecordScan::new(payload, header.record_count), rules)
-        }
-        compression @ (Compression::Gzip
-        | Compression::Snappy
-        | Compression::Lz4
-        | Compression::Zstd) => {
-            let reader = compression.reader(payload).map_err(|source| Error::Record {
-                base_offset,
-                source: record::Error::Read(source),
-            })?;
-            let mut reader = reader.take(*left);
-            let buffered = BufReader::with_capacity(DECODE_BUFFER_BYTES, &mut reader);
-            let scan = RecordScan::new(buffered, header.record_count)
-                .with_record_bytes_max(rules.decompressed_record_bytes_max);
-            let scanned = scan_records(header, scan, rules);
-            *left = reader.limit();
-            scanned
-        }
-    }
 }
 
 fn scan_records<R: std::io::BufRead>(
@@ -408,8 +408,7 @@ fn scan_records<R: std::io::BufRead>(
     rules: &ProduceRules,
 ) -> Result<Scanned, RefusedBatch> {
     let base_offset = header.base_offset;
-    let mut scanned =
-        Scanned { max_timestamp: TimestampMs::NONE, max_timestamp_delta: -1, plain_bytes: 0 };
+    let mut scanned = Scanned { max_timestamp: TimestampMs::NONE, max_timestamp_delta: -1 };
     let mut refused = Vec::new();
     let mut index = 0;
     while let Some(shape) =
@@ -418,7 +417,7 @@ fn scan_records<R: std::io::BufRead>(
         if shape.offset_delta != index {
             return Err(RefusedBatch::OffsetGap { index, offset_delta: shape.offset_delta });
         }
-        let timestamp = record_timestamp(header, &shape);
+        let timestamp = header.timestamp_of(&shape);
         if let Some(fault) = record_fault(header, &shape, timestamp, rules)
             && refused.len() < RECORD_REFUSALS_MAX
         {
@@ -430,17 +429,8 @@ fn scan_records<R: std::io::BufRead>(
         }
         index += 1;
     }
-    scanned.plain_bytes = scan.consumed();
-    if refused.is_empty() { Ok(scanned) } else { Err(RefusedBatch::Records { records: refused }) }
-}
 
-fn record_timestamp(header: &BatchHeader, shape: &RecordShape) -> TimestampMs {
-    match header.timestamp_type() {
-        TimestampType::CreateTime => {
-            TimestampMs(header.base_timestamp.0.wrapping_add(shape.timestamp_delta))
-        }
-        TimestampType::LogAppendTime => header.max_timestamp,
-    }
+    if refused.is_empty() { Ok(scanned) } else { Err(RefusedBatch::Records { records: refused }) }
 }
 
 fn record_fault(
@@ -465,22 +455,22 @@ fn record_fault(
     (header.timestamp_type() == TimestampType::LogAppendTime).then_some(RecordFault::AppendTimeSet)
 }
 
-fn adjust(
-    batch: RecordBatch,
-    max_timestamp: TimestampMs,
+/// Gives the batch the topic's type of timestamp and the true largest one, as the last step.
+fn set_timestamps(
+    mut batch: RecordBatch,
+    scanned: &Scanned,
     rules: &ProduceRules,
-) -> Result<RecordBatch, RefusedBatch> {
-    let mut batch = batch;
-    if let Some(compression) = rules.compression
-        && compression != batch.header.compression()?
-    {
-        batch = batch.recompress(compression, rules.compression_levels)?;
-    }
+) -> Result<ValidatedBatch, RefusedBatch> {
+    let (max_timestamp, max_timestamp_delta) = match rules.timestamp_type {
+        TimestampType::CreateTime => (scanned.max_timestamp, scanned.max_timestamp_delta),
+        TimestampType::LogAppendTime => (rules.now, batch.header.last_offset_delta),
+    };
     let timestamps = (batch.header.timestamp_type(), batch.header.max_timestamp);
     if timestamps != (rules.timestamp_type, max_timestamp) {
         batch = batch.with_timestamps(rules.timestamp_type, max_timestamp);
     }
+
     check_size(&batch, rules)?;
     debug_assert_eq!(batch.bytes[super::MAGIC_AT], MAGIC.cast_unsigned());
-    Ok(batch)
+    Ok(ValidatedBatch { batch, max_timestamp_delta })
 }

@@ -3,6 +3,7 @@
 mod vectors;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::error_code::ErrorCode;
@@ -130,7 +131,6 @@ fn valid_batch_keeps_the_clients_bytes() {
         let produced = validate_produced(&bytes, &rules()).unwrap();
         assert_eq!(produced.batch.bytes.as_ptr(), bytes.as_ptr());
         assert_eq!(produced.max_timestamp_delta, 1);
-        assert_eq!(produced.plain_bytes, i64::try_from(sample().records_len()).unwrap());
     }
 }
 
@@ -288,23 +288,136 @@ fn the_topics_compression_is_applied() {
     }
 }
 
+fn large() -> BatchBuilder {
+    BatchBuilder::new().record(TimestampMs(100), None, Some(&[0; 100_000]))
+}
+
+/// Whether the batch is valid; `None` if that takes more than `effort_left`.
+fn quick(batch: &Bytes, rules: &ProduceRules, effort_left: &mut usize) -> Option<bool> {
+    match validate_if_quick(batch, rules, effort_left) {
+        QuickValidation::Done(checked) => Some(checked.is_ok()),
+        QuickValidation::Unfinished(_) => None,
+    }
+}
+
 #[test]
 fn validate_if_quick_defers_expensive_batches() {
-    let quick = |batch: BatchBuilder, rules: &ProduceRules| {
-        validate_if_quick(&batch.build(), rules, 10_000).map(|checked| checked.is_ok())
-    };
-    let large = || BatchBuilder::new().record(TimestampMs(100), None, Some(&[0; 100_000]));
-    for compression in
-        [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd]
-    {
-        assert_eq!(quick(sample().compression(compression), &rules()), Some(true));
-        assert_eq!(quick(large().compression(compression), &rules()), None, "{compression}");
+    let check = |batch: BatchBuilder, rules| quick(&batch.build(), rules, &mut 50_000);
+    let rules = rules();
+    for compression in Compression::ALL.into_iter().skip(1) {
+        assert_eq!(check(sample().compression(compression), &rules), Some(true));
+        assert_eq!(check(large().compression(compression), &rules), None, "{compression}");
     }
-    assert_eq!(quick(large(), &rules()), Some(true), "nothing to unpack");
-    let gzip = ProduceRules { compression: Some(Compression::Gzip), ..rules() };
-    assert_eq!(quick(sample(), &gzip), None, "it is compressed here");
+    assert_eq!(check(large(), &rules), Some(true), "nothing to unpack");
+
+    let gzip = ProduceRules { compression: Some(Compression::Gzip), ..rules };
+    let compression_levels = CompressionLevels { gzip: 9, zstd: 3 };
+    let slow_gzip = ProduceRules { compression_levels, ..gzip };
+    assert_eq!(check(sample(), &gzip), Some(true));
+    assert_eq!(check(sample(), &slow_gzip), None);
+    assert_eq!(check(large(), &gzip), None);
+
     let wrong = altered(&sample().build_batch(), |header| header.record_count = 9);
-    assert!(validate_if_quick(&wrong, &rules(), 0).is_some_and(|checked| checked.is_err()));
+    assert_eq!(quick(&wrong, &rules, &mut 0), Some(false));
+}
+
+#[test]
+fn refused_batch_uses_up_effort_too() {
+    let keyless = large().compression(Compression::Zstd).build();
+    let rules = ProduceRules { compacted: true, ..rules() };
+    let mut effort_left = 150_000;
+    assert_eq!(quick(&keyless, &rules, &mut effort_left), Some(false));
+    assert_eq!(quick(&keyless, &rules, &mut effort_left), None);
+    assert_eq!(effort_left, 0);
+}
+
+#[test]
+fn unfinished_validation_refuses_records_beyond_its_limit() {
+    let bytes = large().compression(Compression::Zstd).build();
+    for compression in [None, Some(Compression::Lz4)] {
+        let rules = ProduceRules { compression, ..rules() };
+        let finish = |limit| match validate_if_quick(&bytes, &rules, &mut 1) {
+            QuickValidation::Unfinished(validation) => validation.finish(limit),
+            QuickValidation::Done(_) => panic!("it takes more effort"),
+        };
+        assert!(finish(large().records_len()).is_ok());
+        for limit in [50_000, large().records_len() - 1] {
+            let refusal = finish(limit).unwrap_err().to_string();
+            assert!(refusal.contains("decompresses to more than"), "{refusal}");
+        }
+    }
+}
+
+#[test]
+fn unfinished_validation_can_move_to_another_thread() {
+    fn is_send<T: Send + 'static>() {}
+    is_send::<UnfinishedValidation>();
+}
+
+/// A batch of records with these timestamps and sizes.
+fn sized(records: &[(i64, usize)], compression: Compression) -> RecordBatch {
+    let mut builder = BatchBuilder::new().compression(compression);
+    for (index, (time, size)) in (1u8..).zip(records) {
+        builder.append(TimestampMs(*time), None, Some(&vec![index; *size]), &[]);
+    }
+    builder.build_batch()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 100,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn validation_has_the_same_result_wherever_it_pauses(
+        records in proptest::collection::vec((0..100i64, 0..30_000usize), 1..8),
+        sent in proptest::sample::select(&Compression::ALL),
+        compression in proptest::option::of(proptest::sample::select(&Compression::ALL)),
+        missing_bytes in prop_oneof![3 => Just(0), 1 => 1..12usize],
+        mut effort in 0..150_000usize,
+        waits: bool,
+    ) {
+        let batch = sized(&records, sent);
+        let payload = batch.payload();
+        let kept = payload.len().saturating_sub(missing_bytes);
+        let bytes = rebuild(batch.header, &payload[..kept]).bytes;
+        let rules = ProduceRules { compression, ..rules() };
+
+        let paused = match validate_if_quick(&bytes, &rules, &mut effort) {
+            QuickValidation::Done(checked) => checked,
+            QuickValidation::Unfinished(mut validation) => {
+                if waits {
+                    validation.release_memory();
+                }
+                validation.finish(DECOMPRESSED_BYTES_MAX)
+            }
+        };
+
+        let paused = paused.map_err(|refusal| refusal.code());
+        let at_once = validate_produced(&bytes, &rules).map_err(|refusal| refusal.code());
+        prop_assert_eq!(&paused, &at_once);
+        if missing_bytes == 0 {
+            let plain = |batch: &RecordBatch| batch.plain(DECOMPRESSED_BYTES_MAX).unwrap();
+            prop_assert_eq!(plain(&paused.unwrap().batch), plain(&batch));
+        }
+    }
+
+    #[test]
+    fn search_by_time_agrees_with_reading_all_records(
+        records in proptest::collection::vec((0..100i64, 0..30_000usize), 1..8),
+        compression in proptest::sample::select(&Compression::ALL),
+        time in (0..100i64).prop_map(TimestampMs),
+        from in (0..4i64).prop_map(Offset),
+    ) {
+        let batch = sized(&records, compression);
+        let all = batch.records().unwrap().map(Result::unwrap);
+        let expected = all
+            .map(|record| (record.timestamp, record.offset))
+            .find(|(timestamp, offset)| *timestamp >= time && *offset >= from);
+        prop_assert_eq!(batch.first_record_at(time, from, usize::MAX).unwrap(), expected);
+    }
 }
 
 fn records() -> impl Strategy<Value = Vec<Record>> {

@@ -25,72 +25,69 @@ pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&1i32.to_be_bytes());
     out.extend_from_slice(&1i32.to_be_bytes());
+
     let mut encoder = snap::raw::Encoder::new();
+    let mut buffer = vec![0; snap::raw::max_compress_len(plain.len().min(BLOCK_PLAIN_BYTES))];
     for block in plain.chunks(BLOCK_PLAIN_BYTES) {
-        let compressed = encoder.compress_vec(block).expect("a block of 32 KiB is small enough");
-        let length = i32::try_from(compressed.len()).expect("a block of 32 KiB stays small");
+        let size = encoder.compress(block, &mut buffer).expect("the buffer fits any block");
+        let length = i32::try_from(size).expect("a block of 32 KiB stays small");
         out.extend_from_slice(&length.to_be_bytes());
-        out.extend_from_slice(&compressed);
+        out.extend_from_slice(&buffer[..size]);
     }
     out
 }
 
 /// Decompresses snappy data, with one block in memory at a time.
-pub struct SnappyReader<'a> {
-    rest: &'a [u8],
-    framed: bool,
+pub struct SnappyReader<B> {
+    compressed: B,
+    /// How many of the compressed bytes have been read.
+    consumed: usize,
     block: Vec<u8>,
     position: usize,
 }
 
-impl<'a> SnappyReader<'a> {
-    pub(super) fn new(compressed: &'a [u8]) -> SnappyReader<'a> {
-        let framed = compressed.starts_with(&MAGIC);
-        SnappyReader { rest: compressed, framed, block: Vec::new(), position: 0 }
+impl<B: AsRef<[u8]>> SnappyReader<B> {
+    pub(super) fn new(compressed: B) -> SnappyReader<B> {
+        SnappyReader { compressed, consumed: 0, block: Vec::new(), position: 0 }
     }
 
     fn next_block(&mut self) -> io::Result<bool> {
+        let all = self.compressed.as_ref();
+        let framed = all.starts_with(&MAGIC);
+        let mut rest = &all[self.consumed..];
         // Streams may be concatenated, each with its own header.
-        while self.framed && self.rest.starts_with(&MAGIC) {
-            self.rest = self.rest.get(HEADER_LEN..).ok_or_else(|| corrupt("header cut off"))?;
+        while framed && rest.starts_with(&MAGIC) {
+            rest = rest.get(HEADER_LEN..).ok_or_else(|| corrupt("header cut off"))?;
         }
-        if self.rest.is_empty() {
+        if rest.is_empty() {
             return Ok(false);
         }
-        let compressed = if self.framed {
-            let (length, rest) = self
-                .rest
-                .split_first_chunk::<BLOCK_LENGTH_LEN>()
-                .ok_or_else(|| corrupt("block length cut off"))?;
-            let length = usize::try_from(i32::from_be_bytes(*length))
-                .map_err(|_| corrupt("negative block length"))?;
-            let (block, rest) =
-                rest.split_at_checked(length).ok_or_else(|| corrupt("block cut off"))?;
-            self.rest = rest;
-            block
-        } else {
-            std::mem::take(&mut self.rest)
-        };
-        self.decompress_block(compressed)?;
-        Ok(true)
-    }
 
-    fn decompress_block(&mut self, compressed: &[u8]) -> io::Result<()> {
-        let plain_len = snap::raw::decompress_len(compressed).map_err(io::Error::from)?;
+        let (compressed, rest) = if framed { split_block(rest)? } else { (rest, &[][..]) };
+        self.consumed = all.len() - rest.len();
+        let plain_len = snap::raw::decompress_len(compressed)?;
         if plain_len > compressed.len().saturating_mul(EXPANSION_MAX) {
             return Err(corrupt("block announces more than it can hold"));
         }
-        self.block.clear();
+
         self.block.resize(plain_len, 0);
         self.position = 0;
-        snap::raw::Decoder::new()
-            .decompress(compressed, &mut self.block)
-            .map_err(io::Error::from)
-            .map(|_| ())
+        snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
+        Ok(true)
     }
 }
 
-impl Read for SnappyReader<'_> {
+/// The raw snappy of the first block, and the bytes after it.
+fn split_block(bytes: &[u8]) -> io::Result<(&[u8], &[u8])> {
+    let (length, rest) = bytes
+        .split_first_chunk::<BLOCK_LENGTH_LEN>()
+        .ok_or_else(|| corrupt("block length cut off"))?;
+    let length = usize::try_from(i32::from_be_bytes(*length))
+        .map_err(|_| corrupt("negative block length"))?;
+    rest.split_at_checked(length).ok_or_else(|| corrupt("block cut off"))
+}
+
+impl<B: AsRef<[u8]>> Read for SnappyReader<B> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.position == self.block.len() {
             if !self.next_block()? {

@@ -711,13 +711,18 @@ fn timestamp_lookup_works_after_a_clean_stop_and_a_power_loss() {
 }
 
 #[test]
-fn timestamp_lookup_decompresses_only_in_blocking_mode() {
+fn timestamp_lookup_decompresses_much_only_in_blocking_mode() {
     let bench = Bench::new();
-    let lease = bench.lease();
-    bench.produce(&lease, records(2, 1_000).compression(Compression::Lz4).build()).unwrap();
-    let find = |mode| lease.view.offset_for_timestamp(TimestampMs(1), ReadUpTo::LogEnd, mode);
-    assert!(matches!(find(ReadMode::CachedOnly), Err(Error::WouldBlock)));
-    assert_eq!(find(ReadMode::MayBlock).unwrap().unwrap().offset, Offset(0));
+    let lease = bench.lease_with(LogConfig::default());
+    let batch = records(1, 1_000).record(TimestampMs(2_000), None, Some(&vec![0; 500_000]));
+    bench.produce(&lease, batch.compression(Compression::Lz4).build()).unwrap();
+    let find = |time, mode| {
+        let found = lease.view.offset_for_timestamp(TimestampMs(time), ReadUpTo::LogEnd, mode);
+        found.map(|found| found.unwrap().offset)
+    };
+    assert_eq!(find(1, ReadMode::CachedOnly).unwrap(), Offset(0));
+    assert!(matches!(find(2_000, ReadMode::CachedOnly), Err(Error::WouldBlock)));
+    assert_eq!(find(2_000, ReadMode::MayBlock).unwrap(), Offset(1));
 }
 
 #[test]

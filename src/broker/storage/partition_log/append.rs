@@ -61,6 +61,7 @@ impl PartitionLog {
         if self.config.priority == WritePriority::Staging {
             return self.files.space.claim(WritePriority::Staging, append.batches.len() as u64);
         }
+
         let priority = match append.origin {
             Origin::Coordinator | Origin::Replica if is_control() => WritePriority::Control,
             Origin::Replica => self.config.priority.max(WritePriority::ReplicatedRecords),

@@ -4,16 +4,23 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use protocol::batch::{BatchHeader, RecordBatch};
-use protocol::compression::Compression;
+use protocol::batch::BatchHeader;
+use protocol::compression::{Compression, DECOMPRESSED_BYTES_MAX};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{ReadUpTo, ReadView};
 use crate::aborted::AbortedTransaction;
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::scan::Scan;
+use crate::scan::{FoundBatch, Scan};
 use crate::segment::Segment;
+
+/// The largest compressed batch that a thread which must not block searches. Snappy and lz4 unpack
+/// whole blocks, so only this size bounds their work.
+const QUICK_BATCH_BYTES_MAX: usize = 16 * 1024;
+/// The bytes that it decompresses before it gives up: a tenth of a millisecond, or a few times the
+/// cost of handing the search to another thread.
+const QUICK_PLAIN_BYTES_MAX: usize = 128 * 1024;
 
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +50,7 @@ pub(super) fn aborted_in(
 
 impl ReadView {
     /// The first record, from the log's start on, whose timestamp is at least `timestamp`, if it
-    /// lies below the bound of `up_to`. Decompresses one batch.
+    /// lies below the bound of `up_to`. Decompresses one batch, up to that record.
     ///
     /// # Errors
     /// As [`ReadView::read`].
@@ -247,6 +254,7 @@ impl ReadView {
             if found.header.max_timestamp < timestamp {
                 continue;
             }
+
             let positions = found.position..found.end();
             let next_offset = found.header.next_offset();
             self.check_old(segments, segment, positions, next_offset, mode)?;
@@ -255,14 +263,9 @@ impl ReadView {
                 continue;
             }
             self.check_epoch(segment, &found.header)?;
-            // A small batch may take seconds to unpack: it counts as not cached.
-            let is_plain = matches!(found.header.compression(), Ok(Compression::None));
-            if mode == ReadMode::CachedOnly && !is_plain {
-                return Err(Error::WouldBlock);
-            }
+
             let leader_epoch = found.header.leader_epoch;
-            let batch = scan.checked(&found)?;
-            let record = first_record_at(&batch, timestamp, from)?;
+            let record = first_record_at(&mut scan, &found, timestamp, from, mode)?;
             if let Some((timestamp, offset)) = record {
                 return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch }));
             }
@@ -271,17 +274,27 @@ impl ReadView {
     }
 }
 
-/// The first record, from the offset `from` on, whose timestamp is at least `timestamp`.
+/// The first record of a batch, from the offset `from` on, whose timestamp is at least
+/// `timestamp`.
 fn first_record_at(
-    batch: &RecordBatch,
+    scan: &mut Scan<'_>,
+    found: &FoundBatch,
     timestamp: TimestampMs,
     from: Offset,
+    mode: ReadMode,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
-    for record in batch.records().map_err(Error::from_batch_error)? {
-        let record = record.map_err(Error::corrupt_batch)?;
-        if record.timestamp >= timestamp && record.offset >= from {
-            return Ok(Some((record.timestamp, record.offset)));
-        }
+    if mode == ReadMode::MayBlock || matches!(found.header.compression(), Ok(Compression::None)) {
+        let record = scan.checked(found)?.first_record_at(timestamp, from, DECOMPRESSED_BYTES_MAX);
+        return record.map_err(Error::from_batch_error);
     }
-    Ok(None)
+
+    // A small batch may take seconds to unpack. Unless a little work finds the record in the first
+    // one, it counts as not cached.
+    if found.header.size_in_bytes() > QUICK_BATCH_BYTES_MAX {
+        return Err(Error::WouldBlock);
+    }
+    match scan.checked(found)?.first_record_at(timestamp, from, QUICK_PLAIN_BYTES_MAX) {
+        Ok(record @ Some(_)) => Ok(record),
+        Ok(None) | Err(_) => Err(Error::WouldBlock),
+    }
 }
