@@ -283,7 +283,7 @@ fn assert_report_is_published(destination: &DevCluster, topic: &str, state: Mirr
     let partition = broker.partitions.get(&id).unwrap();
     let shared = partition.shared();
 
-    let report = shared.published_report(&role, epoch).unwrap();
+    let report = shared.published_report(&image).unwrap();
     assert_eq!(report.state, state);
     assert_eq!(report.log_end, shared.view().unwrap().log_end());
 

@@ -19,7 +19,7 @@ use mirror::problem::Problem;
 use mirror::{MirroringState, NEVER_COMPARED};
 use protocol::api::{Request, Response};
 use protocol::error_code::MirrorErrorCode;
-use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicIdPartition};
+use protocol::ids::{NodeId, Offset, PartitionIndex, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::{
     DescribedMirror, DescribedMirrorPartition, DescribedMirrorTopic, MirrorSync,
 };
@@ -198,7 +198,7 @@ async fn leader_rows(
                 let key = (mirror.clone(), topic.name.to_string(), id.partition);
                 let role = topic.mirror_role(partition);
                 reports.push(async move {
-                    let mut row = report(broker, id, role, partition.leader_epoch).await?;
+                    let mut row = report(broker, id, role).await?;
                     row.is_offset_topic = is_offset_topic;
                     let frozen = standby::descriptions::frozen_phase(image, id);
                     row.backfill_phase = frozen.unwrap_or(row.backfill_phase);
@@ -220,7 +220,6 @@ async fn report(
     broker: &Arc<Broker>,
     id: TopicIdPartition,
     role: MirrorRole,
-    leader_epoch: LeaderEpoch,
 ) -> Option<DescribedMirrorPartition> {
     let partition = broker
         .partitions
@@ -232,7 +231,7 @@ async fn report(
         }
         MirrorRole::Ordinary { .. } => None,
     };
-    let report = current_report(&partition, &role, leader_epoch).await?;
+    let report = current_report(&partition, &broker.host.image()).await?;
 
     let image = broker.host.image();
     let lag = lag_of(&image, mirror.as_ref(), id, &role, &report, report.log_end);
@@ -390,14 +389,12 @@ pub async fn leader_report(partition: &PartitionHandle) -> Option<MirrorReport> 
     tokio::time::timeout(REPORT_TIMEOUT, reply).await.ok()?.ok()
 }
 
-/// Like [`leader_report`], for a partition with this role and leader epoch in the image. It uses
-/// the published report if there is one, which saves a message to the partition.
+/// Like [`leader_report`], but it saves the message if a published report agrees with `image`.
 pub(super) async fn current_report(
     partition: &PartitionHandle,
-    role: &MirrorRole,
-    leader_epoch: LeaderEpoch,
+    image: &MetadataImage,
 ) -> Option<MirrorReport> {
-    match partition.shared().published_report(role, leader_epoch) {
+    match partition.shared().published_report(image) {
         Some(report) => Some(report),
         None => leader_report(partition).await,
     }

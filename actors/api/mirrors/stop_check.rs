@@ -8,9 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::problem::Problem;
 use mirror::removal::{AbortedPart, Certainty};
-use protocol::ids::{
-    LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition,
-};
+use protocol::ids::{NodeId, Offset, ProducerEpoch, ProducerId, TimestampMs, TopicIdPartition};
 use protocol::messages::count_stop_removals_response::{
     AbortedMirrorTransaction, PartitionRemoval, StopRemovals, TornTransaction,
 };
@@ -139,9 +137,10 @@ async fn scan_local_logs(broker: &Broker, scan: ScanMirrorLogsRequest) -> StopRe
     let mut led = Vec::new();
     for topic in image.mirror_topics(&scan.mirror).filter(|topic| names.contains(&*topic.name)) {
         let partitions = topic.led_by(broker.host.node_id());
-        led.extend(partitions.map(|(id, partition)| {
-            led_partition(broker, id, topic.mirror_role(partition), partition.leader_epoch)
-        }));
+        led.extend(
+            partitions
+                .map(|(id, partition)| led_partition(broker, id, topic.mirror_role(partition))),
+        );
     }
     let led = join_many(led).await;
     broker
@@ -187,7 +186,6 @@ async fn led_partition(
     broker: &Broker,
     id: TopicIdPartition,
     role: MirrorRole,
-    leader_epoch: LeaderEpoch,
 ) -> Option<LedPartition> {
     let partition = broker
         .partitions
@@ -195,9 +193,9 @@ async fn led_partition(
         .filter(|handle| handle.shared().is_current(&broker.host.image()))?;
     let view = partition.shared().view()?;
 
-    let (start, end) = match &role {
+    let (start, end) = match role {
         MirrorRole::Stopped { stop, .. } => {
-            match describe::current_report(&partition, &role, leader_epoch).await?.offsets_at_stop
+            match describe::current_report(&partition, &broker.host.image()).await?.offsets_at_stop
             {
                 Some(offsets) => (Some(offsets.start), offsets.end),
                 None => (None, stop.last_mirrored_offset.next().max(Offset::ZERO)),

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use mirror::MirroringState;
 use parking_lot::Mutex;
 use protocol::ids::LeaderEpoch;
-use raft::{MirrorDesired, MirrorRole};
+use raft::{MetadataImage, MirrorDesired, MirrorRole, Site};
 
 use super::MirrorReport;
 use crate::partition::PartitionShared;
@@ -70,17 +70,18 @@ impl PartitionShared {
         is_current.then_some(publication)
     }
 
-    /// The report of [`PartitionShared::publication`], with the log's present offsets. `None` while
+    /// The published report if it agrees with `image`, with the log's present offsets. `None` while
     /// writes are forwarded or deletions are delayed, because only the actor has their status.
-    pub(crate) fn published_report(
-        &self,
-        role: &MirrorRole,
-        leader_epoch: LeaderEpoch,
-    ) -> Option<MirrorReport> {
-        let publication = self.publication(role, leader_epoch)?;
+    pub(crate) fn published_report(&self, image: &MetadataImage) -> Option<MirrorReport> {
+        let topic = image.logs().by_id(self.topic_id)?;
+        let partition = topic.partitions.get(&self.partition)?;
+        let role = topic.mirror_role(partition);
+        let publication = self.publication(&role, partition.leader_epoch)?;
+
+        let forwards = publication.is_forwarding || topic.policy.writes == Site::Source;
         // A stopped partition deletes nothing for its source, and may have kept the flag.
         let delays_deletion = role.is_read_only() && self.delays_deletion.load(Ordering::Relaxed);
-        if publication.is_forwarding || delays_deletion {
+        if forwards || delays_deletion {
             return None;
         }
 

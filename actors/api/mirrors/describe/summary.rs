@@ -142,9 +142,11 @@ fn published_row(
     let publication = handle.shared().publication(&role, partition.leader_epoch)?;
 
     let report = &publication.report;
+    // A stopped leader keeps no row. The coordinator's may be newer than the controller's stop.
+    let stored = report.row.as_ref()?;
     let lag = lag_of(image, mirror, id, &role, report, handle.shared().view()?.log_end());
     let Progress { state, lag, last_mirror_epoch } =
-        Progress::new(&role, report.state, report.row.as_ref(), lag);
+        Progress::new(&role, report.state, Some(stored), lag);
 
     Some(DescribedMirrorPartition {
         partition_index: id.partition.0,
