@@ -16,11 +16,25 @@ use crate::request::context::RequestContext;
 /// The most calls of one request that are under way at a time. Each takes kilobytes.
 const CALLS_MAX: usize = 1024;
 
+/// The same for [`call_shards`]: as many as a node usually has coordinators of one kind.
+const SHARD_CALLS_MAX: usize = 50;
+
 /// Runs the calls concurrently, beginning them in order, and returns their results in that order.
 pub(crate) fn call_all<'a, T: Send + 'a>(
     calls: impl Iterator<Item = impl Future<Output = T> + Send + 'a> + Send + 'a,
 ) -> BoxFuture<'a, Vec<T>> {
     stream::iter(calls).buffered(CALLS_MAX).collect().boxed()
+}
+
+/// Like [`call_all`], for commands that may each keep a coordinator busy. Those of a slow account
+/// run in turn, and would time out behind each other. So it sends them one at a time.
+pub(crate) fn call_shards<'a, T: Send + 'a>(
+    context: &RequestContext,
+    calls: Vec<impl Future<Output = T> + Send + 'a>,
+) -> BoxFuture<'a, Vec<T>> {
+    let is_slow = context.broker.budgets.slow_accounts.contains(&context.session.owner());
+    let at_once = if is_slow { 1 } else { SHARD_CALLS_MAX };
+    stream::iter(calls).buffered(at_once).collect().boxed()
 }
 
 /// Sends a command to each of this node's coordinators of one kind, and returns their responses.
@@ -37,7 +51,7 @@ pub(crate) async fn call_every_shard<M: ShardMachine>(
         locate::all_shards::<M>(&context.broker.shards).map_err(|refusal| refusal.code())?;
     let calls = shards.iter().map(|shard| shard.call_for(context.sender(), command(), timeout));
 
-    let results = call_all(calls).await.into_iter();
+    let results = call_shards(context, calls.collect()).await.into_iter();
     results
         .map(|result| result.map_err(|error| error.code()))
         .filter(|result| !matches!(result, Err(ErrorCode::NotCoordinator)))

@@ -46,6 +46,9 @@ const REBALANCE_SLACK: Duration = Duration::from_secs(60);
 /// Timeout for a sync, which does not know the rebalance timeout: it can be of any length.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The most groups that one command describes. The requests of members pass between two commands.
+const DESCRIBED_AT_ONCE: usize = 64;
+
 /// First JoinGroup version with a nullable protocol name.
 const NULL_PROTOCOL_VERSION: i16 = 7;
 
@@ -282,8 +285,8 @@ pub async fn describe(
     DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() }
 }
 
-/// Has groups described, with one command for each of their coordinators. The results are in the
-/// order of `group_ids`.
+/// Has groups described, many of a coordinator in one command. The results are in the order
+/// of `group_ids`.
 async fn request_descriptions(
     context: &RequestContext,
     api: DescribeApi,
@@ -294,26 +297,32 @@ async fn request_descriptions(
         return vec![Err(ErrorCode::NotCoordinator); group_ids.len()];
     };
 
-    let partitions: Vec<_> = group_ids.iter().map(|id| partition_for(id, count)).collect();
-    let mut by_shard: BTreeMap<PartitionIndex, Vec<&String>> = BTreeMap::new();
-    for (partition, group_id) in partitions.iter().zip(group_ids) {
-        by_shard.entry(*partition).or_default().push(group_id);
+    let mut by_shard: BTreeMap<PartitionIndex, Vec<usize>> = BTreeMap::new();
+    for (position, group_id) in group_ids.iter().enumerate() {
+        by_shard.entry(partition_for(group_id, count)).or_default().push(position);
     }
 
-    let calls = by_shard.iter().map(|(shard, ids)| describe_in_shard(context, *shard, api, ids));
-    let results = batching::call_all(calls).await.into_iter().map(Vec::into_iter);
-    let mut results: BTreeMap<_, _> = by_shard.keys().zip(results).collect();
+    let mut calls = Vec::new();
+    for (shard, positions) in &by_shard {
+        for chunk in positions.chunks(DESCRIBED_AT_ONCE) {
+            let ids = chunk.iter().map(|position| &group_ids[*position]).collect();
+            calls.push(describe_in_shard(context, *shard, api, ids));
+        }
+    }
+    let described = batching::call_shards(context, calls).await.into_iter().flatten();
 
-    let next_of = |partition| results.get_mut(partition).and_then(Iterator::next);
-    let in_order = partitions.iter().map(next_of);
-    in_order.map(|result| result.unwrap_or(Err(ErrorCode::UnknownServerError))).collect()
+    let mut results = vec![Err(ErrorCode::UnknownServerError); group_ids.len()];
+    for (position, result) in by_shard.values().flatten().zip(described) {
+        results[*position] = result;
+    }
+    results
 }
 
 async fn describe_in_shard(
     context: &RequestContext,
     partition: PartitionIndex,
     api: DescribeApi,
-    group_ids: &[&String],
+    group_ids: Vec<&String>,
 ) -> Vec<Result<GroupDescription, ErrorCode>> {
     let shard = match locate::shard::<GroupMachine>(&context.broker.shards, partition) {
         Ok(shard) => shard,

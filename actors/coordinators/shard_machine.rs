@@ -148,7 +148,6 @@ impl ShardMachine for GroupMachine {
             GroupCommand::StreamsHeartbeat(heartbeat) => entries_in(&heartbeat.request),
             GroupCommand::Share(_, ShareCommand::Heartbeat(request, _)) => entries_in(request),
             GroupCommand::DeleteOffsets(request) => entries_in(request),
-            GroupCommand::Describe(_, group_ids) => group_ids.len(),
             GroupCommand::CommitOffsets { request, .. }
             | GroupCommand::CommitInTransaction { request, .. } => {
                 request.topics.iter().map(|topic| topic.partitions.len()).sum()
