@@ -39,6 +39,10 @@ pub(crate) const REQUEST_ENTRIES: Share = Share { divisor: 2 * KIB, max: 1_000_0
 /// The decompressed records of a produced batch. Compaction holds them in memory all at once.
 pub(crate) const DECOMPRESSED_BYTES: Share = Share { divisor: 4, max: DECOMPRESSED_BYTES_MAX };
 
+/// The work on compressed batches that one request may do without leaving its thread, in
+/// decompressed bytes: about a millisecond.
+pub(crate) const QUICK_EFFORT_MAX: usize = 1 << 20;
+
 /// Requests of other brokers and the controller that are in progress.
 pub(super) const NODE_REQUEST_BYTES: Share = Share { divisor: 32, max: 64 * MIB };
 

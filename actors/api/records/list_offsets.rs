@@ -17,6 +17,7 @@ use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset
 use super::serving_replica::{
     AllowedReplicas, ServingReplica, check_readable, read_error_code, serving_replica,
 };
+use crate::limits::sizes::QUICK_EFFORT_MAX;
 use crate::request::context::RequestContext;
 
 /// The end of what the client may read.
@@ -78,6 +79,8 @@ pub async fn list_offsets(
             *mentions.entry(partition.partition_index).or_default() += 1;
         }
     }
+
+    let mut effort_left = QUICK_EFFORT_MAX;
     let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
         let mut results = Vec::with_capacity(topic.partitions.len());
@@ -86,7 +89,7 @@ pub async fn list_offsets(
             let found = if mentions[&partition.partition_index] > 1 {
                 Err(ErrorCode::InvalidRequest)
             } else {
-                find(&context, &topic.name, partition, scope).await
+                find(&context, &topic.name, partition, scope, &mut effort_left).await
             };
             results.push(partition_result(partition.partition_index, found, context.version));
         }
@@ -122,6 +125,7 @@ async fn find(
     topic: &str,
     partition: &ListOffsetsPartition,
     Scope { replicas, up_to }: Scope,
+    effort_left: &mut usize,
 ) -> Result<Found, ErrorCode> {
     if !is_supported_in(partition.timestamp, context.version) {
         return Err(ErrorCode::UnsupportedVersion);
@@ -142,7 +146,7 @@ async fn find(
     let was_behind = view.is_behind_its_takeover();
 
     let broker = &context.broker;
-    let found = lookup(context, &view, partition.timestamp, up_to).await;
+    let found = lookup(context, &view, partition.timestamp, up_to, effort_left).await;
     let found = found.map_err(|error| {
         broker.host.log_limits.offsets.admit(broker.host.clock.now(), |suppressed| {
             tracing::warn!(partition = %id, %error, suppressed, "an offset lookup failed");
@@ -182,6 +186,7 @@ async fn lookup(
     view: &Arc<ReadView>,
     timestamp: i64,
     up_to: ReadUpTo,
+    effort_left: &mut usize,
 ) -> Result<Found, LogError> {
     match timestamp {
         LATEST => Ok(Some(without_timestamp(view.bound(up_to), view.serving().leader_epoch))),
@@ -192,13 +197,19 @@ async fn lookup(
         // There is no tiered storage.
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
         MAX_TIMESTAMP => {
-            read(context, view, move |view, mode| view.max_timestamp(up_to, mode)).await
+            read(context, view, effort_left, move |view, mode, effort_left| {
+                view.max_timestamp_within(up_to, mode, effort_left)
+            })
+            .await
         }
-        LAST_WRITE => read(context, view, last_write).await,
+        LAST_WRITE => {
+            read(context, view, effort_left, |view, mode, _| last_write(view, mode)).await
+        }
         time => {
-            let time = TimestampMs(time);
-            read(context, view, move |view, mode| view.offset_for_timestamp(time, up_to, mode))
-                .await
+            read(context, view, effort_left, move |view, mode, effort_left| {
+                view.offset_for_timestamp_within(TimestampMs(time), up_to, mode, effort_left)
+            })
+            .await
         }
     }
 }
@@ -218,17 +229,18 @@ fn without_timestamp(offset: Offset, leader_epoch: LeaderEpoch) -> TimestampedOf
     TimestampedOffset { timestamp: TimestampMs(-1), offset, leader_epoch }
 }
 
-/// Searches the page cache, or on a blocking thread if the data is not cached or takes long to
-/// unpack.
+/// Searches the page cache, or on a blocking thread if the data is not cached or takes more effort
+/// to unpack than the request has left.
 async fn read(
     context: &RequestContext,
     view: &Arc<ReadView>,
-    lookup: impl Fn(&ReadView, ReadMode) -> Result<Found, LogError> + Send + 'static,
+    effort_left: &mut usize,
+    lookup: impl Fn(&ReadView, ReadMode, &mut usize) -> Result<Found, LogError> + Send + 'static,
 ) -> Result<Found, LogError> {
-    match lookup(view, ReadMode::CachedOnly) {
+    match lookup(view, ReadMode::CachedOnly, effort_left) {
         Err(LogError::WouldBlock) => {
             let view = Arc::clone(view);
-            let search = move || lookup(&view, ReadMode::MayBlock);
+            let search = move || lookup(&view, ReadMode::MayBlock, &mut 0);
             let found =
                 context.broker.budgets.long_lookups.run(context.session.owner(), search).await;
             found.unwrap_or(Err(LogError::WouldBlock))

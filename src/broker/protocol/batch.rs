@@ -498,18 +498,14 @@ impl RecordBatch {
         compression: Compression,
         levels: CompressionLevels,
     ) -> Result<RecordBatch, Error> {
-        Ok(self.with_records(&self.plain(DECOMPRESSED_BYTES_MAX)?, compression, levels))
+        let payload = compression.compress_at(levels, &self.plain(DECOMPRESSED_BYTES_MAX)?);
+        Ok(self.with_payload(compression, &payload))
     }
 
-    /// A copy of the batch, whose decompressed records are `plain`, with another compression.
-    fn with_records(
-        &self,
-        plain: &[u8],
-        compression: Compression,
-        levels: CompressionLevels,
-    ) -> RecordBatch {
+    /// A copy of the batch whose records are `payload`, which has this compression.
+    fn with_payload(&self, compression: Compression, payload: &[u8]) -> RecordBatch {
         let attributes = (self.header.attributes & !COMPRESSION_MASK) | compression.id();
-        rebuild(BatchHeader { attributes, ..self.header }, &compression.compress_at(levels, plain))
+        rebuild(BatchHeader { attributes, ..self.header }, payload)
     }
 
     fn plain(&self, limit: usize) -> Result<Bytes, Error> {

@@ -14,7 +14,7 @@
 //! and snappy are one small table, which each block clears anyway.
 
 use std::fmt;
-use std::io::{self, Cursor, Read, Write};
+use std::io::{self, BufRead, Cursor, Read, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
@@ -136,6 +136,47 @@ impl Compression {
         written.expect("compressing into memory cannot fail")
     }
 
+    /// Compresses the `plain_bytes` bytes of `plain`, and holds only the result in memory. Stops
+    /// with `None` as soon as that has more than `limit` bytes.
+    pub(crate) fn compress_stream(
+        self,
+        levels: CompressionLevels,
+        mut plain: impl BufRead,
+        plain_bytes: usize,
+        limit: usize,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let mut out = BoundedOutput { bytes: Vec::new(), limit, has_overflowed: false };
+        let written = match self {
+            Compression::None if plain_bytes > limit => return Ok(None),
+            Compression::None => {
+                out.bytes.reserve_exact(plain_bytes);
+                io::copy(&mut plain, &mut out).map(drop)
+            }
+            Compression::Gzip => gzip::compress_stream(plain, levels.gzip, &mut out),
+            Compression::Snappy => snappy::compress_stream(plain, &mut out),
+            Compression::Lz4 => {
+                let mut encoder = lz4_encoder(&mut out);
+                io::copy(&mut plain, &mut encoder)
+                    .and_then(|_| encoder.finish().map(drop).map_err(io::Error::other))
+            }
+            Compression::Zstd => {
+                zstandard::compress_stream(plain, plain_bytes, levels.zstd, &mut out)
+            }
+        };
+
+        if out.has_overflowed { Ok(None) } else { written.map(|()| Some(out.bytes)) }
+    }
+
+    /// The most bytes that a decoder of `compressed` clears or unpacks before it delivers one.
+    fn block_bytes(self, compressed: &[u8]) -> usize {
+        match self {
+            Compression::None | Compression::Gzip => 0,
+            Compression::Snappy => snappy::block_bytes(compressed),
+            Compression::Lz4 => lz4_block_bytes(compressed),
+            Compression::Zstd => zstandard::BLOCK_BYTES,
+        }
+    }
+
     /// Estimates from above how long compressing takes, as the number of bytes that could be
     /// decompressed in that time.
     pub(crate) fn effort(self, levels: CompressionLevels, plain_bytes: usize) -> usize {
@@ -243,14 +284,52 @@ impl Default for CompressionLevels {
     }
 }
 
+/// Collects bytes, and fails instead of passing its limit.
+struct BoundedOutput {
+    bytes: Vec<u8>,
+    limit: usize,
+    has_overflowed: bool,
+}
+
+impl Write for BoundedOutput {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.has_overflowed |= bytes.len() > self.limit - self.bytes.len();
+        if self.has_overflowed {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+
+        self.bytes.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
+    let mut encoder = lz4_encoder(Vec::new());
+    encoder.write_all(plain)?;
+    encoder.finish().map_err(io::Error::other)
+}
+
+fn lz4_encoder<W: Write>(out: W) -> lz4_flex::frame::FrameEncoder<W> {
     // Kafka's own reader refuses blocks that depend on the previous one.
     let frame = lz4_flex::frame::FrameInfo::new()
         .block_mode(lz4_flex::frame::BlockMode::Independent)
         .block_size(lz4_flex::frame::BlockSize::Max64KB);
-    let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-    encoder.write_all(plain)?;
-    encoder.finish().map_err(io::Error::other)
+    lz4_flex::frame::FrameEncoder::with_frame_info(frame, out)
+}
+
+/// The block size that the first frame declares. An [`Unpacker`] ends with that frame.
+fn lz4_block_bytes(compressed: &[u8]) -> usize {
+    match compressed {
+        // The sizes 4 to 7 stand for 64 KiB to 4 MiB.
+        [0x04, 0x22, 0x4d, 0x18, _flags, sizes, ..] => 256 << (2 * ((sizes >> 4) & 0b111)),
+        // The legacy format.
+        [0x02, 0x21, 0x4c, 0x18, ..] => 8 << 20,
+        // The decoder refuses anything else before it reads a block.
+        _ => 0,
+    }
 }
 
 #[cfg(test)]

@@ -6,12 +6,8 @@ use protocol::batch::{
     ProduceRules, QuickValidation, RefusedBatch, ValidatedBatch, validate_if_quick,
 };
 
-use crate::limits::sizes::DECOMPRESSED_BYTES;
+use crate::limits::sizes::{DECOMPRESSED_BYTES, QUICK_EFFORT_MAX};
 use crate::request::context::RequestContext;
-
-/// The work that one request may do without leaving its thread, in decompressed bytes: about a
-/// millisecond.
-const QUICK_EFFORT_MAX: usize = 1 << 20;
 
 /// The batches of one request.
 #[derive(Debug)]

@@ -16,7 +16,7 @@
 use bytes::Bytes;
 
 use super::{BatchHeader, Error, HEADER_BYTES, MAGIC, RecordBatch, Split, TimestampType, split};
-use crate::compression::{Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
+use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, TimestampMs};
 use crate::record::{RecordScan, RecordShape};
@@ -142,6 +142,14 @@ pub enum RefusedBatch {
         /// The topic's limit.
         max: usize,
     },
+    /// The batch outgrew the topic's limit while it was recompressed, so its size is not known.
+    #[error(
+        "with the topic's compression.type, the batch has more than its max.message.bytes of {max}"
+    )]
+    TooLargeRecompressed {
+        /// The topic's limit.
+        max: usize,
+    },
     /// A client wrote a control batch.
     #[error("clients may not write control records")]
     Control,
@@ -185,7 +193,9 @@ impl RefusedBatch {
             | RefusedBatch::NoSequence { .. }
             | RefusedBatch::OffsetGap { .. } => ErrorCode::InvalidRecord,
             RefusedBatch::ZstdTooEarly { .. } => ErrorCode::UnsupportedCompressionType,
-            RefusedBatch::TooLarge { .. } => ErrorCode::MessageTooLarge,
+            RefusedBatch::TooLarge { .. } | RefusedBatch::TooLargeRecompressed { .. } => {
+                ErrorCode::MessageTooLarge
+            }
             RefusedBatch::Records { records } => {
                 if records.iter().all(|record| record.fault == RecordFault::KeyMissing) {
                     ErrorCode::InvalidRecord
@@ -218,6 +228,7 @@ impl RefusedBatch {
             | RefusedBatch::ZstdTooEarly { .. }
             | RefusedBatch::BaseOffset { .. }
             | RefusedBatch::TooLarge { .. }
+            | RefusedBatch::TooLargeRecompressed { .. }
             | RefusedBatch::Control
             | RefusedBatch::NoSequence { .. }
             | RefusedBatch::OffsetGap { .. }
@@ -243,8 +254,8 @@ pub struct UnfinishedValidation {
 }
 
 /// Checks the records that a client sent for one partition, and makes the changes that the topic's
-/// settings demand. Decompresses once, and in constant memory unless the compression has to
-/// change; a batch that needs no change keeps the client's bytes.
+/// settings demand. Holds at most a few MiB of decompressed records, besides the decoder's block;
+/// a batch that needs no change keeps the client's bytes.
 pub fn validate_produced(
     records: &Bytes,
     rules: &ProduceRules,
@@ -281,9 +292,13 @@ impl UnfinishedValidation {
         let mut plain_bytes = self.batch.bytes.len() - HEADER_BYTES;
         self.unpacker = self.batch.unpacker()?;
         if let Some(unpacker) = &mut self.unpacker {
+            if unpacker.effort() > *effort_left {
+                return Ok(false);
+            }
+
             let is_complete = unpacker.unpack_ahead(*effort_left);
             plain_bytes = unpacker.total();
-            *effort_left = effort_left.saturating_sub(plain_bytes);
+            *effort_left = effort_left.saturating_sub(unpacker.effort());
             if !is_complete.map_err(|source| self.batch.header.compression_error(source))? {
                 return Ok(false);
             }
@@ -310,23 +325,25 @@ impl UnfinishedValidation {
         let unpacker = if unpacker.is_some() { unpacker } else { batch.unpacker()? };
         let mut unpacker = unpacker.map(|unpacker| unpacker.with_limit(limit));
 
-        let (scanned, plain) = if let Some(unpacker) = &mut unpacker {
+        let scanned = if let Some(unpacker) = &mut unpacker {
             if new_compression.is_some() {
-                unpacker.keep_all();
+                unpacker.keep_if_small();
             }
             let scan = RecordScan::new(&mut *unpacker, header.record_count)
                 .with_record_bytes_max(rules.decompressed_record_bytes_max);
             let scanned = scan_records(header, scan, &rules);
             unpacker.check_limit().map_err(|source| header.compression_error(source))?;
-            (scanned?, unpacker.kept())
+            scanned?
         } else {
             let plain = &batch.bytes[HEADER_BYTES..];
-            (scan_records(header, RecordScan::new(plain, header.record_count), &rules)?, plain)
+            scan_records(header, RecordScan::new(plain, header.record_count), &rules)?
         };
 
-        let batch = match new_compression {
-            Some(new) => batch.with_records(plain, new, rules.compression_levels),
-            None => batch,
+        let batch = if let Some(new) = new_compression {
+            batch.with_payload(new, &recompressed(&batch, unpacker, new, &rules)?)
+        } else {
+            drop(unpacker);
+            batch
         };
         set_timestamps(batch, &scanned, &rules)
     }
@@ -335,6 +352,38 @@ impl UnfinishedValidation {
     fn new_compression(&self) -> Option<Compression> {
         self.rules.compression.filter(|new| self.batch.header.compression().ok() != Some(*new))
     }
+}
+
+/// The batch's records with the compression `new`. Takes the unpacker that has read all of them,
+/// to free it before the next decoder or the new batch needs memory.
+fn recompressed(
+    batch: &RecordBatch,
+    unpacker: Option<Unpacker>,
+    new: Compression,
+    rules: &ProduceRules,
+) -> Result<Vec<u8>, RefusedBatch> {
+    let levels = rules.compression_levels;
+    let Some(unpacker) = unpacker else {
+        return Ok(new.compress_at(levels, &batch.bytes[HEADER_BYTES..]));
+    };
+    if let Some(plain) = unpacker.kept() {
+        return Ok(new.compress_at(levels, plain));
+    }
+
+    let plain_bytes = unpacker.total();
+    drop(unpacker);
+
+    let header = &batch.header;
+    let compression = header.compression()?;
+    let max = rules.max_message_bytes;
+    let payload = Unpacker::new(compression, batch.payload()).and_then(|plain| {
+        let plain = plain.with_limit(plain_bytes);
+        new.compress_stream(levels, plain, plain_bytes, max.saturating_sub(HEADER_BYTES))
+            .map_err(|source| compression::Error::Corrupt { compression, source })
+    });
+    payload
+        .map_err(|source| header.compression_error(source))?
+        .ok_or(RefusedBatch::TooLargeRecompressed { max })
 }
 
 fn only_batch(records: &Bytes, rules: &ProduceRules) -> Result<RecordBatch, RefusedBatch> {

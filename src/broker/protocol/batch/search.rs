@@ -3,8 +3,13 @@
 use std::io::BufRead;
 
 use super::{BatchHeader, Error, HEADER_BYTES, RecordBatch};
+use crate::compression::Unpacker;
 use crate::ids::{Offset, TimestampMs};
 use crate::record::RecordScan;
+
+/// The bytes that a quick search decompresses before it gives up: a tenth of a millisecond, or a
+/// few times the cost of handing the search to another thread.
+const QUICK_PLAIN_BYTES_MAX: usize = 128 * 1024;
 
 impl RecordBatch {
     /// The first record, from the offset `from` on, whose timestamp is at least `timestamp`. Gives
@@ -26,6 +31,26 @@ impl RecordBatch {
                 .check_limit()
                 .map_or_else(|source| header.compression_error(source), |()| error)
         })
+    }
+
+    /// The record of [`Self::first_record_at`], if little work finds it. Subtracts that work from
+    /// `effort_left`, in the unit of [`super::validate_if_quick`]. After `None`, only the full
+    /// search can tell whether there is such a record.
+    pub fn first_record_if_quick(
+        &self,
+        timestamp: TimestampMs,
+        from: Offset,
+        effort_left: &mut usize,
+    ) -> Option<(TimestampMs, Offset)> {
+        let unpacker = Unpacker::new(self.header.compression().ok()?, self.payload()).ok()?;
+        if unpacker.effort() > *effort_left {
+            return None;
+        }
+
+        let mut unpacker = unpacker.with_limit(QUICK_PLAIN_BYTES_MAX.min(*effort_left));
+        let found = search(&self.header, &mut unpacker, timestamp, from);
+        *effort_left = effort_left.saturating_sub(unpacker.effort());
+        found.ok().flatten()
     }
 }
 

@@ -331,6 +331,92 @@ fn refused_batch_uses_up_effort_too() {
     assert_eq!(effort_left, 0);
 }
 
+/// The records in one lz4 frame that declares blocks of 4 MiB.
+fn with_large_lz4_blocks(builder: BatchBuilder) -> RecordBatch {
+    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
+
+    let batch = builder.compression(Compression::Lz4).build_batch();
+    let frame = FrameInfo::new().block_size(BlockSize::Max4MB);
+    let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+    std::io::Write::write_all(&mut encoder, &batch.plain(usize::MAX).unwrap()).unwrap();
+    rebuild(batch.header, &encoder.finish().unwrap())
+}
+
+#[test]
+fn block_that_exceeds_the_effort_is_not_begun() {
+    let lz4 = with_large_lz4_blocks(sample());
+    let legacy_lz4 = rebuild(lz4.header, &[0x02, 0x21, 0x4c, 0x18, 1, 0, 0, 0, 0xff]);
+    let header = sample().compression(Compression::Snappy).build_batch().header;
+    let raw = snap::raw::Encoder::new().compress_vec(&vec![0; 2 << 20]).unwrap();
+    let raw = &raw[..raw.len() - 1];
+    let length = i32::try_from(raw.len()).unwrap().to_be_bytes();
+    let framed = concat(&[&Compression::Snappy.compress(b"first"), &length, raw]);
+
+    for batch in [lz4, legacy_lz4, rebuild(header, raw), rebuild(header, &framed)] {
+        let mut effort_left = 1 << 20;
+        assert_eq!(quick(&batch.bytes, &rules(), &mut effort_left), None);
+        assert_eq!(effort_left, 1 << 20);
+    }
+}
+
+#[test]
+fn quick_search_counts_the_effort_of_whole_blocks() {
+    let find = |batch: &RecordBatch, effort_left: &mut usize| {
+        batch.first_record_if_quick(TimestampMs(0), Offset(0), effort_left)
+    };
+    assert_eq!(find(&with_large_lz4_blocks(sample()), &mut (1 << 20)), None);
+
+    let batch = sized(&[(1, 1), (2, 120_000)], Compression::Zstd);
+    let mut effort_left = 1 << 20;
+    assert_eq!(find(&batch, &mut effort_left), Some((TimestampMs(1), Offset(0))));
+    assert!(effort_left < (1 << 20) - 120_000);
+}
+
+#[test]
+fn decoder_error_uses_up_all_effort() {
+    for compression in Compression::ALL.into_iter().skip(1) {
+        let batch = sample().compression(compression).build_batch();
+        let payload = batch.payload();
+        let damaged = rebuild(batch.header, &payload[..payload.len() - 6]).bytes;
+        let mut effort_left = 1 << 20;
+        assert_eq!(quick(&damaged, &rules(), &mut effort_left), Some(false));
+        assert_eq!(effort_left, 0, "{compression}");
+    }
+}
+
+#[test]
+fn effort_of_a_request_covers_hundreds_of_tiny_batches_but_not_thousands() {
+    for compression in Compression::ALL.into_iter().skip(1) {
+        let batch = sample().compression(compression).build();
+        let mut effort_left = 1 << 20;
+        let done = (0..2_000).filter_map(|_| quick(&batch, &rules(), &mut effort_left)).count();
+        assert!((400..1_000).contains(&done), "{compression}: {done}");
+    }
+}
+
+#[test]
+fn recompression_of_a_large_batch_stops_at_the_topics_limit() {
+    let batch = sized(&[(100, 5 << 20)], Compression::Lz4);
+    let plain = batch.plain(usize::MAX).unwrap();
+    let gzip = sized(&[(100, 5 << 20)], Compression::Gzip);
+    for new in Compression::ALL {
+        let sent = if new == Compression::Lz4 { &gzip.bytes } else { &batch.bytes };
+        let rules = ProduceRules { compression: Some(new), max_message_bytes: 6 << 20, ..rules() };
+        let stored = validate_produced(sent, &rules).unwrap().batch;
+        assert_eq!(stored.header.compression().unwrap(), new);
+        assert!(stored.plain(usize::MAX).unwrap() == plain, "{new}");
+
+        let size = stored.bytes.len();
+        if size > sent.len() {
+            let exact = ProduceRules { max_message_bytes: size, ..rules };
+            assert!(validate_produced(sent, &exact).is_ok(), "{new}");
+            let refusal = refusal(sent, &ProduceRules { max_message_bytes: size - 1, ..rules });
+            assert_eq!(refusal.code(), ErrorCode::MessageTooLarge);
+            assert!(refusal.to_string().contains("compression.type"), "{refusal}");
+        }
+    }
+}
+
 #[test]
 fn unfinished_validation_refuses_records_beyond_its_limit() {
     let bytes = large().compression(Compression::Zstd).build();

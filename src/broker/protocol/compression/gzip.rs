@@ -1,7 +1,8 @@
-//! Writes gzip with a reused context. Reading needs none: a new decoder costs no more than a reset.
+//! Writes gzip with a reused context. Reading needs none: a new decoder costs as much as a reset.
 
-use std::io;
+use std::io::{self, Read, Write};
 
+use flate2::write::GzEncoder;
 use flate2::{Compress, FlushCompress, Status};
 
 use super::pool::Pool;
@@ -17,7 +18,7 @@ static ENCODERS: Pool<(flate2::Compression, Compress)> = Pool::new(|_| ENCODER_B
 
 /// Compresses `plain` into one member. A negative level means the default.
 pub(super) fn compress(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
-    let level = u32::try_from(level).map(flate2::Compression::new).unwrap_or_default();
+    let level = level_of(level);
     let create = || (level, Compress::new_gzip(level, WINDOW_BITS));
     let mut pooled = ENCODERS.take_matching(|(its_level, _)| *its_level == level, create);
     let (_, encoder) = &mut *pooled;
@@ -32,4 +33,19 @@ pub(super) fn compress(plain: &[u8], level: i32) -> io::Result<Vec<u8>> {
             return Ok(out);
         }
     }
+}
+
+/// Writes one member in constant memory. For so much data, a new context costs next to nothing.
+pub(super) fn compress_stream(
+    mut plain: impl Read,
+    level: i32,
+    out: impl Write,
+) -> io::Result<()> {
+    let mut encoder = GzEncoder::new(out, level_of(level));
+    io::copy(&mut plain, &mut encoder)?;
+    encoder.finish().map(drop)
+}
+
+fn level_of(level: i32) -> flate2::Compression {
+    u32::try_from(level).map(flate2::Compression::new).unwrap_or_default()
 }

@@ -8,7 +8,7 @@
 //! blocks:  int32 length, then that many bytes of raw snappy
 //! ```
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const VERSION_LEN: usize = 4;
@@ -37,6 +37,29 @@ pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
     out
 }
 
+/// Writes what [`compress`] returns, with one block in memory at a time.
+pub(super) fn compress_stream(mut plain: impl Read, out: &mut impl Write) -> io::Result<()> {
+    out.write_all(&compress(&[]))?;
+
+    let mut block = Vec::with_capacity(BLOCK_PLAIN_BYTES);
+    while plain.by_ref().take(BLOCK_PLAIN_BYTES as u64).read_to_end(&mut block)? > 0 {
+        out.write_all(&compress(&block)[HEADER_LEN..])?;
+        block.clear();
+    }
+    Ok(())
+}
+
+/// The largest size that a block declares, among those that a reader can reach.
+pub(super) fn block_bytes(compressed: &[u8]) -> usize {
+    let mut largest = 0;
+    let mut consumed = 0;
+    while let Ok(Some(block)) = take_block(compressed, &mut consumed) {
+        let Ok(plain_len) = snap::raw::decompress_len(block) else { break };
+        largest = largest.max(plain_len);
+    }
+    largest
+}
+
 /// Decompresses snappy data, with one block in memory at a time.
 pub struct SnappyReader<B> {
     compressed: B,
@@ -52,19 +75,10 @@ impl<B: AsRef<[u8]>> SnappyReader<B> {
     }
 
     fn next_block(&mut self) -> io::Result<bool> {
-        let all = self.compressed.as_ref();
-        let framed = all.starts_with(&MAGIC);
-        let mut rest = &all[self.consumed..];
-        // Streams may be concatenated, each with its own header.
-        while framed && rest.starts_with(&MAGIC) {
-            rest = rest.get(HEADER_LEN..).ok_or_else(|| corrupt("header cut off"))?;
-        }
-        if rest.is_empty() {
+        let Some(compressed) = take_block(self.compressed.as_ref(), &mut self.consumed)? else {
             return Ok(false);
-        }
+        };
 
-        let (compressed, rest) = if framed { split_block(rest)? } else { (rest, &[][..]) };
-        self.consumed = all.len() - rest.len();
         let plain_len = snap::raw::decompress_len(compressed)?;
         if plain_len > compressed.len().saturating_mul(EXPANSION_MAX) {
             return Err(corrupt("block announces more than it can hold"));
@@ -75,6 +89,23 @@ impl<B: AsRef<[u8]>> SnappyReader<B> {
         snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
         Ok(true)
     }
+}
+
+/// The raw snappy of the block that follows the `consumed` bytes, which then include it.
+fn take_block<'a>(all: &'a [u8], consumed: &mut usize) -> io::Result<Option<&'a [u8]>> {
+    let framed = all.starts_with(&MAGIC);
+    let mut rest = &all[*consumed..];
+    // Streams may be concatenated, each with its own header.
+    while framed && rest.starts_with(&MAGIC) {
+        rest = rest.get(HEADER_LEN..).ok_or_else(|| corrupt("header cut off"))?;
+    }
+    if rest.is_empty() {
+        return Ok(None);
+    }
+
+    let (block, rest) = if framed { split_block(rest)? } else { (rest, &[][..]) };
+    *consumed = all.len() - rest.len();
+    Ok(Some(block))
 }
 
 /// The raw snappy of the first block, and the bytes after it.

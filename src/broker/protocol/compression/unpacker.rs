@@ -10,6 +10,13 @@ use super::{Compression, DECOMPRESSED_BYTES_MAX, Error, Reader};
 
 /// The bytes that one step decompresses at most. They fit into the processor's nearest caches.
 const STEP_BYTES: usize = 32 * 1024;
+/// The most bytes that are kept for a second use. Decompressing more again is cheaper than the
+/// memory, which nothing else would bound.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+/// The effort of setting up a decoder, and of clearing the buffer for an ordinary block.
+const DECODER_EFFORT: usize = 2 * 1024;
+/// The largest block of zstd. Clients that write snappy or lz4 in blocks mostly use smaller ones.
+const ORDINARY_BLOCK_BYTES: usize = 128 * 1024;
 
 static BUFFERS: Pool<Vec<u8>> = Pool::new(Vec::capacity);
 
@@ -24,12 +31,23 @@ pub(crate) struct Unpacker {
     filled: usize,
     total: usize,
     limit: usize,
-    keeps_all: bool,
+    /// The most that the decoder unpacks at once.
+    block_bytes: usize,
+    /// The effort besides the setup that the decoder may need without delivering a byte.
+    effort_min: usize,
+    /// What the decoder may have unpacked without delivering it.
+    undelivered: usize,
+    keeps: bool,
     is_complete: bool,
+    has_failed: bool,
 }
 
 impl Unpacker {
     pub(crate) fn new(compression: Compression, compressed: Bytes) -> Result<Unpacker, Error> {
+        let block_bytes = compression.block_bytes(&compressed);
+        let large_block = if block_bytes > ORDINARY_BLOCK_BYTES { block_bytes } else { 0 };
+        let effort_min = large_block.max(compressed.len());
+
         let reader = compression.reader(compressed);
         Ok(Unpacker {
             compression,
@@ -39,8 +57,12 @@ impl Unpacker {
             filled: 0,
             total: 0,
             limit: DECOMPRESSED_BYTES_MAX,
-            keeps_all: false,
+            block_bytes,
+            effort_min,
+            undelivered: 0,
+            keeps: false,
             is_complete: false,
+            has_failed: false,
         })
     }
 
@@ -48,13 +70,25 @@ impl Unpacker {
         Unpacker { limit, ..self }
     }
 
-    /// Keeps the bytes that are read from now on, for [`Self::kept`].
-    pub(crate) fn keep_all(&mut self) {
-        self.keeps_all = true;
+    /// Keeps the bytes for [`Self::kept`], unless they turn out to be too many.
+    pub(crate) fn keep_if_small(&mut self) {
+        self.keeps = true;
     }
 
-    pub(crate) fn kept(&self) -> &[u8] {
-        &self.buffer[..self.filled]
+    /// All bytes decompressed so far, if they are still there.
+    pub(crate) fn kept(&self) -> Option<&[u8]> {
+        (self.filled == self.total).then(|| &self.buffer[..self.filled])
+    }
+
+    /// Estimates the work so far, in decompressed bytes. Before the first step, this is the effort
+    /// that the caller must be able to afford. Nothing tells how far a failed decoder has come.
+    pub(crate) fn effort(&self) -> usize {
+        if self.has_failed {
+            return usize::MAX;
+        }
+
+        let unpacked = self.total.saturating_add(self.undelivered);
+        unpacked.max(self.effort_min).saturating_add(DECODER_EFFORT)
     }
 
     /// The number of bytes decompressed so far.
@@ -81,7 +115,9 @@ impl Unpacker {
 
     fn step(&mut self) -> io::Result<()> {
         self.check_limit().map_err(io::Error::other)?;
-        if self.position == self.filled && !self.keeps_all {
+
+        self.keeps &= self.filled + STEP_BYTES <= KEPT_BYTES_MAX;
+        if self.position == self.filled && !self.keeps {
             self.position = 0;
             self.filled = 0;
         }
@@ -91,7 +127,9 @@ impl Unpacker {
             self.buffer.extend_from_slice(&[0; STEP_BYTES]);
         }
 
-        let count = self.reader.read(&mut self.buffer[self.filled..end])?;
+        let read = self.reader.read(&mut self.buffer[self.filled..end]);
+        let count = read.inspect_err(|_| self.has_failed = true)?;
+        self.undelivered = if count == STEP_BYTES { self.block_bytes } else { 0 };
         self.filled += count;
         self.total += count;
         self.is_complete = count == 0;
@@ -119,5 +157,20 @@ impl Read for Unpacker {
         let count = self.fill_buf()?.read(buffer)?;
         self.consume(count);
         Ok(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeping_a_large_batch_takes_bounded_memory() {
+        let compressed = Compression::Lz4.compress(&vec![0; 9 << 20]);
+        let mut unpacker = Unpacker::new(Compression::Lz4, compressed.into()).unwrap();
+        unpacker.keep_if_small();
+        assert_eq!(io::copy(&mut unpacker, &mut io::sink()).unwrap(), 9 << 20);
+        assert!(unpacker.buffer.capacity() <= KEPT_BYTES_MAX);
+        assert!(unpacker.kept().is_none());
     }
 }

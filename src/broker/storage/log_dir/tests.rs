@@ -717,12 +717,29 @@ fn timestamp_lookup_decompresses_much_only_in_blocking_mode() {
     let batch = records(1, 1_000).record(TimestampMs(2_000), None, Some(&vec![0; 500_000]));
     bench.produce(&lease, batch.compression(Compression::Lz4).build()).unwrap();
     let find = |time, mode| {
-        let found = lease.view.offset_for_timestamp(TimestampMs(time), ReadUpTo::LogEnd, mode);
+        let (time, up_to) = (TimestampMs(time), ReadUpTo::LogEnd);
+        let found = lease.view.offset_for_timestamp_within(time, up_to, mode, &mut (1 << 20));
         found.map(|found| found.unwrap().offset)
     };
     assert_eq!(find(1, ReadMode::CachedOnly).unwrap(), Offset(0));
     assert!(matches!(find(2_000, ReadMode::CachedOnly), Err(Error::WouldBlock)));
     assert_eq!(find(2_000, ReadMode::MayBlock).unwrap(), Offset(1));
+}
+
+#[test]
+fn timestamp_lookups_that_must_not_block_share_their_effort() {
+    let bench = Bench::new();
+    let lease = bench.lease();
+    bench.produce(&lease, records(2, 1_000).compression(Compression::Lz4).build()).unwrap();
+    let (view, time) = (&lease.view, TimestampMs(1));
+    let (up_to, mode) = (ReadUpTo::LogEnd, ReadMode::CachedOnly);
+    assert!(matches!(view.offset_for_timestamp(time, up_to, mode), Err(Error::WouldBlock)));
+
+    let left = &mut 5_000;
+    assert!(view.offset_for_timestamp_within(time, up_to, mode, left).unwrap().is_some());
+    assert!(view.max_timestamp_within(up_to, mode, left).unwrap().is_some());
+    let third = view.offset_for_timestamp_within(time, up_to, mode, left);
+    assert!(matches!(third, Err(Error::WouldBlock)));
 }
 
 #[test]

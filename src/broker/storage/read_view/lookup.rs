@@ -15,12 +15,8 @@ use crate::error::Error;
 use crate::scan::{FoundBatch, Scan};
 use crate::segment::Segment;
 
-/// The largest compressed batch that a thread which must not block searches. Snappy and lz4 unpack
-/// whole blocks, so only this size bounds their work.
+/// The largest compressed batch that a thread which must not block reads in order to search it.
 const QUICK_BATCH_BYTES_MAX: usize = 16 * 1024;
-/// The bytes that it decompresses before it gives up: a tenth of a millisecond, or a few times the
-/// cost of handing the search to another thread.
-const QUICK_PLAIN_BYTES_MAX: usize = 128 * 1024;
 
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +46,8 @@ pub(super) fn aborted_in(
 
 impl ReadView {
     /// The first record, from the log's start on, whose timestamp is at least `timestamp`, if it
-    /// lies below the bound of `up_to`. Decompresses one batch, up to that record.
+    /// lies below the bound of `up_to`. Decompresses one batch, up to that record, but only if it
+    /// may block.
     ///
     /// # Errors
     /// As [`ReadView::read`].
@@ -60,8 +57,23 @@ impl ReadView {
         up_to: ReadUpTo,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
+        self.offset_for_timestamp_within(timestamp, up_to, mode, &mut 0)
+    }
+
+    /// As [`Self::offset_for_timestamp`], but a search that must not block may decompress as far
+    /// as `effort_left` allows, in bytes, and subtracts what it has used.
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn offset_for_timestamp_within(
+        &self,
+        timestamp: TimestampMs,
+        up_to: ReadUpTo,
+        mode: ReadMode,
+        effort_left: &mut usize,
+    ) -> Result<Option<TimestampedOffset>, Error> {
         self.retry_on_truncation(|_| {
-            self.find_timestamp(timestamp, self.log_start(), self.bound(up_to), mode)
+            self.find_timestamp(timestamp, self.log_start(), self.bound(up_to), mode, effort_left)
         })
     }
 
@@ -99,6 +111,19 @@ impl ReadView {
         up_to: ReadUpTo,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
+        self.max_timestamp_within(up_to, mode, &mut 0)
+    }
+
+    /// As [`Self::max_timestamp`], with the effort of [`Self::offset_for_timestamp_within`].
+    ///
+    /// # Errors
+    /// As [`ReadView::read`].
+    pub fn max_timestamp_within(
+        &self,
+        up_to: ReadUpTo,
+        mode: ReadMode,
+        effort_left: &mut usize,
+    ) -> Result<Option<TimestampedOffset>, Error> {
         self.retry_on_truncation(|_| {
             let bound = self.bound(up_to);
             let segments = self.segments();
@@ -113,8 +138,9 @@ impl ReadView {
                     self.largest_below(segment, bound, mode)?
                 });
             }
+
             if largest > TimestampMs::NONE {
-                self.find_timestamp(largest, Offset::ZERO, bound, mode)
+                self.find_timestamp(largest, Offset::ZERO, bound, mode, effort_left)
             } else {
                 Ok(None)
             }
@@ -207,10 +233,12 @@ impl ReadView {
         from: Offset,
         bound: Offset,
         mode: ReadMode,
+        effort_left: &mut usize,
     ) -> Result<Option<TimestampedOffset>, Error> {
         let segments = self.segments();
         for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
-            if let Some(found) = self.record_at(&segments, segment, timestamp, from, mode)? {
+            let found = self.record_at(&segments, segment, timestamp, from, mode, effort_left)?;
+            if let Some(found) = found {
                 return Ok(Some(found).filter(|found| found.offset < bound));
             }
         }
@@ -247,6 +275,7 @@ impl ReadView {
         timestamp: TimestampMs,
         from: Offset,
         mode: ReadMode,
+        effort_left: &mut usize,
     ) -> Result<Option<TimestampedOffset>, Error> {
         let position = self.position_before(segment, timestamp, mode)?;
         let mut scan = Scan::headers(segment, &self.files, position, segment.bytes(), mode);
@@ -265,7 +294,7 @@ impl ReadView {
             self.check_epoch(segment, &found.header)?;
 
             let leader_epoch = found.header.leader_epoch;
-            let record = first_record_at(&mut scan, &found, timestamp, from, mode)?;
+            let record = first_record_at(&mut scan, &found, timestamp, from, mode, effort_left)?;
             if let Some((timestamp, offset)) = record {
                 return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch }));
             }
@@ -282,6 +311,7 @@ fn first_record_at(
     timestamp: TimestampMs,
     from: Offset,
     mode: ReadMode,
+    effort_left: &mut usize,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
     if mode == ReadMode::MayBlock || matches!(found.header.compression(), Ok(Compression::None)) {
         let record = scan.checked(found)?.first_record_at(timestamp, from, DECOMPRESSED_BYTES_MAX);
@@ -290,11 +320,10 @@ fn first_record_at(
 
     // A small batch may take seconds to unpack. Unless a little work finds the record in the first
     // one, it counts as not cached.
-    if found.header.size_in_bytes() > QUICK_BATCH_BYTES_MAX {
+    if found.header.size_in_bytes() > QUICK_BATCH_BYTES_MAX.min(*effort_left) {
         return Err(Error::WouldBlock);
     }
-    match scan.checked(found)?.first_record_at(timestamp, from, QUICK_PLAIN_BYTES_MAX) {
-        Ok(record @ Some(_)) => Ok(record),
-        Ok(None) | Err(_) => Err(Error::WouldBlock),
-    }
+
+    let record = scan.checked(found)?.first_record_if_quick(timestamp, from, effort_left);
+    record.map(Some).ok_or(Error::WouldBlock)
 }
