@@ -640,6 +640,26 @@ fn empty_log_accepts_a_first_batch_that_spans_its_log_start() {
 }
 
 #[test]
+fn log_truncated_to_its_start_accepts_a_batch_that_spans_it() {
+    let mut bench = Bench::new();
+    let lease = bench.lease();
+    bench.append(&lease, replica(batch_at(0, 1, 0))).unwrap();
+    bench.append(&lease, replica(batch_at(1, 3, 0))).unwrap();
+    advance(&lease, 4);
+    bench.set_log_start(&lease, 2).unwrap();
+
+    for epoch in [2, 1] {
+        assert_eq!(bench.truncate(&lease, 3).unwrap().log_end, Offset(2));
+        assert_eq!(lease.view.last_epoch(), LeaderEpoch::NONE, "no record is left to compare");
+        bench.append(&lease, replica(batch_at(1, 4, epoch))).unwrap();
+    }
+
+    bench.kill();
+    let batches = read_all_from(&bench.lease(), 2);
+    assert!(matches!(&batches[..], [batch] if batch.bytes == batch_at(1, 4, 1)));
+}
+
+#[test]
 fn log_append_time_rebuilds_the_batch() {
     let bench = Bench::new();
     let config = LogConfig { timestamp_type: TimestampKind::LogAppendTime, ..small() };

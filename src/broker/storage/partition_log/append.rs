@@ -246,9 +246,10 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// An empty log that starts inside a batch keeps the whole batch.
+    /// A log without records that starts inside a batch keeps the whole batch.
     fn may_begin_below(&self, header: &BatchHeader) -> bool {
-        self.is_empty() && header.next_offset() > self.next_offset
+        let has_no_records = self.is_empty() || self.view.log_start() == self.next_offset;
+        has_no_records && header.next_offset() > self.next_offset
     }
 
     /// Whether the log holds no batch, not even a staged one.
@@ -258,9 +259,13 @@ impl PartitionLog {
 
     /// Moves an empty log's segment to the start of a first batch that begins below it.
     fn begin_below_start(&mut self, first: &BatchHeader) -> Result<(), Error> {
+        if first.base_offset < self.next_offset && !self.is_empty() {
+            self.remove_deleted_batches()?;
+        }
         if first.base_offset >= self.active.segment.base {
             return Ok(());
         }
+
         let begun = self.restart_segment_at(first.base_offset);
         self.or_close(begun)
     }

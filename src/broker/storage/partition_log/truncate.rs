@@ -207,10 +207,12 @@ impl PartitionLog {
         if !removed.is_empty() {
             self.reactivate(kept)?;
         }
+
         self.view.lower_end(point.log_end);
         self.active.truncate(point.position, point.log_end);
         self.view.replace_segments(segments[..=point.segment].to_vec());
         self.view.count_truncation();
+
         // From here on no reader returns data from after the truncation point.
         self.next_offset = point.log_end;
         self.recovery_point = self.recovery_point.min(point.log_end);
@@ -220,10 +222,14 @@ impl PartitionLog {
         self.active.truncate_files(&self.files, &self.dir)?;
         self.refresh_active()?;
         self.active.update_summary(&self.files, &self.dir)?;
-        self.view.change_epochs(|epochs| epochs.truncate_from_end(point.log_end));
+
+        // The epoch of a first batch that spans the log start begins below it.
+        let is_emptied = point.log_end == self.view.log_start();
+        let epochs_end = if is_emptied { Offset::ZERO } else { point.log_end };
+        self.view.change_epochs(|epochs| epochs.truncate_from_end(epochs_end));
         self.write_epochs()?;
         self.truncate_aborts(point.log_end)?;
-        if point.log_end == self.view.log_start() {
+        if is_emptied {
             // No record is left that could lack an older one.
             self.forget_compaction()?;
         }
@@ -392,6 +398,21 @@ impl PartitionLog {
         self.or_close(removed)?;
         self.check_in_debug();
         Ok(start)
+    }
+
+    /// Empties the files of a log without records. A truncation to its start leaves the batches
+    /// below that in them.
+    pub(super) fn remove_deleted_batches(&mut self) -> Result<(), Error> {
+        let start = self.view.log_start();
+        assert_eq!(start, self.next_offset, "{}: only deleted batches are removed", self.id);
+
+        let sealed = Arc::clone(&self.sealed);
+        let _sealed = sealed.lock();
+        if self.active.bytes() > 0 {
+            self.roll(start)?;
+        }
+        let removed = self.remove_below(start);
+        self.or_close(removed)
     }
 
     fn remove_below(&mut self, start: Offset) -> Result<(), Error> {
