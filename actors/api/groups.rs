@@ -302,14 +302,11 @@ async fn request_descriptions(
         by_shard.entry(partition_for(group_id, count)).or_default().push(position);
     }
 
-    let mut calls = Vec::new();
-    for (shard, positions) in &by_shard {
-        for chunk in positions.chunks(DESCRIBED_AT_ONCE) {
-            let ids = chunk.iter().map(|position| &group_ids[*position]).collect();
-            calls.push(describe_in_shard(context, *shard, api, ids));
-        }
-    }
-    let described = batching::call_shards(context, calls).await.into_iter().flatten();
+    let calls = by_shard.iter().map(|(shard, positions)| {
+        let ids = positions.iter().map(|position| &group_ids[*position]).collect();
+        describe_in_shard(context, *shard, api, ids)
+    });
+    let described = batching::call_shards(context, calls.collect()).await.into_iter().flatten();
 
     let mut results = vec![Err(ErrorCode::UnknownServerError); group_ids.len()];
     for (position, result) in by_shard.values().flatten().zip(described) {
@@ -329,14 +326,20 @@ async fn describe_in_shard(
         Err(refusal) => return vec![Err(refusal.code()); group_ids.len()],
     };
 
-    let command = GroupCommand::Describe(api, group_ids.iter().copied().cloned().collect());
-    match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
-        Ok(GroupResponse::Descriptions(groups)) => groups.into_iter().map(Ok).collect(),
-        Ok(_) => vec![Err(ErrorCode::UnknownServerError); group_ids.len()],
-        Err(error) => {
-            let host = &context.broker.host;
-            let codes = group_ids.iter().map(|id| standby::groups::client_code(host, id, &error));
-            codes.map(Err).collect()
+    let mut results = Vec::with_capacity(group_ids.len());
+    for chunk in group_ids.chunks(DESCRIBED_AT_ONCE) {
+        let command = GroupCommand::Describe(api, chunk.iter().copied().cloned().collect());
+        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
+            Ok(GroupResponse::Descriptions(groups)) => results.extend(groups.into_iter().map(Ok)),
+            Ok(_) => results.extend(chunk.iter().map(|_| Err(ErrorCode::UnknownServerError))),
+            Err(error) => {
+                // Each further command could take as long to fail.
+                let host = &context.broker.host;
+                let rest = group_ids[results.len()..].iter();
+                results.extend(rest.map(|id| Err(standby::groups::client_code(host, id, &error))));
+                break;
+            }
         }
     }
+    results
 }
