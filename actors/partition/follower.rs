@@ -22,11 +22,13 @@ impl FollowerPosition {
 impl From<ReplicaAppend> for Fetched<ActorHandles> {
     fn from(append: ReplicaAppend) -> Self {
         let from = append.fetched_from;
+        let at_start = append.newer_epochs.first().filter(|first| first.start == append.log_start);
         Fetched {
             leader_epoch: append.leader_epoch,
             from,
             high_watermark: append.high_watermark,
             log_start: append.log_start,
+            start_epoch: at_start.map_or(LeaderEpoch::NONE, |first| first.epoch),
             has_batches: !append.batches.is_empty(),
             has_later_epoch: append.newer_epochs.iter().any(|epoch| epoch.start > from),
             records: append,

@@ -228,6 +228,8 @@ pub struct Fetched<H: Handles> {
     pub high_watermark: Offset,
     /// The leader's first offset.
     pub log_start: Offset,
+    /// The leader's epoch there, if the fetch began there too; otherwise `NONE`.
+    pub start_epoch: LeaderEpoch,
     /// Whether `records` has any batch.
     pub has_batches: bool,
     /// Whether an epoch begins above `from` in the leader's log.

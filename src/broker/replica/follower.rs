@@ -87,9 +87,17 @@ impl Follower {
         let is_current = continues_end && !self.is_being_truncated();
         // An empty log may begin inside its first batch.
         let has_records = turn.log.start < turn.log.end;
-        if is_current && has_records && !turn.lookup.continues_log(&fetched.records) {
-            let cut = self.cut_for_misfit(&fetched, turn);
-            return self.truncate(cut, fetcher, turn);
+        if is_current && has_records {
+            if may_have_diverged_unseen(&fetched, turn) {
+                let cut = LogCut::StartOver {
+                    start: fetched.log_start,
+                    last_epoch: fetched.start_epoch,
+                };
+                return self.truncate(Ok(cut), fetcher, turn);
+            } else if !turn.lookup.continues_log(&fetched.records) {
+                let rejection = self.on_misfit(&fetched, turn);
+                return reject(fetcher, rejection, turn);
+            }
         }
 
         if continues_end && turn.lookup.is_outdated_by(&fetched.records) {
@@ -157,24 +165,16 @@ impl Follower {
 
     /// No checksum covers the offsets of batches on the leader's disk. If they do not fit, this
     /// replica keeps its log, and reports the leader if it can take over without a loss.
-    ///
-    /// It keeps nothing if the leader has deleted all its offsets. The leader then has no epoch
-    /// that could show a divergence, and its first batch may begin below its log start.
-    fn cut_for_misfit<H: Handles>(
+    fn on_misfit<H: Handles>(
         &mut self,
         fetched: &Fetched<H>,
         turn: &mut Turn<'_, H>,
-    ) -> Result<LogCut, Rejection> {
-        let log_end = turn.log.end;
-        if log_end <= fetched.log_start {
-            let last_epoch = LeaderEpoch::NONE;
-            return Ok(LogCut::StartOver { start: fetched.log_start, last_epoch });
-        }
-
+    ) -> Rejection {
         let Some(standing) = turn.lookup.standing(turn.settings.me) else {
-            return Err(Rejection::NotFollower(fetched.leader_epoch));
+            return Rejection::NotFollower(fetched.leader_epoch);
         };
 
+        let log_end = turn.log.end;
         let takes_over = standing.is_in_sync
             && standing.may_replace_leader
             && fetched.high_watermark <= log_end;
@@ -184,7 +184,7 @@ impl Follower {
         }
 
         turn.announce(Notice::MisfittingBatches { log_end, takes_over });
-        Err(Rejection::MisfittingBatches(log_end))
+        Rejection::MisfittingBatches(log_end)
     }
 
     /// Clears a loss that the controller knows about, once the log has what its leader committed.
@@ -224,6 +224,19 @@ impl Follower {
     pub fn has_followed(&self) -> bool {
         self.last_committed.is_some()
     }
+}
+
+/// Whether the leader has deleted all offsets of this log, and with them the epochs that would
+/// show a divergence. The log's batches may then overlap the leader's, and its transactions may
+/// have ended there. A log that is known to agree keeps what it knows of its producers.
+fn may_have_diverged_unseen<H: Handles>(fetched: &Fetched<H>, turn: &Turn<'_, H>) -> bool {
+    if turn.log.end > fetched.log_start {
+        return false;
+    }
+
+    let is_in_sync = turn.lookup.standing(turn.settings.me).is_some_and(|own| own.is_in_sync);
+    let agrees = is_in_sync || turn.lookup.last_epoch() == fetched.start_epoch;
+    !agrees || !turn.lookup.continues_log(&fetched.records)
 }
 
 /// Takes over the leader's high watermark, as far as the log is known to match the leader's.

@@ -215,6 +215,7 @@ impl Cluster {
                     from: request.from,
                     high_watermark,
                     log_start: start,
+                    start_epoch: LeaderEpoch::NONE,
                     has_batches: !records.is_empty(),
                     has_later_epoch: false,
                     records: Records(request.from, records),
