@@ -287,6 +287,8 @@ class Password(Incident):
 
     def cause(self):
         self.kafka.set_password("new")
+        # The status checks Kafka anew, so it knows sooner than the metrics.
+        self.manual.wait_state("not-ready", "mirror_state", TIMEOUT_S)
 
 
 class StandbyQuorum(Incident):
