@@ -207,14 +207,19 @@ impl Story {
             sleep(OUT_OF_SYNC).await;
         }
         if self.kind == Kind::FormerlyMirrored {
-            self.settle().await;
-            self.site.stop().await;
-            self.site.wait_for("the stop", |row| row.state == "STOPPED").await;
-            // A mirror does not copy this setting.
-            self.site.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2").await;
-            self.source.take().unwrap().cluster.end().await;
+            self.stop_mirroring().await;
         }
         self.write_some().await;
+    }
+
+    async fn stop_mirroring(&mut self) {
+        self.settle().await;
+        self.site.stop().await;
+        self.site.wait_for("the stop", |row| row.state == "STOPPED").await;
+
+        // A mirror does not copy this setting.
+        self.site.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2").await;
+        self.source.take().unwrap().cluster.end().await;
     }
 
     async fn settle(&self) {
@@ -494,6 +499,31 @@ fn eligible_follower_takes_over_at_a_damaged_batch_from_before_the_leaders_epoch
     });
 }
 
+/// Outside the ISR, a follower of such a log first compares its last batch with the leader's.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn eligible_follower_takes_over_from_a_leader_whose_last_mirrored_batch_is_damaged() {
+    run(2, Kind::FormerlyMirrored, async |story| {
+        story.write_some().await;
+        Box::pin(story.stop_mirroring()).await;
+        let (link, leader, followers) = story.intercept().await;
+        let last = story.stored_batches(leader).pop().unwrap();
+        story.flip(leader, &last, HeaderBit { byte: 15, mask: 4 });
+
+        // Only the second one stays eligible.
+        link.block(&followers);
+        for follower in followers {
+            story.site.cluster.crash(&[follower], Crash::Kill).await;
+            sleep(2 * OUT_OF_SYNC).await;
+            story.site.cluster.heal().await;
+            sleep(OUT_OF_SYNC).await;
+        }
+
+        link.block(&[]);
+        Box::pin(story.recover(Some(leader), &[])).await;
+    });
+}
+
 #[test]
 #[ignore = "slow: seconds of processor time"]
 fn lowered_offset_and_a_crash_of_the_leader_lose_no_committed_record() {
@@ -524,6 +554,20 @@ fn damage_a_header(seed: u64) {
 #[ignore = "slow: seconds of processor time"]
 fn damaged_header_in_each_kind_of_log_costs_no_committed_record() {
     check_seeds(0..5, damage_a_header);
+}
+
+/// A truncation removes the damaged batch, and compaction its segment, while the repair pauses.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn replica_rejoins_the_isr_once_compaction_has_replaced_its_damaged_segment() {
+    check_seeds(500_656..500_657, damage_a_header);
+}
+
+/// The log was mirrored earlier, and the only complete follower ends with the damaged batch.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn follower_takes_over_although_the_batch_to_compare_is_damaged_on_its_leader() {
+    check_seeds(500_694..500_695, damage_a_header);
 }
 
 #[test]

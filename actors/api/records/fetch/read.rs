@@ -10,7 +10,7 @@ use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, To
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use raft::MetadataImage;
+use raft::{MetadataImage, StopState};
 use storage::{ReadUpTo, ReadView};
 
 use super::read_replica::preferred_read_replica;
@@ -377,8 +377,40 @@ async fn read_start(
     if !is_requested || !may_differ(&context.broker.host.image(), id, options.replica) {
         return Ok(spec.offset);
     }
+
+    // The records to compare may be the damaged ones. That would keep the follower out of the ISR,
+    // from where it has to take over before this log can be repaired.
+    if let Some((follower, _)) = options.replica
+        && view.repair_start().is_some()
+        && is_known_to_agree(&context.broker.host.image(), id, follower, spec, view)
+    {
+        return Ok(spec.offset);
+    }
+
     let last = read_cached_first(view, move |view, mode| view.last_records(&offsets, mode));
     Ok(last.await?.unwrap_or(spec.offset))
+}
+
+/// Whether the metadata shows that a follower of a formerly mirrored partition has this log's
+/// records: its newest epoch began after the stop, so no other cluster has written in it, or it is
+/// eligible to lead and has only committed records.
+fn is_known_to_agree(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    follower: NodeId,
+    spec: &FetchSpec,
+    view: &ReadView,
+) -> bool {
+    let Some(partition) = image.logs().partition(id) else { return false };
+    let StopState::Stopped(stop) = &partition.stop else { return false };
+
+    // A swap brings in epochs that the stop knows nothing of.
+    let has_local_epoch = !partition.history.is_swapped
+        && spec.last_fetched_epoch > stop.leader_epoch.max(stop.last_mirror_epoch);
+    let has_only_committed = partition.eligibility.elr.contains(&follower)
+        && partition.truncation_cause(follower).is_none()
+        && spec.offset <= view.high_watermark();
+    has_local_epoch || has_only_committed
 }
 
 /// Whether a fetcher may have other records than this log in an epoch of the same number: only if

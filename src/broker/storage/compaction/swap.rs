@@ -88,10 +88,17 @@ impl<'a> Swap<'a> {
         }
         let begun = sync_dir(files, self.dir);
         begun.map_err(Interruption::Incomplete)?;
+
         view.exchange_segments(old, &new.segment);
         for segment in old {
             segment.set_replaced();
         }
+        // A mark can outlast its damage, if a truncation has removed the batch. It ends with its
+        // segment, and the controller keeps the replica out of the ISR until it learns that.
+        if old.iter().any(|segment| segment.is_damaged.load(Ordering::Acquire)) {
+            view.notify_damage_change();
+        }
+
         let mut finish = || {
             let old: Vec<_> = old.iter().map(|segment| segment.base).collect();
             self.finish(files, &old, removed)?;
