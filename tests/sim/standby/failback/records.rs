@@ -7,7 +7,7 @@ use protocol::api::ApiKey;
 use protocol::control::TransactionEnd;
 use protocol::ids::TopicPartition;
 use raft::consensus::MemoryStore;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::join;
 use tokio::time::sleep;
 
@@ -20,6 +20,7 @@ use crate::harness::clients::transactional_producer::Output;
 use crate::harness::faults::kill_plan::Moment;
 use crate::harness::mirroring::connection::Producer;
 use crate::harness::mirroring::laptop::Laptop;
+use crate::harness::mirroring::operator::MIRROR_RESOURCE;
 use crate::harness::mirroring::site::{TOPIC, retry};
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::{Crash, Snapshot};
@@ -132,6 +133,39 @@ fn lose_records_between_runs(seed: u64) {
 #[ignore = "slow: seconds of processor time"]
 fn next_run_copies_what_kafka_has_lost_and_doubles_nothing() {
     check_seeds(1..4, lose_records_between_runs);
+}
+
+/// The group has read one of Kafka's own records, and the mirror has never copied its offset.
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn group_that_only_kafka_knows_skips_nothing_after_a_loss_between_runs() {
+    check_seeds([500_613], lose_records_between_runs);
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn loss_between_runs_lowers_a_group_that_only_kafka_knows_or_else_names_it() {
+    story::run(1, Setup::default(), async |story| {
+        story.go_through(Outage { disaster: Disaster::EqualLogs, ..Outage::default() }).await;
+        story.pair.standby.set(MIRROR_RESOURCE, "main", "mirror.groups.exclude", "excluded").await;
+        let logs = story.pair.source.cluster.snapshot(KAFKA_NODE);
+        let intact_end = story.kafka.end(&input()).await;
+        story.applications.write(&input()).await;
+        copy(story).await;
+
+        let end = story.kafka.end(&input()).await;
+        for group in ["unknown", "excluded"] {
+            story.kafka.commit(&input(), group, end).await;
+        }
+        story.restore_kafka(logs, None).await;
+
+        let result = copy(story).await;
+        assert_eq!(note(&result, "groups-beyond-end")["groups"], json!(["excluded"]));
+        for (group, offset) in [("unknown", intact_end), ("excluded", end)] {
+            let commits = story.kafka.admin.group(group).committed().await.unwrap();
+            assert_eq!(commits[&input()].offset, offset, "{group}");
+        }
+    });
 }
 
 #[test]

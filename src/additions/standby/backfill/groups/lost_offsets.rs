@@ -2,20 +2,21 @@
 //!
 //! Once the backfill has put other records in front of such an offset, it looks valid, and its
 //! group would skip those records. MovingGroups replaces it, but that is too late if the run is
-//! interrupted, or if another crash of the source loses the commits of that phase.
+//! interrupted, or if another crash of the source loses the commits of that phase. It also leaves
+//! out the groups that have no offset on the standby.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::admin::group::commits::{Commits, Committer, GroupCommit};
 use protocol::error_code::ErrorCode;
 
-use super::search::{PendingOffsets, find_groups};
+use super::search::{PendingOffsets, find_groups, find_groups_at_source, group_patterns};
 use super::{BackfillGroup, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::event::BackfillEvent;
-use crate::backfill::rules::lowering::lowered;
+use crate::backfill::rules::lowering::{lowered, lowered_without_copy};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
@@ -27,11 +28,13 @@ pub struct GroupsBeyondEnd {
     lowered: BTreeMap<String, Commits>,
     /// The groups for which the source has refused the last attempt.
     refused: BTreeSet<String>,
+    /// The groups that were beyond the end of a partition in which the standby cannot place them.
+    without_copy: BTreeSet<String>,
 }
 
 /// The offsets of one group that have to be lowered.
-struct Lowering<'g> {
-    group: &'g BackfillGroup,
+struct Lowering {
+    group: BackfillGroup,
     from: Commits,
     to: Commits,
 }
@@ -43,15 +46,23 @@ impl GroupsBeyondEnd {
         context: &BackfillContext<'_>,
         partitions: &mut [PartitionPair],
     ) -> Result<()> {
-        if !partitions.iter().any(has_offsets_to_lower) {
+        let has_later_loss = partitions.iter().any(has_loss_during_backfill);
+        if !has_later_loss && !partitions.iter().any(has_offsets_to_lower) {
             return Ok(());
         }
+
         let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
         groups.retain(|group| !group.is_local());
-        let plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
+        let mut plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
+        if has_later_loss {
+            let others = Box::pin(plan_without_copies(context, partitions, &groups)).await?;
+            self.without_copy.extend(others.iter().map(|plan| plan.group.id.clone()));
+            plans.extend(others);
+        }
         if plans.is_empty() {
             return Ok(());
         }
+
         // This is stored first, so that no run mistakes these commits for those of clients.
         for PartitionPair { id, checkpoint, .. } in &mut *partitions {
             let moved = plans.iter().filter_map(|plan| {
@@ -60,8 +71,9 @@ impl GroupsBeyondEnd {
             checkpoint.known_offsets.note_moved(moved);
         }
         context.store.save(partitions).await?;
+
         let commits = plans.iter().map(async |plan| {
-            match context.group_at_source(plan.group).commit(&Committer::OUTSIDER, &plan.to).await
+            match context.group_at_source(&plan.group).commit(&Committer::OUTSIDER, &plan.to).await
             {
                 Ok(()) => Ok((plan, true)),
                 Err(error) if is_refusal(&error) => Ok((plan, false)),
@@ -77,6 +89,7 @@ impl GroupsBeyondEnd {
                 newly_refused.push(group.id.clone());
             }
         }
+
         // An interrupted run has no report, and these offsets will look valid to the next run.
         if !newly_refused.is_empty() {
             context.events.send(BackfillEvent::OffsetsNotLowered(&newly_refused));
@@ -86,12 +99,15 @@ impl GroupsBeyondEnd {
 
     /// Names the groups that were lowered, and those that not even MovingGroups could move.
     pub fn warnings(&self, groups: &[BackfillGroup]) -> Vec<FailbackNote> {
-        let GroupsBeyondEnd { lowered, refused } = self;
-        let is_moved =
-            |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
+        let GroupsBeyondEnd { lowered, refused, without_copy } = self;
+        let is_moved = |id: &str| {
+            !without_copy.contains(id)
+                && groups.iter().any(|group| group.id == id && !group.moved.is_empty())
+        };
         let lowered: Vec<_> =
             lowered.keys().filter(|id| !refused.contains(*id)).cloned().collect();
         let left: Vec<_> = refused.iter().filter(|id| !is_moved(id)).cloned().collect();
+
         let lowered =
             (!lowered.is_empty()).then_some(FailbackNote::GroupsMovedToEnd { groups: lowered });
         let left = (!left.is_empty()).then_some(FailbackNote::GroupsBeyondEnd { groups: left });
@@ -103,18 +119,19 @@ impl GroupsBeyondEnd {
     }
 }
 
-/// Finds the groups that are beyond the end of a log.
-async fn plan_lowering<'g>(
+/// Finds the standby's groups that are beyond the end of a log.
+async fn plan_lowering(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
-    groups: &'g [BackfillGroup],
-) -> Result<Vec<Lowering<'g>>> {
+    groups: &[BackfillGroup],
+) -> Result<Vec<Lowering>> {
     let offsets =
         concurrently(groups.iter().map(|group| context.commits_at_source(group))).await?;
     // The ends are read after the offsets, because applications may still run at the source.
     let ids = topics::ids_at_source(partitions);
     let starts = context.source_starts(&ids).await?;
     let ends = context.source_ends(&ids).await?;
+
     let partitions = partitions.iter().filter(|partition| has_offsets_to_lower(partition));
     let partitions: BTreeMap<_, _> =
         partitions.map(|partition| (&partition.id, partition)).collect();
@@ -130,9 +147,61 @@ async fn plan_lowering<'g>(
         });
         let to: Commits = commits.collect();
         from.retain(|id, _| to.contains_key(id));
-        Lowering { group, from, to }
+        Lowering { group: group.clone(), from, to }
     });
     Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
+}
+
+/// Finds the groups that a loss during the backfill has left beyond the end of a log, and for
+/// which `ours` has no offset there. Warns of those that a failback may not or cannot lower.
+async fn plan_without_copies(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    ours: &[BackfillGroup],
+) -> Result<Vec<Lowering>> {
+    let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
+    let at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
+    // The ends are read after the offsets, because applications may still run at the source.
+    let ids = topics::ids_at_source(partitions);
+    let starts = context.source_starts(&ids).await?;
+    let ends = context.source_ends(&ids).await?;
+
+    let mut plans = Vec::new();
+    let mut left = BTreeSet::new();
+    for (group, mut from) in at_source {
+        let known = ours.iter().find(|known| known.id == group.id);
+        let beyond_end = partitions.iter().filter_map(|partition| {
+            let PartitionPair { id, checkpoint, .. } = partition;
+            let log = *starts.get(id)?..*ends.get(id)?;
+            let offset = lowered_without_copy(checkpoint, log, source_offset_in(&from, id)?)?;
+            let has_copy = known.is_some_and(|known| known.commits.contains_key(id));
+            (has_loss_during_backfill(partition) && !has_copy).then_some((partition, offset.get()))
+        });
+
+        let mut to = Commits::new();
+        for (partition, offset) in beyond_end {
+            if patterns.matches(&group.id) && has_offsets_to_lower(partition) {
+                to.insert(partition.id.clone(), GroupCommit { offset, leader_epoch: -1 });
+            } else {
+                left.insert(group.id.clone());
+            }
+        }
+        if !to.is_empty() {
+            from.retain(|id, _| to.contains_key(id));
+            plans.push(Lowering { group, from, to });
+        }
+    }
+
+    if !left.is_empty() {
+        context.warn(FailbackNote::GroupsBeyondEnd { groups: left.into_iter().collect() });
+    }
+    Ok(plans)
+}
+
+/// Whether the source has lost records since the first run, whose plan names the groups that an
+/// earlier loss has left beyond the end.
+fn has_loss_during_backfill(partition: &PartitionPair) -> bool {
+    partition.checkpoint.known_offsets.losses() > 0
 }
 
 /// Whether groups may have offsets beyond the source's end that must be lowered. A frozen copy has

@@ -1,5 +1,6 @@
 //! Finds the groups that read the backfilled topics, and what prevents moving them.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use client::admin::Admin;
@@ -21,6 +22,7 @@ use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::rules::choice::is_progress;
 use crate::backfill::topics::partition::PartitionPair;
+use crate::codes::FailbackNote;
 use crate::settings::waives_coordinator_check;
 
 const INCLUDE_KEY: &str = "mirror.groups.include";
@@ -61,6 +63,41 @@ pub async fn find_groups(
     let listings = Box::pin(list_groups(&context.standby, &context.options.mirror)).await?;
     let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
     Ok(concurrently(groups).await?.into_iter().flatten().collect())
+}
+
+/// The source's groups that have offsets in these partitions, each with those offsets. The standby
+/// may not know them. Warns of the groups that cannot be read now.
+pub(super) async fn find_groups_at_source(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+) -> Result<Vec<(BackfillGroup, Commits)>> {
+    let ids: BTreeSet<_> = partitions.iter().map(|partition| &partition.id).collect();
+    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
+    listings.retain(GroupListing::has_offsets);
+
+    let unchecked = RefCell::new(BTreeSet::new());
+    let reads = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
+        let group = BackfillGroup { id, group_type, ..BackfillGroup::default() };
+        let mut theirs = match context.group_at_source(&group).committed().await {
+            Ok(theirs) => theirs,
+            // The group may have nothing to do with these topics, so the failback goes on.
+            Err(error) if error.is_retriable() => {
+                unchecked.borrow_mut().insert(group.id);
+                return Ok(None);
+            }
+            // A failback overlooks the groups that its user may not describe.
+            Err(_) => return Ok(None),
+        };
+        theirs.retain(|id, _| ids.contains(id));
+        Ok((!theirs.is_empty()).then_some((group, theirs)))
+    });
+    let found = concurrently(reads).await?.into_iter().flatten().collect();
+
+    let groups: Vec<_> = unchecked.take().into_iter().collect();
+    if !groups.is_empty() {
+        context.warn(FailbackNote::GroupsUnchecked { groups });
+    }
+    Ok(found)
 }
 
 /// The standby's groups. One that is overlooked here would not be moved.

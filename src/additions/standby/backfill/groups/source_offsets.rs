@@ -1,13 +1,10 @@
 //! Compares the groups' offsets on both clusters. `choice.rs` decides which of them count.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
-
-use client::admin::group::GroupListing;
 use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
 
 use super::conflicts::{self, ReadingGroup};
+use super::search::find_groups_at_source;
 use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
@@ -189,37 +186,21 @@ async fn warn_of_other_lost_offsets(
     if partitions.iter().all(|partition| partition.is_stored) {
         return Ok(());
     }
-    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
-    listings.retain(GroupListing::has_offsets);
-    let unchecked = RefCell::new(BTreeSet::new());
-    let checks = listings.into_iter().map(async |GroupListing { id, group_type, .. }| {
-        let theirs = match context.source_groups.get(&id, &group_type).committed().await {
-            Ok(theirs) => theirs,
-            // The group may have nothing to do with these topics, so the failback goes on.
-            Err(error) if error.is_retriable() => {
-                unchecked.borrow_mut().insert(id);
-                return Ok(None);
-            }
-            // A failback overlooks the groups that its user may not describe.
-            Err(_) => return Ok(None),
-        };
-        let known = ours.iter().find(|group| group.id == id && !group.is_local());
-        let skips = partitions.iter().any(|partition| {
+
+    let at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
+    let skipping = at_source.into_iter().filter(|(group, theirs)| {
+        let known = ours.iter().find(|known| known.id == group.id && !known.is_local());
+        partitions.iter().any(|partition| {
             !partition.is_stored
                 && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
-                && source_offset_in(&theirs, &partition.id)
+                && source_offset_in(theirs, &partition.id)
                     .is_some_and(|offset| offset > partition.checkpoint.origin)
-        });
-        Ok(skips.then_some(id))
+        })
     });
-    let groups: Vec<_> = concurrently(checks).await?.into_iter().flatten().collect();
+
+    let groups: Vec<_> = skipping.map(|(group, _)| group.id).collect();
     if !groups.is_empty() {
         context.warn(FailbackNote::GroupsBeyondEnd { groups });
-    }
-
-    let groups: Vec<_> = unchecked.take().into_iter().collect();
-    if !groups.is_empty() {
-        context.warn(FailbackNote::GroupsUnchecked { groups });
     }
     Ok(())
 }

@@ -23,6 +23,17 @@ pub fn lowered(
     (offset > log.end && !becomes_valid).then_some(end_after_loss.min(log.end).max(log.start))
 }
 
+/// Like [`lowered`], for a group that has no offset on the standby. Nothing shows which records it
+/// has read, and no later move corrects its offset, so that never counts as becoming valid.
+pub fn lowered_without_copy(
+    checkpoint: &Checkpoint,
+    log: Range<SourceOffset>,
+    offset: SourceOffset,
+) -> Option<SourceOffset> {
+    let start_of_loss = checkpoint.known_offsets.start_of_loss(offset).unwrap_or_default();
+    (offset > log.end).then_some(start_of_loss.max(checkpoint.origin).min(log.end).max(log.start))
+}
+
 /// Whether every record is certain to get its own offset at the source. With a limited number of
 /// fillers, offsets can begin to shift in the middle of the copy.
 fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
