@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader};
-use protocol::batch::{ProduceRules, validate_produced};
-use protocol::compression::Compression;
+use protocol::batch::{ProduceRules, QuickValidation, validate_if_quick};
+use protocol::compression::{Compression, DECOMPRESSED_BYTES_MAX};
 use protocol::error_code::ErrorCode;
 use protocol::frame::{FrameDecoder, PREFIX_BYTES, read_response, request_frame, response_frame};
 use protocol::items::ItemRefusal;
@@ -64,7 +64,13 @@ fn validate(partition: &PartitionProduceData, produce_version: i16) {
         ..ProduceRules::default()
     };
     let records = vectors::sealed(partition.records.as_deref().unwrap_or_default());
-    let Ok(valid) = validate_produced(&records, &rules) else { return };
+    // With so little effort, small batches are validated at once, and larger ones are resumed.
+    let checked = match validate_if_quick(&records, &rules, &mut 4096) {
+        QuickValidation::Done(checked) => checked,
+        QuickValidation::Unfinished(rest) => rest.finish(DECOMPRESSED_BYTES_MAX),
+    };
+
+    let Ok(valid) = checked else { return };
     valid.batch.verify_crc().expect("an accepted batch has its checksum");
     for record in valid.batch.records().expect("an accepted batch decompresses") {
         record.expect("consumers can read an accepted batch");

@@ -70,8 +70,8 @@ impl PartitionShared {
         is_current.then_some(publication)
     }
 
-    /// The published report if it agrees with `image`, with the log's present offsets. `None` while
-    /// writes are forwarded or deletions are delayed, because only the actor has their status.
+    /// The published report if it agrees with `image`, with the log's present offsets. `None`
+    /// while writes are forwarded or deletions are delayed: only the actor has their status.
     pub(crate) fn published_report(&self, image: &MetadataImage) -> Option<MirrorReport> {
         let topic = image.logs().by_id(self.topic_id)?;
         let partition = topic.partitions.get(&self.partition)?;

@@ -26,7 +26,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
+use crate::compression::{self, Compression, DECOMPRESSED_BYTES_MAX, Unpacker};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::record::{self, RecordShape, Records};
 
@@ -36,7 +36,7 @@ pub use self::filtered::FilteredBatch;
 pub use self::headers::{headers, prefix_checksum, whole_headers};
 pub use self::produced::{
     ProduceRules, QuickValidation, RecordFault, RefusedBatch, RefusedRecord, UnfinishedValidation,
-    ValidatedBatch, validate_if_quick, validate_produced,
+    ValidatedBatch, validate_if_quick,
 };
 
 mod builder;
@@ -490,16 +490,6 @@ impl RecordBatch {
     #[must_use]
     pub fn with_sequence(&self, base_sequence: Sequence) -> RecordBatch {
         rebuild(BatchHeader { base_sequence, ..self.header }, &self.bytes[HEADER_BYTES..])
-    }
-
-    /// Re-encodes the records with another compression.
-    pub fn recompress(
-        &self,
-        compression: Compression,
-        levels: CompressionLevels,
-    ) -> Result<RecordBatch, Error> {
-        let payload = compression.compress_at(levels, &self.plain(DECOMPRESSED_BYTES_MAX)?);
-        Ok(self.with_payload(compression, &payload))
     }
 
     /// A copy of the batch whose records are `payload`, which has this compression.

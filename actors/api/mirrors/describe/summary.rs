@@ -1,5 +1,5 @@
-//! Collects the rows of DescribeMirrors, which has only the fields that KIP-1279 defines. Most come
-//! from the reports that leaders have published. The others are taken from the detailed rows.
+//! Collects the rows of DescribeMirrors, which has only the fields that KIP-1279 defines. Most
+//! come from the reports that leaders have published. The others are taken from the detailed rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -335,7 +335,10 @@ mod tests {
     fn padding_takes_less_than_a_byte_per_offset_and_fits_if_it_is_decompressed() {
         let batch = empty_records(93_000, TimestampMs(1_800_000_000_000));
         assert!(batch.bytes.len() < 93_000);
-        let plain = batch.recompress(Compression::None, Default::default()).unwrap();
-        assert!(plain.payload().len() <= 93_000 * RECORD_BYTES_MAX);
+        let compression = batch.header.compression().unwrap();
+        let plain = compression
+            .decompress(&batch.payload(), protocol::compression::DECOMPRESSED_BYTES_MAX)
+            .unwrap();
+        assert!(plain.len() <= 93_000 * RECORD_BYTES_MAX);
     }
 }

@@ -24,7 +24,7 @@ use protocol::messages::{
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
-use super::listing::GroupFilter;
+use super::group_filter::GroupFilter;
 use super::modern::GroupKind;
 use crate::machine::TransactionalProducer;
 

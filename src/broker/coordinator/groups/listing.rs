@@ -1,18 +1,15 @@
 //! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6). The other kinds of groups describe
 //! themselves.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
+use protocol::messages::ListGroupsResponse;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
-use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use super::group::{Group, GroupState};
-use super::{DescribeApi, GroupDescription, GroupKind, GroupMachine};
+use super::{DescribeApi, GroupDescription, GroupFilter, GroupKind, GroupMachine};
 
 /// The type of classic groups, as named in the types filter.
 const CLASSIC: &str = "classic";
@@ -23,30 +20,12 @@ const EMPTY: &str = "Empty";
 /// The first version in which a missing group is an error (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
 
-/// The filters of a ListGroups request, in lower case. All coordinators share one copy.
-#[derive(Debug, Default, PartialEq)]
-pub struct GroupFilter {
-    states: BTreeSet<String>,
-    types: BTreeSet<String>,
-}
-
-impl GroupFilter {
-    /// The filters of `request`. An empty one accepts every group.
-    #[must_use]
-    pub fn of(request: &ListGroupsRequest) -> Arc<GroupFilter> {
-        Arc::new(GroupFilter {
-            states: lowercase(&request.states_filter),
-            types: lowercase(&request.types_filter),
-        })
-    }
-}
-
 impl GroupMachine {
     /// The groups that pass the filter, in no particular order.
     pub(super) fn list(&self, filter: &GroupFilter) -> ListGroupsResponse {
         let mut groups = Vec::new();
         let mut add = |id: &str, protocol_type: &str, state: &str, group_type: &str| {
-            if passes_filter(&filter.states, state) && passes_filter(&filter.types, group_type) {
+            if filter.accepts(state, group_type) {
                 groups.push(ListedGroup {
                     group_id: id.to_owned(),
                     protocol_type: protocol_type.to_owned(),
@@ -145,13 +124,4 @@ impl Group {
             ..DescribedGroup::default()
         }
     }
-}
-
-fn lowercase(names: &[String]) -> BTreeSet<String> {
-    names.iter().map(|name| name.to_ascii_lowercase()).collect()
-}
-
-/// An empty filter accepts every value.
-fn passes_filter(accepted: &BTreeSet<String>, value: &str) -> bool {
-    accepted.is_empty() || accepted.contains(&value.to_ascii_lowercase())
 }

@@ -239,7 +239,7 @@ impl RefusedBatch {
 
 /// The result of [`validate_if_quick`].
 pub enum QuickValidation {
-    /// What [`validate_produced`] returns.
+    /// The batch to append, or why it is refused.
     Done(Result<ValidatedBatch, RefusedBatch>),
     /// The rest may take long.
     Unfinished(Box<UnfinishedValidation>),
@@ -253,18 +253,21 @@ pub struct UnfinishedValidation {
     unpacker: Option<Unpacker>,
 }
 
-/// Checks the records that a client sent for one partition, and makes the changes that the topic's
-/// settings demand. Holds at most a few MiB of decompressed records, besides the decoder's block;
-/// a batch that needs no change keeps the client's bytes.
-pub fn validate_produced(
+/// Validates a batch in one go, however long that takes.
+#[cfg(test)]
+pub(super) fn validate_produced(
     records: &Bytes,
     rules: &ProduceRules,
 ) -> Result<ValidatedBatch, RefusedBatch> {
     UnfinishedValidation::begin(records, rules)?.finish(DECOMPRESSED_BYTES_MAX)
 }
 
-/// Does what [`validate_produced`] does as far as `effort_left` allows, and subtracts what it has
-/// used. Decompressing one byte is the unit of effort. A small batch may stand for gigabytes.
+/// Checks the records that a client sent for one partition, and makes the changes that the topic's
+/// settings demand. Holds at most a few MiB of decompressed records, besides the decoder's block;
+/// a batch that needs no change keeps the client's bytes.
+///
+/// It goes only as far as `effort_left` allows, and subtracts what it has used. Decompressing one
+/// byte is the unit of effort. A small batch may stand for gigabytes.
 pub fn validate_if_quick(
     records: &Bytes,
     rules: &ProduceRules,

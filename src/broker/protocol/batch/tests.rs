@@ -5,7 +5,9 @@ mod vectors;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use super::produced::validate_produced;
 use super::*;
+use crate::compression::CompressionLevels;
 use crate::error_code::ErrorCode;
 use crate::record::{Record, RecordHeader};
 

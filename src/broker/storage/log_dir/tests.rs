@@ -737,7 +737,8 @@ fn timestamp_lookup_decompresses_much_only_in_blocking_mode() {
     let batch = records(1, 1_000).record(TimestampMs(2_000), None, Some(&vec![0; 500_000]));
     bench.produce(&lease, batch.compression(Compression::Lz4).build()).unwrap();
     let find = |time, mode| {
-        let (time, up_to) = (TimestampMs(time), ReadUpTo::LogEnd);
+        let time = TimestampMs(time);
+        let up_to = ReadUpTo::LogEnd;
         let found = lease.view.offset_for_timestamp_within(time, up_to, mode, &mut (1 << 20));
         found.map(|found| found.unwrap().offset)
     };
@@ -751,8 +752,10 @@ fn timestamp_lookups_that_must_not_block_share_their_effort() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, records(2, 1_000).compression(Compression::Lz4).build()).unwrap();
-    let (view, time) = (&lease.view, TimestampMs(1));
-    let (up_to, mode) = (ReadUpTo::LogEnd, ReadMode::CachedOnly);
+    let view = &lease.view;
+    let time = TimestampMs(1);
+    let up_to = ReadUpTo::LogEnd;
+    let mode = ReadMode::CachedOnly;
     assert!(matches!(view.offset_for_timestamp(time, up_to, mode), Err(Error::WouldBlock)));
 
     let left = &mut 5_000;

@@ -2,6 +2,7 @@
 //! compression at offset 7, leader epoch 3, producer 9 with epoch 2 and sequence 5,
 //! transactional; and a COMMIT marker.
 
+use crate::batch::produced::validate_produced;
 use crate::batch::*;
 use crate::control::{
     ControlRecord, EndTransactionMarker, TransactionEnd, end_transaction_marker,

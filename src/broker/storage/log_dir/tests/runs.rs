@@ -18,14 +18,14 @@ enum Content {
 
 /// A batch, and how it differs from the one before.
 #[derive(Clone, Debug)]
-struct Step {
+struct PlannedBatch {
     content: Content,
     skips_offsets: bool,
     begins_epoch: bool,
     delay_ms: i64,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = PlannedBatch> {
     let rarely = || proptest::bool::weighted(0.1);
     let data = (-1..3i64, 0..2i16, 1..3u8, any::<bool>(), rarely()).prop_map(
         |(producer, epoch, records, is_transactional, has_holes)| Content::Data {
@@ -41,7 +41,7 @@ fn step() -> impl Strategy<Value = Step> {
     let content =
         prop_oneof![30 => data, 4 => marker, 1 => Just(Content::Reset), 1 => Just(Content::Gap)];
     (content, rarely(), rarely(), 0..10i64).prop_map(
-        |(content, skips_offsets, begins_epoch, delay_ms)| Step {
+        |(content, skips_offsets, begins_epoch, delay_ms)| PlannedBatch {
             content,
             skips_offsets,
             begins_epoch,
@@ -89,9 +89,11 @@ fn build(content: &Content, offset: Offset, timestamp: TimestampMs) -> Bytes {
     }
 }
 
-fn batches_of(steps: &[Step]) -> Vec<Bytes> {
-    let (mut offset, mut epoch, mut time) = (Offset::ZERO, LeaderEpoch(0), TimestampMs(1_000));
-    let build_next = |step: &Step| {
+fn batches_of(steps: &[PlannedBatch]) -> Vec<Bytes> {
+    let mut offset = Offset::ZERO;
+    let mut epoch = LeaderEpoch(0);
+    let mut time = TimestampMs(1_000);
+    let build_next = |step: &PlannedBatch| {
         offset.0 += i64::from(step.skips_offsets);
         epoch.0 += i32::from(step.begins_epoch);
         time.0 += step.delay_ms;
@@ -147,7 +149,7 @@ proptest! {
         let bench = Bench::new();
         let lease = bench.lease_with(LogConfig::default());
         let steps: Vec<_> =
-            steps.into_iter().map(|step| Step { skips_offsets: false, ..step }).collect();
+            steps.into_iter().map(|step| PlannedBatch { skips_offsets: false, ..step }).collect();
         let batches = batches_of(&steps);
         bench.append(&lease, replica(batches.concat().into())).unwrap();
         let index = 1 + index.index(batches.len() - 1);
