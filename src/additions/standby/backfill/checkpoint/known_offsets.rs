@@ -78,6 +78,11 @@ impl KnownOffsets {
         self.lost.filter(|lost| lost.contains(offset)).map(|lost| lost.intact_end)
     }
 
+    /// The offset of the first record that the source is known to have lost.
+    pub fn first_lost(&self) -> Option<SourceOffset> {
+        self.lost.map(|lost| lost.intact_end)
+    }
+
     /// Whether the source is known to have lost any offsets.
     pub fn has_lost_offsets(&self) -> bool {
         self.lost.is_some()

@@ -30,7 +30,8 @@ pub fn lowered_without_copy(
     log: Range<SourceOffset>,
     offset: SourceOffset,
 ) -> Option<SourceOffset> {
-    let start_of_loss = checkpoint.known_offsets.start_of_loss(offset).unwrap_or_default();
+    // The group may have read beyond the end that the last checkpoint has seen.
+    let start_of_loss = checkpoint.known_offsets.first_lost().unwrap_or_default();
     (offset > log.end).then_some(start_of_loss.max(checkpoint.origin).min(log.end).max(log.start))
 }
 
@@ -46,7 +47,17 @@ fn keeps_offsets(checkpoint: &Checkpoint, fillers: Fillers) -> bool {
 mod tests {
     use super::*;
     use crate::backfill::checkpoint::Shift;
-    use crate::backfill::offsets::standby;
+    use crate::backfill::offsets::{source, standby};
+
+    #[test]
+    fn group_without_a_copy_repeats_only_what_follows_the_loss() {
+        let mut checkpoint = Checkpoint::default();
+        checkpoint.known_offsets.note_loss(source(90), source(100));
+
+        let lower = |offset| lowered_without_copy(&checkpoint, source(0)..source(95), offset);
+        assert_eq!(lower(source(95)), None);
+        assert_eq!([source(100), source(150)].map(lower), [Some(source(90)); 2]);
+    }
 
     #[test]
     fn offsets_count_as_kept_only_if_no_gap_in_the_log_can_shift_them() {
