@@ -220,7 +220,14 @@ class FewFiles(harness.Heliograph):
 
 
 def connect_from(source, address):
-    return socket.create_connection(address.split(":"), 20, (source, 0))
+    """A full port may reset the connection before `connect` returns. It then counts as closed."""
+    host, port = address.split(":")
+    connection = socket.socket()
+    connection.settimeout(20)
+    connection.bind((source, 0))
+    with contextlib.suppress(ConnectionResetError):
+        connection.connect((host, int(port)))
+    return connection
 
 
 def is_open(connection):
