@@ -306,30 +306,57 @@ impl<R: BufRead> RecordScan<R> {
     }
 
     /// The next record; `None` after the last one, if no bytes follow it.
+    #[inline]
     pub(crate) fn next_shape(&mut self) -> Result<Option<RecordShape>, Error> {
-        if self.index >= self.count {
-            return if self.input.fill_buf()?.is_empty() {
-                Ok(None)
-            } else {
-                Err(Error::Trailing { count: self.count })
-            };
+        let RecordScan { consumed, index, count, record_bytes_max, .. } = *self;
+        let buffered = self.input.fill_buf()?;
+        if index >= count {
+            return if buffered.is_empty() { Ok(None) } else { Err(Error::Trailing { count }) };
         }
+
+        // Most records lie within the buffer. A scan of that slice stays in registers, which is
+        // several times as fast as asking a decompressor for each byte.
+        let mut in_buffer =
+            RecordScan { input: buffered, consumed, index, count, record_bytes_max };
+        let shape = if let Ok(shape) = in_buffer.read_record() {
+            let record_bytes = buffered.len() - in_buffer.input.len();
+            self.consumed = in_buffer.consumed;
+            self.input.consume(record_bytes);
+            shape
+        } else {
+            self.read_across_buffers()?
+        };
+
+        self.index += 1;
+        Ok(Some(shape))
+    }
+
+    /// Reads a record that continues beyond the buffer, or finds out what is wrong with it.
+    #[cold]
+    fn read_across_buffers(&mut self) -> Result<RecordShape, Error> {
+        self.read_record()
+    }
+
+    // This and the functions that it calls are inlined, or the scan would have to be in memory.
+    #[inline(always)]
+    fn read_record(&mut self) -> Result<RecordShape, Error> {
         let index = self.index;
         let count = self.count;
         let announced = i64::from(self.varint("length").map_err(|fault| fault.at(index, count))?);
         if announced > self.record_bytes_max {
             return Err(Error::TooLong { index, announced, max: self.record_bytes_max });
         }
+
         let start = self.consumed;
         let shape = self.read_shape(announced).map_err(|fault| fault.at(index, count))?;
         let actual = self.consumed - start;
         if actual != announced {
             return Err(Error::WrongLength { index, announced, actual });
         }
-        self.index += 1;
-        Ok(Some(shape))
+        Ok(shape)
     }
 
+    #[inline(always)]
     fn read_shape(&mut self, announced: i64) -> Result<RecordShape, ParseFault> {
         if announced < 0 {
             return Err(ParseFault::Impossible("length"));
@@ -357,6 +384,7 @@ impl<R: BufRead> RecordScan<R> {
 
     /// Skips length-prefixed bytes, or returns false if they are null. Never goes beyond the
     /// record's `end`.
+    #[inline(always)]
     fn skip_nullable(&mut self, what: &'static str, end: i64) -> Result<bool, ParseFault> {
         let length = self.varint(what)?;
         if length == -1 {
@@ -381,6 +409,7 @@ impl<R: BufRead> RecordScan<R> {
 }
 
 impl<R: BufRead> Source for RecordScan<R> {
+    #[inline(always)]
     fn byte(&mut self) -> Result<u8, ParseFault> {
         let byte = *self
             .input
@@ -489,6 +518,34 @@ mod tests {
         assert!(matches!(error, Error::Impossible { what: "header count", .. }), "{error}");
         assert!(records.next().is_none());
         assert!(RecordScan::new(&bytes[..], 1).next_shape().is_err());
+    }
+
+    #[test]
+    fn scan_has_the_same_result_wherever_the_buffer_ends() {
+        fn scan(input: impl BufRead) -> Result<Vec<RecordShape>, String> {
+            let mut scan = RecordScan::new(input, 3);
+            let shapes = std::iter::from_fn(|| scan.next_shape().transpose());
+            shapes.collect::<Result<_, _>>().map_err(|error| error.to_string())
+        }
+
+        let headers = [RecordHeader { key: "name".into(), value: None }];
+        let mut intact = Vec::new();
+        write_record(&mut intact, 0, 1_000, Some(b"key"), Some(b"value"), &[]);
+        write_record(&mut intact, 1, -1, None, None, &headers);
+        write_record(&mut intact, 2, 0, None, Some(b"last"), &[]);
+        assert_eq!(scan(&intact[..]).unwrap().len(), 3);
+
+        let damaged = (0..intact.len()).map(|position| {
+            let mut bytes = intact.clone();
+            bytes[position] ^= 0x82;
+            bytes
+        });
+        for bytes in damaged.chain([intact.clone()]) {
+            for capacity in 1..bytes.len() {
+                let buffered = io::BufReader::with_capacity(capacity, &bytes[..]);
+                assert_eq!(scan(buffered), scan(&bytes[..]), "{capacity} of {bytes:?}");
+            }
+        }
     }
 
     proptest! {

@@ -113,6 +113,8 @@ impl Unpacker {
         Ok(())
     }
 
+    // It runs once for many records, and would keep `fill_buf` from being inlined.
+    #[inline(never)]
     fn step(&mut self) -> io::Result<()> {
         self.check_limit().map_err(io::Error::other)?;
 
