@@ -420,44 +420,53 @@ fn whole_batches(
     buffer: &[u8],
     bound: Offset,
 ) -> Result<WholeBatches, Error> {
-    let mut checked: Option<CheckedEpoch> = None;
-    let mut check_epoch = |header: &BatchHeader| {
-        if !checked.as_ref().is_some_and(|checked| checked.covers(header)) {
-            checked = Some(view.check_epoch(segment, header)?);
-        }
-        Ok(())
-    };
-
     let mut whole = WholeBatches::default();
-    while buffer.len() - whole.bytes >= HEADER_BYTES {
-        let verified = match undamaged(&buffer[whole.bytes..], bound) {
-            Ok(Some(header)) => check_epoch(&header).map(|()| header),
-            Ok(None) => break,
-            Err(error) => Err(segment.damaged(error)),
-        };
-        let header = match (verified, whole.next_offset) {
-            (first, None) => first?,
-            (Ok(header), Some(expected)) if header.base_offset >= expected => header,
-            (Ok(_) | Err(_), Some(_)) => break,
-        };
-
-        if whole.next_offset.is_some_and(|expected| expected < header.base_offset) {
-            let position = position + u64::try_from(whole.bytes).expect("a length fits");
-            whole.after_last_gap = Some(FoundBatch { position, header });
-        }
-        whole.bytes += header.size_in_bytes();
-        whole.next_offset = Some(header.next_offset());
+    match whole.add_until_damage(view, segment, position, buffer, bound) {
+        Err(error) if whole.next_offset.is_none() => Err(error),
+        Ok(()) | Err(_) => Ok(whole),
     }
-    Ok(whole)
 }
 
-/// Verifies the batch at the start of `bytes`; `None` if it ends beyond them or above `bound`.
-fn undamaged(bytes: &[u8], bound: Offset) -> Result<Option<BatchHeader>, protocol::batch::Error> {
-    let header = BatchHeader::parse(bytes)?;
-    match bytes.get(..header.size_in_bytes()) {
-        Some(batch) if header.next_offset() <= bound => {
-            header.verify_crc(batch).map(|()| Some(header))
+impl WholeBatches {
+    /// Adds the batches of `buffer` that are whole, in order and below `bound`. Fails at the first
+    /// damaged one, and keeps those before it.
+    fn add_until_damage(
+        &mut self,
+        view: &ReadView,
+        segment: &Segment,
+        position: u64,
+        buffer: &[u8],
+        bound: Offset,
+    ) -> Result<(), Error> {
+        let mut checked: Option<CheckedEpoch> = None;
+        while buffer.len() - self.bytes >= HEADER_BYTES {
+            // Borrowed, because moving a header that was just written field by field stalls the
+            // processor for about as long as the checksum of a small batch takes.
+            let rest = &buffer[self.bytes..];
+            let parsed = BatchHeader::parse(rest);
+            let header = parsed.as_ref().map_err(|error| segment.damaged(error))?;
+            let Some(batch) = rest.get(..header.size_in_bytes()) else { break };
+            if header.next_offset() > bound {
+                break;
+            }
+
+            header.verify_crc(batch).map_err(|error| segment.damaged(error))?;
+            if !checked.as_ref().is_some_and(|checked| checked.covers(header)) {
+                checked = Some(view.check_epoch(segment, header)?);
+            }
+
+            let expected = self.next_offset.unwrap_or(header.base_offset);
+            if header.base_offset < expected {
+                break;
+            }
+            if header.base_offset > expected {
+                let position = position + u64::try_from(self.bytes).expect("a length fits");
+                self.after_last_gap = Some(FoundBatch { position, header: *header });
+            }
+
+            self.bytes += batch.len();
+            self.next_offset = Some(header.next_offset());
         }
-        Some(_) | None => Ok(None),
+        Ok(())
     }
 }
