@@ -25,15 +25,16 @@
 #
 # The part features prints the worst ratio first, and exits with 1 only if a row fails.
 #   --rows NAMES     runs only these, such as 'tls-*,metadata'; an unknown name lists all
-#   --baseline FILE  measures another Heliograph binary too, in a column of its own
+#   --baseline FILE  measures another Heliograph binary too, in a column of its own, which stays
+#                    empty in the rows that this binary cannot run
 # Each broker's turn lasts BENCH_TURN_SECONDS (0.1), Kafka's warm-up for each size of a row at most
-# BENCH_ROW_WARM_UP_SECONDS (1.5), and BENCH_SCALE multiplies the sizes. If kcat is installed, it
-# is the peer of the console producer and consumer.
+# BENCH_ROW_WARM_UP_SECONDS (1.5), and BENCH_SCALE multiplies the sizes. The peer of the console
+# producer and consumer is kcat.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
-scripts/setup.sh
+scripts/setup.sh bench
 cargo build --release --locked \
   ${BENCH_SOAK_JEMALLOC:+--no-default-features --features cli,chaos-test,console}
 export HELIOGRAPH_BIN="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"

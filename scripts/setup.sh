@@ -7,6 +7,7 @@
 #                                     packages in .venv, Chromium, the clients of the examples
 #   scripts/setup.sh long             for the long tests: that, and their tools; some of
 #                                     them go to target/tools/bin
+#   scripts/setup.sh bench            for scripts/bench.sh: what the gate needs, and kcat
 #   scripts/setup.sh containers       only Helm, Docker and Kubernetes, in target/containers
 #   scripts/setup.sh rust             only for cargo: a C compiler, the toolchain, the crates
 #   scripts/setup.sh linters          only ShellCheck, and in target/linters ruff, mypy, Biome, tsc
@@ -53,6 +54,7 @@ openssl|openssl|openssl|openssl|openssl|
 ip|ip|iproute2|iproute||
 chromium|Chromium|chromium|chromium||install it or Chrome, and name its program in CHROMIUM
 shellcheck|ShellCheck|shellcheck|ShellCheck|shellcheck|
+kcat|kcat|kcat|kcat|kcat|see https://github.com/edenhill/kcat
 strip|strip|binutils|binutils||run xcode-select --install on macOS
 aarch64-linux-gnu-gcc|a C compiler for arm64|gcc-aarch64-linux-gnu|||
 aarch64-libc|the C library for arm64|libc6-dev-arm64-cross|||
@@ -163,6 +165,7 @@ choose() {
       [ "$EUID" -ne 0 ] || [[ $OSTYPE != linux* ]] || add needs ip
       add downloads jars python_packages javascript_client go_client
       ;;
+    bench) choose gate; add needs kcat ;;
     long)
       choose gate
       choose wheel
@@ -182,7 +185,7 @@ choose() {
       fi
       ;;
     *)
-      sed -n '2,16s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
+      sed -n '2,17s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
       exit 1
       ;;
   esac
