@@ -1,6 +1,7 @@
 """Measures what TLS and ACLs cost, and how closely a quota holds.
 
-Both brokers run from the same settings: a plain listener for the setup, and one with TLS.
+Both brokers run from the same settings: a plain listener for the setup, one with TLS, and one with
+SCRAM.
 """
 
 import os
@@ -13,6 +14,7 @@ import rival
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AclBinding, AclBindingFilter
 from harness.security.certificates import Issuer
+from harness.security.scram_kafka import SCRAM
 from measure import RECORD_BYTES, cpu_seconds, create, temporary_topic
 
 RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))
@@ -31,7 +33,8 @@ class Broker(rival.Kafka):
         super().__init__()
         issuer = Issuer(self.directory)
         secure = f"127.0.0.1:{harness.free_ports(1)[0]}"
-        listeners = f"PLAINTEXT://{self.bootstrap},SSL://{secure}"
+        self.scram_address = f"127.0.0.1:{harness.free_ports(1)[0]}"
+        listeners = f"PLAINTEXT://{self.bootstrap},SSL://{secure},SCRAM://{self.scram_address}"
         self.plain = {"bootstrap.servers": self.bootstrap, "log_level": 0}
         self.tls = {"bootstrap.servers": secure, "log_level": 0, "security.protocol": "SSL",
                     "ssl.ca.location": str(issuer.file)}
@@ -40,13 +43,15 @@ class Broker(rival.Kafka):
             "listeners": f"{listeners},CONTROLLER://127.0.0.1:{self.controllers[0]}",
             "advertised.listeners": listeners,
             "listener.security.protocol.map":
-                "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SASL_PLAINTEXT",
+                "PLAINTEXT:PLAINTEXT,SSL:SSL,SCRAM:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
             "ssl.keystore.type": "PEM",
             "ssl.keystore.location": issuer.identity("broker", "subjectAltName=IP:127.0.0.1"),
             "sasl.enabled.mechanisms": "PLAIN",
             "sasl.mechanism.controller.protocol": "PLAIN",
             "listener.name.controller.plain.sasl.jaas.config":
                 f'{module} required username="node" password="x" user_node="x";',
+            "listener.name.scram.sasl.enabled.mechanisms": "SCRAM-SHA-256",
+            "listener.name.scram.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users": "User:node",
             "allow.everyone.if.no.acl.found": "true"}

@@ -19,6 +19,7 @@ from features import (
     mirrors,
     records,
     registry,
+    scram,
     security,
     table,
     tools,
@@ -30,7 +31,7 @@ from features.rows import Row
 
 # The rows that create and delete many files come late, because the disk stays busy after them.
 ROWS = [row for subject in (records, codecs, transactions, members, groups, topics, tools,
-                            security, registry, console, libraries, mirrors)
+                            scram, security, registry, console, libraries, mirrors)
         for row in subject.ROWS]
 
 

@@ -23,16 +23,16 @@ type Fields = dict[str, Any]
 
 # Versions that current clients send.
 VERSIONS = {
-    "AlterPartitionReassignments": 0, "ApiVersions": 3, "ConsumerGroupDescribe": 1,
-    "ConsumerGroupHeartbeat": 1, "CreateAcls": 3, "CreateMirror": 0, "CreateTopics": 7,
-    "DeleteGroups": 2, "DeleteMirror": 0, "DeleteTopics": 6, "DescribeAcls": 3,
+    "AlterPartitionReassignments": 0, "AlterUserScramCredentials": 0, "ApiVersions": 3,
+    "ConsumerGroupDescribe": 1, "ConsumerGroupHeartbeat": 1, "CreateAcls": 3, "CreateMirror": 0,
+    "CreateTopics": 7, "DeleteGroups": 2, "DeleteMirror": 0, "DeleteTopics": 6, "DescribeAcls": 3,
     "DescribeConfigs": 4, "DescribeGroups": 6, "DescribeLogDirs": 4, "DescribeMirrors": 0,
     "DescribeProducers": 0, "DescribeTopicPartitions": 0, "EndTxn": 5, "Fetch": 17,
     "FindCoordinator": 6, "Heartbeat": 4, "IncrementalAlterConfigs": 1, "InitProducerId": 5,
     "JoinGroup": 9, "LeaveGroup": 5, "ListGroups": 5, "ListOffsets": 10, "ListTransactions": 1,
     "Metadata": 13, "OffsetCommit": 9, "OffsetFetch": 9, "OffsetForLeaderEpoch": 4, "Produce": 13,
-    "ShareAcknowledge": 1, "ShareFetch": 1, "StartMirrorTopics": 0, "StopMirrorTopics": 0,
-    "SyncGroup": 5, "TxnOffsetCommit": 5,
+    "SaslAuthenticate": 2, "ShareAcknowledge": 1, "ShareFetch": 1, "StartMirrorTopics": 0,
+    "StopMirrorTopics": 0, "SyncGroup": 5, "TxnOffsetCommit": 5,
 }
 TIMEOUT_MS = 120_000
 # Few enough that neither side's socket buffer fills.

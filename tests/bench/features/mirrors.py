@@ -23,6 +23,9 @@ LARGE_BATCH_RECORDS = 125
 # With this replica id, a Kafka broker also reports the end of a partition that it follows.
 DEBUGGING_REPLICA = -2
 IDLE_SECONDS = 1
+# After a start, a mirror syncs and compares all topics at doubling intervals. The rows run in the
+# pause that follows the sync at 15.5 seconds. The part `idle` measures whole intervals.
+SETTLE_SECONDS = 17
 
 type Filler = Callable[[Client, data.Topic, int], int]
 
@@ -151,6 +154,7 @@ def mirrored_topics(side: Side, count: int) -> Iterator[Mirror]:
         mirror = Mirror(client, side, topics)
         mirror.start()
         mirror.wait_state("MIRRORING")
+        time.sleep(SETTLE_SECONDS)
         yield mirror
         mirror.remove()
 
@@ -184,5 +188,5 @@ ROWS = [
     _mirror_row("describe-mirrors", "DescribeMirrors, {} topics", 100, describe),
     _mirror_row("tool-mirrors", "kafka-mirrors --describe, {} topics", 100, describe_with_tool,
                 is_program=True),
-    _mirror_row("mirror-idle", "a second of an idle mirror of {} topics", 100, idle),
+    _mirror_row("mirror-idle", "a second between syncs, {} idle topics", 100, idle),
 ]

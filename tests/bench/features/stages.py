@@ -2,7 +2,9 @@
 
 import contextlib
 import ssl
-from collections.abc import Callable
+import sys
+import traceback
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -62,13 +64,45 @@ class Side:
 type Stage = Callable[[contextlib.ExitStack, dict[str, Path], bool], list[Side]]
 
 
+def summary(error: BaseException) -> str:
+    """The first cause in one line, because a clean-up that fails would hide it."""
+    while error.__context__:
+        error = error.__context__
+    return " ".join("".join(traceback.format_exception_only(error)).split())
+
+
+@contextlib.contextmanager
+def blamed_on(side: str) -> Iterator[None]:
+    """Names the side in an exception. One of the baseline only ends the block, because another
+    build may lack a feature."""
+    try:
+        yield
+    except Exception as error:
+        if side != BASELINE:
+            error.add_note(f"(side: {side})")
+            raise
+        print(f"the baseline has failed: {summary(error):.400}", file=sys.stderr)
+
+
+def set_up[T](stack: contextlib.ExitStack, side: str,
+              context: contextlib.AbstractContextManager[T]) -> T:
+    """Enters the context until the stack ends. The baseline may fail in its clean-up too."""
+    if side != BASELINE:
+        return stack.enter_context(context)
+
+    own = contextlib.ExitStack()
+    stack.callback(blamed_on(side)(own.close))
+    return own.enter_context(context)
+
+
 def _servers(stack: contextlib.ExitStack, binaries: dict[str, Path],
-             create: Callable[[], rival.Counterpart]) -> list[Side]:
+             create: Callable[[], rival.Counterpart | harness.Heliograph]) -> list[Side]:
     sides = []
     for name, binary in binaries.items():
         server = create()
         server.binary = binary
-        sides.append(Side(name, stack.enter_context(server), binary))
+        with blamed_on(name):
+            sides.append(Side(name, set_up(stack, name, server), binary))
     return sides
 
 
@@ -81,7 +115,7 @@ def plain(stack: contextlib.ExitStack, binaries: dict[str, Path], has_peer: bool
 
 
 def secured(stack: contextlib.ExitStack, binaries: dict[str, Path], has_peer: bool) -> list[Side]:
-    """The same with an authorizer, and with a second listener for TLS."""
+    """The same with an authorizer, and with listeners for TLS and SCRAM."""
     sides = _servers(stack, binaries, bench_security.OurBroker)
     if has_peer:
         sides.append(Side(PEER, stack.enter_context(bench_security.Broker())))
@@ -90,9 +124,8 @@ def secured(stack: contextlib.ExitStack, binaries: dict[str, Path], has_peer: bo
 
 def dev(stack: contextlib.ExitStack, binaries: dict[str, Path], _has_peer: bool) -> list[Side]:
     """`heliograph dev` with its console and a registry."""
-    return [Side(name, stack.enter_context(harness.Heliograph(
-        1, arguments=schema_registry.ARGUMENTS, binary=binary)), binary)
-        for name, binary in binaries.items()]
+    return _servers(stack, binaries,
+                    lambda: harness.Heliograph(1, arguments=schema_registry.ARGUMENTS))
 
 
 def bare(_stack: contextlib.ExitStack, binaries: dict[str, Path], _has_peer: bool) -> list[Side]:

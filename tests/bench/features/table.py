@@ -52,8 +52,9 @@ def line(result: Result, size: int, sides: list[str]) -> list[str]:
     for kind in range(len(Cost._fields)):
         cells += [duration(costs[side][kind]) if side in costs else "" for side in sides]
         cells.append(number(ratios[kind]) if ratios else "")
-    cells += [number(over(costs[side], medians(result, small)[side]).cpu)
-              if size == large and side in costs else "" for side in sides]
+    smaller = medians(result, small) if size == large else {}
+    cells += [number(over(costs[side], smaller[side]).cpu)
+              if side in costs and side in smaller else "" for side in sides]
     notes = ["~"] * (size in result.still_compiling)
     if ratios:
         if min(ratios) < TARGET.wait:

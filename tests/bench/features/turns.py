@@ -16,7 +16,7 @@ import harness
 import rival
 
 from features.rows import Operation, Row, Trial, nothing
-from features.stages import BASELINE, OURS, PEER, Side
+from features.stages import BASELINE, OURS, PEER, Side, blamed_on, set_up, summary
 
 TURN_SECONDS = float(os.environ.get("BENCH_TURN_SECONDS", 0.1))
 # For each size of each row. A new JVM, which has compiled nothing yet, gets ten times as long.
@@ -70,41 +70,36 @@ def warm_up(row: Row, side: Side, operation: Operation) -> None:
                            "the removal of deleted topics")
 
 
-@contextlib.contextmanager
-def blamed_on(side: Side) -> Iterator[None]:
-    try:
-        yield
-    except Exception as error:
-        error.add_note(f"(side: {side.name})")
-        raise
-
-
 def measure_size(result: Result, size: int, runs: int, shared: list[tuple[Side, Any]]) -> None:
-    row, costs, turns, compiling = result.row, defaultdict(list), [], []
+    row, costs, prepared, turns, compiling = result.row, defaultdict(list), [], [], []
     with contextlib.ExitStack() as stack:
         for side, state in shared:
             if side.name == PEER and not row.peer:
                 continue
-            with blamed_on(side):
-                trial = stack.enter_context(Trial(side, size, state))
+            with blamed_on(side.name):
+                trial = set_up(stack, side.name, Trial(side, size, state))
                 if row.is_program:
                     trial.meter.processes = []
-                turns.append((trial, row.prepare(trial)))
-        for trial, operation in turns:
-            with blamed_on(trial.side):
+                prepared.append((trial, row.prepare(trial)))
+
+        for trial, operation in prepared:
+            with blamed_on(trial.side.name):
                 warm_up(row, trial.side, operation)
+                turns.append((trial, operation))
+
         for run in range(runs):
             # Each run begins with another side, so that none always follows the same one.
             first = run % len(turns)
             for trial, operation in turns[first:] + turns[:first]:
                 def turn() -> None:
                     costs[trial.side.name].append(take_turn(trial, operation))
-                with blamed_on(trial.side):
+                with blamed_on(trial.side.name):
                     if trial.side.name == PEER and not row.is_program:
                         compiling.append(rival.compiler_percent(turn, trial.side.processes))
                     else:
                         turn()
-    result.costs[size] = dict(costs)
+
+    result.costs[size] = {side: taken for side, taken in costs.items() if len(taken) == runs}
     if sum(compiling) > rival.QUIET_PERCENT * len(compiling):
         result.still_compiling.add(size)
 
@@ -116,13 +111,8 @@ def failing(results: list[Result]) -> Iterator[None]:
         yield
     except Exception as error:
         traceback.print_exc()
-        # A clean-up that fails would hide the cause.
-        first: BaseException = error
-        while first.__context__:
-            first = first.__context__
-        summary = " ".join("".join(traceback.format_exception_only(first)).split())
         for result in results:
-            result.failure = result.failure or summary
+            result.failure = result.failure or summary(error)
 
 
 def grouped(results: list[Result], key: Callable[[Row], Hashable]) -> list[list[Result]]:
@@ -165,9 +155,9 @@ class Session:
             shared = []
             for side in sides:
                 if has_peer or side.name != PEER:
-                    with blamed_on(side):
+                    with blamed_on(side.name):
                         fixture = results[0].row.fixture(side, size)
-                        shared.append((side, stack.enter_context(fixture)))
+                        shared.append((side, set_up(stack, side.name, fixture)))
             for result in results:
                 self.step += 1
                 if not result.failure:
