@@ -3,6 +3,9 @@
 Each cluster has one node. MirrorMaker is warmed up once for each direction, and then serves all
 runs. Each of our runs has a new standby, and our commands count in full. The Kafka that both tools
 copy from and back to becomes warm during MirrorMaker's first warm-up.
+
+One row has Kafka's own replication in the second column instead: a warm broker copies the same
+topic as our mirror, by becoming a new replica. It is timed from the request for the reassignment.
 """
 
 import os
@@ -13,12 +16,15 @@ import harness
 import rival
 from bench_mirroring import LAG_METER_FLAGS
 from confluent_kafka import OFFSET_END, TopicPartition
+from features import data, mirrors, stages
+from features.rows import Trial
 from harness.standby.backfill import ends, write_properties
 from measure import RECORD_BYTES, Comparison, WarmClient, create, temporary_topic
 
 GIGABYTES = float(os.environ.get("BENCH_MIRRORMAKER_GB", 1))
-RECORDS = int(GIGABYTES * 1e9 / RECORD_BYTES)
 PARTITIONS = 4
+RECORDS_PER_PARTITION = int(GIGABYTES * 1e9 / RECORD_BYTES / PARTITIONS)
+RECORDS = PARTITIONS * RECORDS_PER_PARTITION
 LAG_MB_PER_S = 5
 LAG_SECONDS = 9
 # Frees the disk space of deleted records within a run.
@@ -30,6 +36,7 @@ ROWS = [
     Comparison(f"lag at {LAG_MB_PER_S} MB/s, median", "ms"),
     Comparison(f"lag at {LAG_MB_PER_S} MB/s, 99th percentile", "ms"),
     Comparison(f"backfill {GIGABYTES:g} GB", "MB/s", 2),
+    Comparison(f"catch-up of {GIGABYTES:g} GB, beside a new replica", "MB/s"),
 ]
 
 
@@ -101,10 +108,24 @@ def our_copy(source, topic):
                 *lag(source, standby, live, LAG_MB_PER_S, LAG_SECONDS))
 
 
-def our_copies(client, source, runs):
-    with temporary_topic(source, PARTITIONS) as topic:
-        client.produce(source, topic, RECORDS)
-        return [our_copy(source, topic) for _ in range(runs)]
+def replica_copies(source, topic, runs):
+    """MB/s in each run."""
+    def workload():
+        os.sync()
+        trial.meter.start()
+        copy()
+        return GIGABYTES * 1000 / trial.meter.wait
+
+    filled = data.Topic(topic, identity=0, partitions=PARTITIONS), RECORDS_PER_PARTITION
+    with stages.SecondBroker(source) as broker:
+        with Trial(stages.Side(stages.PEER, broker, source=source), RECORDS, filled) as trial:
+            copy = mirrors.first_copy(trial)
+            rates = rival.warm_runs(workload, [*rival.jvms(broker), *rival.jvms(source)], runs)
+        # A broker that is killed stays in the cluster for a while, and would get new partitions.
+        broker.stop_node(1)
+
+    source.wait_ready()
+    return rates
 
 
 def their_backfills(client, kafka, runs):
@@ -135,7 +156,13 @@ def measure(report, runs):
     print("Beside Kafka with MirrorMaker 2:")
     with WarmClient() as client, rival.Kafka(overrides=PROMPT_RETENTION) as kafka:
         theirs = their_copies(client, kafka, runs)
-        ours = our_copies(client, kafka, runs)
-        theirs = [(*run, rate) for run, rate in zip(theirs, their_backfills(client, kafka, runs))]
-        ours = [(*run, our_backfill(client, kafka)) for run in ours]
+        with temporary_topic(kafka, PARTITIONS) as topic:
+            client.produce(kafka, topic, RECORDS)
+            ours = [our_copy(kafka, topic) for _ in range(runs)]
+            replicas = replica_copies(kafka, topic, runs)
+
+        backfills = their_backfills(client, kafka, runs)
+        theirs = [(*run, *rates) for run, *rates in zip(theirs, backfills, replicas)]
+        ours = [(*run, our_backfill(client, kafka), run[0]) for run in ours]
+
     report.compare(ROWS, ours, theirs)

@@ -3,6 +3,7 @@
 import json
 import statistics
 import subprocess
+from itertools import batched
 from pathlib import Path
 from xml.sax.saxutils import escape
 
@@ -25,8 +26,12 @@ PANELS = [
      "fetch, per broker CPU second"),
     ("Starting three nodes (less is better)", "Kafka 4.4", "start", "the same, seen from outside"),
 ]
+# A further competitor in the panel of a row, and its own row. That is of the same part, so all bars
+# of a panel are from the same runs.
+FURTHER_BARS = {"catch-up of 1 GB": ("Kafka replica", "catch-up of 1 GB, beside a new replica")}
 # In pixels.
-MARGIN, PANEL_WIDTH, PANEL_HEIGHT, NAME_WIDTH, BAR_WIDTH, BAR_HEIGHT = 16, 460, 84, 100, 125, 16
+MARGIN, PANEL_WIDTH, NAME_WIDTH, BAR_WIDTH = 16, 460, 100, 125
+TITLE_HEIGHT, LINE_HEIGHT, BAR_HEIGHT = 24, 22, 16
 
 
 def combine(rows, runs):
@@ -55,30 +60,45 @@ def save(part, rows):
         CHART.write_text(chart(results))
 
 
-def panel(title, competitor, row):
-    """Two bars on a linear scale that begins at zero."""
-    medians = {key: statistics.median(row[key]) for key in ("heliograph", "other")}
+def bars(competitor, rows, what):
+    """The name, the figures and the unit of each bar of a panel. Ours is the first."""
+    row = next(row for row in rows if row["what"] == what)
+    name, further = FURTHER_BARS.get(what, (None, None))
+    return [("Heliograph", row["heliograph"], row["unit"]),
+            *((name, row["other"], row["unit"]) for row in rows if row["what"] == further),
+            (competitor, row["other"], row["unit"])]
+
+
+def panel(title, bars):
+    """Draws the bars on a linear scale that begins at zero."""
+    longest = max(statistics.median(figures) for _, figures, _ in bars)
     yield f'<text y="14" font-weight="bold">{escape(title)}</text>'
-    for name, key, colour, top in (("Heliograph", "heliograph", "#e0a100", 24),
-                                   (competitor, "other", "#7d8794", 46)):
-        width = max(1, round(BAR_WIDTH * medians[key] / max(medians.values())))
+
+    for index, (name, figures, unit) in enumerate(bars):
+        width = max(1, round(BAR_WIDTH * statistics.median(figures) / longest))
+        top = TITLE_HEIGHT + index * LINE_HEIGHT
         baseline = top + BAR_HEIGHT - 3
+        colour = "#7d8794" if index else "#e0a100"
         yield f'<text y="{baseline}">{name}</text>'
         yield (f'<rect x="{NAME_WIDTH}" y="{top}" width="{width}" height="{BAR_HEIGHT}" '
                f'fill="{colour}"/>')
-        yield (f'<text x="{NAME_WIDTH + width + 6}" y="{baseline}">'
-               f'{summary(row[key], row["unit"])}</text>')
+        yield f'<text x="{NAME_WIDTH + width + 6}" y="{baseline}">{summary(figures, unit)}</text>'
 
 
 def chart(results):
     """The SVG image, with two panels in each row."""
-    width, height = 2 * (MARGIN + PANEL_WIDTH), MARGIN + len(PANELS) // 2 * PANEL_HEIGHT
-    lines = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}"',
-             '     font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#1f2328">',
-             '<rect width="100%" height="100%" fill="white"/>']
-    for index, (title, competitor, part, what) in enumerate(PANELS):
-        [row] = [row for row in results[part]["rows"] if row["what"] == what]
-        left, top = MARGIN + index % 2 * PANEL_WIDTH, MARGIN + index // 2 * PANEL_HEIGHT
-        lines += [f'<g transform="translate({left} {top})">', *panel(title, competitor, row),
-                  "</g>"]
-    return "\n".join([*lines, "</svg>\n"])
+    panels = [(title, bars(competitor, results[part]["rows"], what))
+              for title, competitor, part, what in PANELS]
+
+    lines, top = [], MARGIN
+    for pair in batched(panels, 2, strict=True):
+        for column, (title, shown) in enumerate(pair):
+            lines += [f'<g transform="translate({MARGIN + column * PANEL_WIDTH} {top})">',
+                      *panel(title, shown), "</g>"]
+        top += TITLE_HEIGHT + max(len(shown) for _, shown in pair) * LINE_HEIGHT + MARGIN
+
+    width = 2 * (MARGIN + PANEL_WIDTH)
+    return "\n".join([
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {top}"',
+        '     font-family="Helvetica, Arial, sans-serif" font-size="13" fill="#1f2328">',
+        '<rect width="100%" height="100%" fill="white"/>', *lines, "</svg>\n"])
