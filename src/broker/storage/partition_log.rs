@@ -316,14 +316,23 @@ impl PartitionLog {
     }
 
     fn try_roll(&mut self, base: Offset) -> Result<(), Error> {
-        self.complete_epochs()?;
         self.active.complete_indexes(&self.files, &self.dir)?;
+        let previous = Arc::clone(&self.active.segment);
+        self.start_segment(base)?;
+        previous.seal();
+        Ok(())
+    }
+
+    /// Starts a new active segment at `base`. Unless the caller seals the previous one, its
+    /// indexes stay in memory for its readers.
+    fn start_segment(&mut self, base: Offset) -> Result<(), Error> {
+        self.complete_epochs()?;
         self.write_snapshot(base)?;
         self.names_durable = false;
+
         let next = ActiveSegment::create(&self.files, &self.dir, base)?;
-        let sealed = std::mem::replace(&mut self.active, next);
-        sealed.segment.seal();
-        self.to_sync.push(SealedSegment::new(sealed.segment));
+        let previous = std::mem::replace(&mut self.active, next);
+        self.to_sync.push(SealedSegment::new(previous.segment));
         self.view.push_segment(&self.active.segment);
         Ok(())
     }

@@ -582,6 +582,20 @@ fn raising_the_log_start_deletes_only_whole_segments() {
 }
 
 #[test]
+fn deleting_all_records_writes_no_indexes_for_the_deleted_segment() {
+    let bench = Bench::new();
+    let lease = bench.lease();
+    bench.produce(&lease, produced(1)).unwrap();
+    advance(&lease, 1);
+
+    bench.set_log_start(&lease, 1).unwrap();
+
+    let names = bench.names();
+    assert!(names.iter().any(|name| name.ends_with(".log.deleted")), "{names:?}");
+    assert!(!names.iter().any(|name| name.contains("index")), "{names:?}");
+}
+
+#[test]
 fn copied_batches_are_stored_unchanged() {
     let bench = Bench::new();
     let lease = bench.lease();

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use protocol::ids::Offset;
 
-use super::PartitionLog;
+use super::{PartitionLog, overwrite_sector};
 use crate::active_segment::ActiveSegment;
 use crate::compaction::swap::mark_deleted;
 use crate::disk::ReadMode;
@@ -389,8 +389,8 @@ impl PartitionLog {
             self.or_close(synced)?;
             self.recovery_point = self.next_offset;
         }
-        if start == self.next_offset && self.active.bytes() > 0 {
-            self.roll(start)?;
+        if start == self.next_offset {
+            self.retire_active()?;
         }
         self.changed = true;
         self.view.set_log_start(start);
@@ -408,11 +408,21 @@ impl PartitionLog {
 
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        if self.active.bytes() > 0 {
-            self.roll(start)?;
-        }
+        self.retire_active()?;
         let removed = self.remove_below(start);
         self.or_close(removed)
+    }
+
+    /// Starts an empty segment, so that the active one can be removed. That one gets no index
+    /// files, which would be deleted at once. If a crash keeps it, recovery rebuilds them.
+    fn retire_active(&mut self) -> Result<(), Error> {
+        if self.active.bytes() == 0 {
+            return Ok(());
+        }
+
+        self.flush()?;
+        let started = self.start_segment(self.next_offset);
+        self.or_close(started)
     }
 
     fn remove_below(&mut self, start: Offset) -> Result<(), Error> {
@@ -430,7 +440,7 @@ impl PartitionLog {
         self.view.change_producers(|states| states.advance_log_start(start));
         self.view.refresh_transactions();
         if self.view.change_epochs(|epochs| epochs.truncate_from_start(start)) {
-            self.write_epochs()?;
+            self.write_epochs_with(overwrite_sector)?;
         }
         Ok(())
     }
