@@ -308,8 +308,11 @@ impl MirrorHandle {
     pub fn lag(&self, image: &MetadataImage, partition: TopicIdPartition, log_end: Offset) -> Lag {
         let clock = &self.shared.clock;
         let seen = self.shared.offsets.lag(partition, log_end, clock.now());
-        let stored = stored_end(image, partition, log_end).filter(|_| seen.source_offset < 0);
-        let Some(stored) = stored else { return seen };
+        if seen.source_offset >= 0 {
+            return seen;
+        }
+
+        let Some(stored) = stored_end(image, partition, log_end) else { return seen };
 
         // A new leader that is about to fetch must not take the source for silent.
         let topic = image.logs().by_id(partition.topic_id);

@@ -210,7 +210,7 @@ pub fn differences(
 
 /// Compares values, ignoring the order of a list.
 fn differs(left: &str, right: &str) -> bool {
-    list_items(left) != list_items(right)
+    left != right && list_items(left) != list_items(right)
 }
 
 fn list_items(value: &str) -> BTreeSet<&str> {
