@@ -16,12 +16,14 @@ use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::messages::describe_mirror_details_response::DescribedMirrorPartition;
+use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, CreatePartitionsRequest, CreateTopicsRequest,
-    DescribeMirrorDetailsRequest, ListMirrorsRequest, ProduceRequest, ProduceResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    DescribeMirrorDetailsRequest, DescribeMirrorsRequest, ListMirrorsRequest,
+    PauseMirrorTopicsRequest, ProduceRequest, ProduceResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StopMirrorTopicsRequest, describe_mirrors_response,
 };
 use raft::{MirrorDesired, MirrorRole};
 use storage::{ReadMode, ReadUpTo};
@@ -296,9 +298,31 @@ fn assert_report_is_published(destination: &DevCluster, topic: &str, state: Mirr
             keeps_local_records: false,
             last_stop: None,
         };
-        let is_unchanged = (state, desired) == (MirroringState::Mirroring, MirrorDesired::Active);
+        let is_unchanged = matches!(
+            (state, desired),
+            (MirroringState::Mirroring, MirrorDesired::Active)
+                | (MirroringState::Paused, MirrorDesired::Paused)
+        );
         assert_eq!(shared.publication(&commanded, epoch).is_some(), is_unchanged, "{desired:?}");
     }
+}
+
+/// Waits until the three partitions of a topic are in `state`. DescribeMirrors must then have the
+/// same values as DescribeMirrorDetails.
+async fn assert_descriptions_agree(destination: &DevCluster, topic: &str, state: &str) {
+    let details = wait_for(destination, topic, 3, |row| row.state == state && row.lag == 0).await;
+    let expected =
+        details.into_iter().map(|row| describe_mirrors_response::DescribedMirrorPartition {
+            partition_index: row.partition_index,
+            source_offset: row.source_offset,
+            destination_offset: row.destination_offset,
+            lag: row.lag,
+            state: row.state,
+            last_mirror_epoch: row.last_mirror_epoch,
+        });
+
+    let response = send(destination, DescribeMirrorsRequest::default()).await;
+    assert_eq!(response.mirrors[0].topics[0].partitions, expected.collect::<Vec<_>>());
 }
 
 async fn mirrors_grows_and_fails_over(name: &str, nodes: usize, links: LinkMode) {
@@ -375,6 +399,31 @@ async fn three_nodes_mirror_grow_and_fail_over_in_one_process() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_mirror_grow_and_fail_over_over_sockets() {
     mirrors_grows_and_fails_over("three-tcp", 3, LinkMode::Tcp).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_lasting_state_is_published_and_described_as_in_the_details() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut source = start("states-source", 1, LinkMode::Local, &dir.path().join("s")).await;
+    let mut destination = start("states", 1, LinkMode::Local, &dir.path().join("d")).await;
+    create_topic(&source, "orders", 3, ("segment.ms", "86400000")).await;
+    produce(&source, &client_of(&source), ("orders", 0), 2, 5).await.unwrap();
+
+    assert_eq!(create_mirror(&destination, &source.bootstrap()).await.error_code, 0);
+    assert_eq!(start_topics(&destination, &["orders"], &[]).await.error_code, 0);
+    assert_descriptions_agree(&destination, "orders", "MIRRORING").await;
+
+    let topic = PauseMirrorTopic { topic_name: "orders".to_owned(), ..Default::default() };
+    let pause = PauseMirrorTopicsRequest { mirror_name: MIRROR.to_owned(), topics: vec![topic] };
+    assert_eq!(send(&destination, pause).await.error_code, 0);
+    assert_descriptions_agree(&destination, "orders", "PAUSED").await;
+    assert_report_is_published(&destination, "orders", MirroringState::Paused);
+
+    stop_topic(&destination, "orders").await;
+    assert_descriptions_agree(&destination, "orders", "STOPPED").await;
+
+    destination.stop().await;
+    source.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
