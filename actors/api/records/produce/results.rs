@@ -143,6 +143,8 @@ impl Results {
     }
 }
 
+/// Awaits the results from the last to the first. Writes mostly complete in the order of the
+/// request, so in that order each would wake the connection, and start a timer for the next.
 async fn gather(
     topics: Vec<PendingTopic>,
     timeout: Option<Duration>,
@@ -151,9 +153,9 @@ async fn gather(
     let started_at = Instant::now();
     let mut early = EarlyWrites::default();
     let mut responses = Vec::with_capacity(topics.len());
-    for topic in topics {
+    for topic in topics.into_iter().rev() {
         let mut partition_responses = Vec::with_capacity(topic.partitions.len());
-        for (index, pending) in topic.partitions {
+        for (index, pending) in topic.partitions.into_iter().rev() {
             let id = TopicIdPartition { topic_id: topic.topic_id, partition: index };
             partition_responses.push(match pending {
                 Pending::Refused(error) => error_response(index, &error),
@@ -181,12 +183,14 @@ async fn gather(
             });
         }
 
+        partition_responses.reverse();
         responses.push(TopicProduceResponse {
             name: topic.name,
             topic_id: topic.topic_id.0,
             partition_responses,
         });
     }
+    responses.reverse();
 
     let partitions = responses.iter().flat_map(|topic| &topic.partition_responses);
     let leaders = partitions.map(|partition| partition.current_leader.leader_id);
@@ -265,5 +269,69 @@ fn invalid_response(index: PartitionIndex, refusal: &RefusedBatch) -> PartitionP
         log_append_time_ms: -1,
         log_start_offset: -1,
         ..PartitionProduceResponse::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::poll_fn;
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+    use protocol::ids::{NodeId, Offset};
+
+    use super::*;
+    use crate::test_nodes::TestNodes;
+
+    /// A write that is appended at `offset` once the sender is dropped.
+    fn pending_append(offset: Offset) -> (oneshot::Sender<()>, Pending) {
+        let result = AppendResult {
+            first_offset: offset,
+            last_offset: offset,
+            log_append_time: -1,
+            log_start: Offset::ZERO,
+        };
+        let (sender, receiver) = oneshot::channel();
+        let outcome = Box::pin(receiver.map(move |_| Ok(result)));
+        let (_, taken) = oneshot::channel();
+        (sender, Pending::Append(ProducerId(1), PendingAppend { outcome, taken }))
+    }
+
+    #[tokio::test]
+    async fn writes_that_complete_in_order_wake_their_request_once_and_keep_their_order() {
+        let nodes = TestNodes::start(1, "").await;
+        let context = RequestContext::of_peer(Arc::clone(nodes.node(1)), NodeId(2), 9);
+        let mut results = Results::new(&ProduceRequest::default());
+        let mut senders = Vec::new();
+        for (name, indexes) in [("a", 0..3), ("b", 3..6)] {
+            results.add_topic(name.to_owned(), TopicId::ZERO, indexes.len());
+            for index in indexes {
+                let position = results.add_partition(PartitionIndex(index));
+                let (sender, pending) = pending_append(Offset(index.into()));
+                results.set(position, pending);
+                senders.push(sender);
+            }
+        }
+
+        let polls = Cell::new(0);
+        let mut gathered = pin!(gather(results.topics, Some(Duration::from_secs(600)), &context));
+        let counted = pin!(poll_fn(|task| {
+            polls.set(polls.get() + 1);
+            gathered.as_mut().poll(task)
+        }));
+        let complete = async {
+            for sender in senders {
+                drop(sender);
+                tokio::task::yield_now().await;
+            }
+        };
+        let (response, ()) = tokio::join!(net::when_woken(counted), complete);
+
+        assert_eq!(polls.get(), 2);
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let offsets: Vec<_> = partitions.map(|partition| partition.base_offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4, 5]);
     }
 }
