@@ -55,15 +55,19 @@ impl AclsImage {
                 && filter.principal_filter.as_ref().is_none_or(|wanted| *wanted == acl.principal)
                 && filter.host_filter.as_ref().is_none_or(|wanted| *wanted == acl.host)
         };
-        let count = |_: &&Acl| *examined += 1;
-        Ok(match &filter.resource_name_filter {
-            None => self.iter().inspect(count).filter(matches).collect(),
-            Some(name) if is_match_filter => {
-                let all = self.iter().inspect(count);
-                all.filter(|acl| acl.applies_to(name)).filter(matches).collect()
-            }
-            Some(name) => self.named(name).inspect(count).filter(matches).collect(),
-        })
+
+        let candidates: Box<dyn Iterator<Item = &Acl>> =
+            match (&filter.resource_name_filter, &filter.principal_filter) {
+                (Some(name), _) if is_match_filter => Box::new(self.applying_to(name)),
+                (Some(name), _) => Box::new(self.named(name)),
+                (None, Some(principal)) => Box::new(self.of_principal(principal, None)),
+                (None, None) => Box::new(self.iter()),
+            };
+        let mut found: Vec<_> = candidates.inspect(|_| *examined += 1).filter(matches).collect();
+
+        found.sort_unstable();
+        found.dedup();
+        Ok(found)
     }
 }
 

@@ -1,5 +1,5 @@
-//! The ACLs of the image, indexed by resource and then by principal, so that a lookup reads only
-//! those that can apply.
+//! The ACLs of the image, indexed by resource and by principal, so that a lookup reads only those
+//! that can apply.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,23 +27,24 @@ pub struct AclCaller<'a> {
 /// The ACLs of one resource pattern by principal, each with the network of its host.
 type Entries = OrdMap<Arc<str>, BTreeMap<Arc<Acl>, Option<IpNet>>>;
 
-/// An ACL that allows something, in an order that keeps together what a principal may do to a type
-/// of resource.
+/// An ACL in an order that keeps together those of a principal, and among them those with the same
+/// effect.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Grant {
-    resource_type: ResourceType,
-    operation: Operation,
+struct ByPrincipal {
     principal: Arc<str>,
-    /// `None` only in the lower bound of a search.
+    /// This and `acl` are `None` only in the lower bound of a search.
+    effect: Option<Effect>,
     acl: Option<Arc<Acl>>,
 }
 
-impl Grant {
-    fn of(acl: Arc<Acl>) -> Grant {
-        Grant {
-            resource_type: acl.resource_type,
-            operation: acl.operation,
+/// What an ACL allows or denies, on which type of resource.
+type Effect = (Permission, Operation, ResourceType);
+
+impl ByPrincipal {
+    fn of(acl: Arc<Acl>) -> ByPrincipal {
+        ByPrincipal {
             principal: Arc::from(acl.principal.as_str()),
+            effect: Some((acl.permission, acl.operation, acl.resource_type)),
             acl: Some(acl),
         }
     }
@@ -53,8 +54,8 @@ impl Grant {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclsImage {
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<Arc<str>, Entries>>,
-    /// The same ACLs, without those that deny.
-    grants: OrdSet<Grant>,
+    /// The same ACLs.
+    by_principal: OrdSet<ByPrincipal>,
     /// The ACLs that each mirror has copied.
     pub(crate) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
     /// New topics, each with the mirror that has yet to copy its ACLs.
@@ -70,6 +71,25 @@ impl AclsImage {
     /// The ACLs with exactly this name, sorted.
     pub(super) fn named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Acl> {
         self.patterns.values().filter_map(move |names| names.get(name)).flat_map(acls_of)
+    }
+
+    /// The ACLs of any type whose pattern matches this name, in no order, and perhaps repeated.
+    pub(super) fn applying_to<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Acl> {
+        let types = ResourceType::VALUES.iter();
+        types.flat_map(move |of| self.covering(*of, PatternType::Literal, name)).flat_map(acls_of)
+    }
+
+    /// The ACLs with exactly this principal, in no order. With an effect, only those that have it.
+    pub(super) fn of_principal<'a>(
+        &'a self,
+        principal: &'a str,
+        effect: Option<Effect>,
+    ) -> impl Iterator<Item = &'a Acl> {
+        let first = ByPrincipal { principal: Arc::from(principal), effect, acl: None };
+        let entries = self.by_principal.range(first..).take_while(move |entry| {
+            &*entry.principal == principal && (effect.is_none() || entry.effect == effect)
+        });
+        entries.filter_map(|entry| entry.acl.as_deref())
     }
 
     /// The names of the patterns for a type of resource that begin with `prefix`.
@@ -115,7 +135,8 @@ impl AclsImage {
         };
         let mut grants = Operation::VALUES.iter().copied().filter(covers).flat_map(|granted| {
             let principals = [caller.principal, EVERYONE].into_iter();
-            principals.flat_map(move |principal| self.granted(resource_type, granted, principal))
+            let effect = Some((Permission::Allow, granted, resource_type));
+            principals.flat_map(move |principal| self.of_principal(principal, effect))
         });
 
         grants.any(|acl| {
@@ -125,21 +146,6 @@ impl AclsImage {
                 .iter()
                 .all(|found| found.is_some_and(|operations| operations.contains(operation)))
         })
-    }
-
-    /// The ACLs that allow exactly this operation to exactly this principal.
-    fn granted<'a>(
-        &'a self,
-        resource_type: ResourceType,
-        operation: Operation,
-        principal: &'a str,
-    ) -> impl Iterator<Item = &'a Acl> {
-        let first = Grant { resource_type, operation, principal: Arc::from(principal), acl: None };
-        let grants = self.grants.range(first..).take_while(move |grant| {
-            (grant.resource_type, grant.operation, &*grant.principal)
-                == (resource_type, operation, principal)
-        });
-        grants.filter_map(|grant| grant.acl.as_deref())
     }
 
     /// The entries that apply to every resource that a pattern matches.
@@ -173,9 +179,7 @@ impl AclsImage {
 
         let acl = Arc::new(acl.clone());
         own.insert(Arc::clone(&acl), network);
-        if acl.permission == Permission::Allow {
-            self.grants.insert(Grant::of(acl));
-        }
+        self.by_principal.insert(ByPrincipal::of(acl));
     }
 
     pub(crate) fn remove(&mut self, acl: &Acl) {
@@ -186,7 +190,7 @@ impl AclsImage {
         let Some(own) = entries.get_mut(acl.principal.as_str()) else { return };
 
         if let Some((removed, _)) = own.remove_entry(acl) {
-            self.grants.remove(&Grant::of(removed));
+            self.by_principal.remove(&ByPrincipal::of(removed));
         }
         if own.is_empty() {
             entries.remove(acl.principal.as_str());

@@ -24,7 +24,7 @@ use crate::metadata::records::MetadataRecord;
 pub(super) const CHANGES_MAX: usize = 10_000;
 
 /// Once the filters of a request have read this many ACLs, its other filters are refused. A filter
-/// without an exact resource name reads all, and the controller decides nothing else meanwhile.
+/// without a name or a principal reads all, and the controller decides nothing else meanwhile.
 const EXAMINED_MAX: usize = 2_000_000;
 
 impl MetadataImage {

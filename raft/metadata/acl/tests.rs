@@ -196,6 +196,29 @@ fn filters_select_by_pattern_and_find_mirrors_only_by_their_type() {
 }
 
 #[test]
+fn filters_with_a_principal_or_a_name_read_only_its_acls() {
+    let to = |principal: &str, acl| AclCreation { principal: principal.to_owned(), ..acl };
+    let image = image_of(&[
+        acl(Deny, Write, "c"),
+        acl(Allow, Read, "b"),
+        acl(Allow, Write, "a"),
+        to("User:alic", acl(Allow, Read, "*")),
+        to("User:alice2", acl(Deny, Read, "b+")),
+    ]);
+    let search = |filter: DeleteAclsFilter| {
+        let mut examined = 0;
+        let found = image.acls.matching(&filter, &mut examined).unwrap();
+        (found.iter().map(|acl| acl.name.as_str()).collect::<String>(), examined)
+    };
+
+    let of_alice =
+        DeleteAclsFilter { principal_filter: Some("User:alice".into()), ..filter(1, None) };
+    assert_eq!(search(of_alice), ("abc".to_owned(), 3));
+    assert_eq!(search(filter(2, Some("b"))), ("*bb".to_owned(), 3));
+    assert_eq!(search(filter(2, Some("*"))).0, "*");
+}
+
+#[test]
 fn a_request_for_too_many_acls_changes_nothing() {
     let acls: Vec<_> = (0..=CHANGES_MAX).map(|n| acl(Allow, Read, &format!("t{n}"))).collect();
     let mut image = image_of(&acls[1..]);
