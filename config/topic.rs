@@ -300,10 +300,12 @@ fn describe_setting(
             table::find(name).into_iter().flat_map(|key| broker_synonyms(key, broker.layers())),
         );
     }
-    let fallback = key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
+
+    let fallback = || key.default.map(|raw| synonym(key.name, raw, SettingSource::Default));
     if key.synonyms.is_empty() || synonyms.is_empty() {
-        synonyms.extend(fallback.clone());
+        synonyms.extend(fallback());
     }
+
     let inherited =
         synonyms.first().map(|first| first.source) != Some(SettingSource::DynamicTopic);
     let value_here = synonyms
@@ -311,7 +313,7 @@ fn describe_setting(
         .and_then(|first| first.value.as_deref().map(|raw| in_topic_units(&first.name, raw)));
     let mut described = SettingDescription::new(key, synonyms);
     if inherited {
-        described.value = value_here.or_else(|| fallback.and_then(|fallback| fallback.value));
+        described.value = value_here.or_else(|| fallback()?.value);
     }
     described
 }

@@ -1,6 +1,9 @@
 //! All broker settings, gathered from the file of each area. Kafka's settings that this version
 //! does not act on are in `not_built.rs`.
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use super::listener_prefix::ListenerKey;
 use super::not_built::BROKER_NOT_BUILT;
 use super::{
@@ -44,11 +47,20 @@ pub(super) fn described() -> impl Iterator<Item = &'static SettingKey> {
         .filter(|key| chaos::KEYS.iter().chain(console::KEYS).all(|other| other.name != key.name))
 }
 
+/// All settings by name. Describing one topic looks up dozens of them.
+static BY_NAME: LazyLock<HashMap<&str, &SettingKey>> = LazyLock::new(|| {
+    let mut by_name = HashMap::new();
+    for key in built().chain(BROKER_NOT_BUILT) {
+        by_name.entry(key.name).or_insert(key);
+    }
+    by_name
+});
+
 /// The setting with that name, built or not. The name may have a listener's prefix.
 pub(crate) fn find(name: &str) -> Option<&'static SettingKey> {
     let name =
         ListenerKey::parse(name).filter(ListenerKey::is_valid).map_or(name, |parsed| parsed.key);
-    built().chain(BROKER_NOT_BUILT).find(|key| key.name == name)
+    BY_NAME.get(name).copied()
 }
 
 /// Names of all settings, built or not.
