@@ -46,7 +46,10 @@ impl MirroredPartitions for CurrentImage {
     }
 
     fn is_mirrored(&self, id: TopicIdPartition) -> bool {
-        self.0.image().mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+        let image = self.0.image();
+        // Most topics are in no mirror, and that is quicker to find out than a partition's role.
+        image.logs().by_id(id.topic_id).is_some_and(|topic| topic.mirror.is_some())
+            && image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
     }
 
     fn is_closed(&self, topic_id: TopicId) -> bool {

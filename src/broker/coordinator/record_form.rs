@@ -9,6 +9,9 @@ use crate::machine::UnreadableRecord;
 /// Maximum length of a string in a key: key schemas are not flexible, so lengths are `int16`.
 pub(crate) const KEY_STRING_BYTES_MAX: usize = 32_767;
 
+/// Room for most keys and values, so that their buffer need not grow field by field.
+const USUAL_BYTES: usize = 96;
+
 /// A group id up to this length may be repeated for any number of partitions.
 const ORDINARY_ID_BYTES: usize = 255;
 
@@ -38,7 +41,7 @@ pub(crate) fn value<M: Message>(version: i16, fields: &M) -> Bytes {
 }
 
 fn prefixed<M: Message>(prefix: i16, version: i16, fields: &M) -> Bytes {
-    let mut out = BytesMut::new();
+    let mut out = BytesMut::with_capacity(USUAL_BYTES);
     out.put_i16(prefix);
     fields.encode(&mut out, version).expect("strings of a record were bounded by the command");
     out.freeze()

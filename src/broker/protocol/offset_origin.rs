@@ -118,18 +118,20 @@ impl OffsetOrigin {
     /// Encodes the origin as the content of the tagged field.
     #[must_use]
     pub fn encode(self) -> Bytes {
-        let mut bytes = BytesMut::new();
-        if self != Self::default() {
-            bytes.put_u8(self.author as u8);
-            bytes.put_i64(self.copied_offset);
-            bytes.put_i64(self.stopped_at.0);
-            bytes.put_i64(self.missing_ms);
-            bytes.put_i64(self.transaction_offset);
-            bytes.put_u8(self.may_be_raised.into());
-            bytes.put_u8(self.is_swapped.into());
-            bytes.put_u8(self.is_forwarded.into());
-            bytes.put_u8(self.has_local_progress.into());
+        if self == Self::default() {
+            return Bytes::new();
         }
+
+        let mut bytes = BytesMut::new();
+        bytes.put_u8(self.author as u8);
+        bytes.put_i64(self.copied_offset);
+        bytes.put_i64(self.stopped_at.0);
+        bytes.put_i64(self.missing_ms);
+        bytes.put_i64(self.transaction_offset);
+        bytes.put_u8(self.may_be_raised.into());
+        bytes.put_u8(self.is_swapped.into());
+        bytes.put_u8(self.is_forwarded.into());
+        bytes.put_u8(self.has_local_progress.into());
         if self.metadata_end >= 0 || self.has_new_metadata {
             bytes.put_i64(self.metadata_end);
             bytes.put_u8(self.has_new_metadata.into());

@@ -94,7 +94,15 @@ impl OffsetStore {
         if !self.transactional.is_empty() {
             self.transactional.supersede(&name_of(group_id, &place));
         }
-        self.groups.entry(group_id.to_owned()).or_default().insert(place, Box::new(committed));
+
+        // Nearly every commit replaces an offset, which needs no allocation.
+        match self.groups.get_mut(group_id).and_then(|offsets| offsets.get_mut(&place)) {
+            Some(stored) => **stored = committed,
+            None => {
+                let offsets = self.groups.entry(group_id.to_owned()).or_default();
+                offsets.insert(place, Box::new(committed));
+            }
+        }
     }
 
     /// Applies a marker.

@@ -189,9 +189,12 @@ pub(super) fn store(
     });
 }
 
+fn partition_count(request: &OffsetCommitRequest) -> usize {
+    request.topics.iter().map(|topic| topic.partitions.len()).sum()
+}
+
 fn check_size(request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
-    let count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let is_too_large = repeats_too_much(&request.group_id, count);
+    let is_too_large = repeats_too_much(&request.group_id, partition_count(request));
     if is_too_large { Err(ErrorCode::InvalidCommitOffsetSize) } else { Ok(()) }
 }
 
@@ -220,7 +223,7 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: CommitSender) -> PendingCommit {
     let mut response = accept_all(&request);
     let stored = cx.offsets.finder(&request.group_id);
-    let mut offsets = Vec::new();
+    let mut offsets = Vec::with_capacity(partition_count(&request));
     let is_outsider = matches!(sender, CommitSender::Client) && request.member_id.is_empty();
     let held = match sender {
         CommitSender::Mirror => places_in_transactions(cx, &request.group_id),
