@@ -23,7 +23,7 @@ const SHARD_CALLS_MAX: usize = 50;
 pub(crate) fn call_all<'a, T: Send + 'a>(
     calls: impl Iterator<Item = impl Future<Output = T> + Send + 'a> + Send + 'a,
 ) -> BoxFuture<'a, Vec<T>> {
-    stream::iter(calls).buffered(CALLS_MAX).collect().boxed()
+    call_at_most(CALLS_MAX, calls)
 }
 
 /// Like [`call_all`], for commands that may each keep a coordinator busy. Those of a slow account
@@ -33,7 +33,13 @@ pub(crate) fn call_shards<'a, T: Send + 'a>(
     calls: Vec<impl Future<Output = T> + Send + 'a>,
 ) -> BoxFuture<'a, Vec<T>> {
     let is_slow = context.broker.budgets.slow_accounts.contains(&context.session.owner());
-    let at_once = if is_slow { 1 } else { SHARD_CALLS_MAX };
+    call_at_most(if is_slow { 1 } else { SHARD_CALLS_MAX }, calls.into_iter())
+}
+
+fn call_at_most<'a, T: Send + 'a>(
+    at_once: usize,
+    calls: impl Iterator<Item = impl Future<Output = T> + Send + 'a> + Send + 'a,
+) -> BoxFuture<'a, Vec<T>> {
     stream::iter(calls).buffered(at_once).collect().boxed()
 }
 

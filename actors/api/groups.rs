@@ -15,7 +15,7 @@ pub(crate) mod share_offsets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ use raft::acl::{Operation, ResourceType};
 
 use super::{batching, merging, standby};
 use crate::coordinators::{ShardKind, locate};
+use crate::error::Error;
 use crate::request::context::RequestContext;
 
 /// Timeout for requests that do not wait for other members.
@@ -46,8 +47,8 @@ const REBALANCE_SLACK: Duration = Duration::from_secs(60);
 /// Timeout for a sync, which does not know the rebalance timeout: it can be of any length.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The most groups that one command describes. The requests of members pass between two commands.
-const DESCRIBED_AT_ONCE: usize = 64;
+/// The most groups that one command reads. The requests of members pass between two commands.
+const GROUPS_AT_ONCE: usize = 64;
 
 /// First JoinGroup version with a nullable protocol name.
 const NULL_PROTOCOL_VERSION: i16 = 7;
@@ -285,61 +286,94 @@ pub async fn describe(
     DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() }
 }
 
-/// Has groups described, many of a coordinator in one command. The results are in the order
-/// of `group_ids`.
+/// Has groups described. The results are in the order of `group_ids`.
 async fn request_descriptions(
     context: &RequestContext,
     api: DescribeApi,
     group_ids: &[String],
 ) -> Vec<Result<GroupDescription, ErrorCode>> {
-    let Some(count) = locate::partition_count(&context.broker.host.image(), ShardKind::Group)
-    else {
-        return vec![Err(ErrorCode::NotCoordinator); group_ids.len()];
+    let command = |positions: &[usize]| {
+        GroupCommand::Describe(api, positions.iter().map(|at| group_ids[*at].clone()).collect())
     };
-
-    let mut by_shard: BTreeMap<PartitionIndex, Vec<usize>> = BTreeMap::new();
-    for (position, group_id) in group_ids.iter().enumerate() {
-        by_shard.entry(partition_for(group_id, count)).or_default().push(position);
-    }
-
-    let calls = by_shard.iter().map(|(shard, positions)| {
-        let ids = positions.iter().map(|position| &group_ids[*position]).collect();
-        describe_in_shard(context, *shard, api, ids)
-    });
-    let described = batching::call_shards(context, calls.collect()).await.into_iter().flatten();
-
-    let mut results = vec![Err(ErrorCode::UnknownServerError); group_ids.len()];
-    for (position, result) in by_shard.values().flatten().zip(described) {
-        results[*position] = result;
-    }
-    results
+    let query = Query {
+        group_ids: group_ids.iter().map(String::as_str).collect(),
+        command: &command,
+        results: |response| match response {
+            GroupResponse::Descriptions(groups) => Some(groups),
+            _ => None,
+        },
+    };
+    query.send(context).await
 }
 
-async fn describe_in_shard(
-    context: &RequestContext,
-    partition: PartitionIndex,
-    api: DescribeApi,
-    group_ids: Vec<&String>,
-) -> Vec<Result<GroupDescription, ErrorCode>> {
-    let shard = match locate::shard::<GroupMachine>(&context.broker.shards, partition) {
-        Ok(shard) => shard,
-        Err(refusal) => return vec![Err(refusal.code()); group_ids.len()],
-    };
+/// Reads something about many groups, with one command for many groups of a coordinator.
+struct Query<'a, T> {
+    group_ids: Vec<&'a str>,
+    /// Builds the command for the groups at these positions of `group_ids`.
+    command: &'a (dyn Fn(&[usize]) -> GroupCommand + Sync),
+    /// Takes a result for each of those groups out of the response, if it is the expected one.
+    results: fn(GroupResponse) -> Option<Vec<T>>,
+}
 
-    let mut results = Vec::with_capacity(group_ids.len());
-    for chunk in group_ids.chunks(DESCRIBED_AT_ONCE) {
-        let command = GroupCommand::Describe(api, chunk.iter().copied().cloned().collect());
-        match shard.call_for(context.sender(), command, CALL_TIMEOUT).await {
-            Ok(GroupResponse::Descriptions(groups)) => results.extend(groups.into_iter().map(Ok)),
-            Ok(_) => results.extend(chunk.iter().map(|_| Err(ErrorCode::UnknownServerError))),
-            Err(error) => {
-                // Each further command could take as long to fail.
-                let host = &context.broker.host;
-                let rest = group_ids[results.len()..].iter();
-                results.extend(rest.map(|id| Err(standby::groups::client_code(host, id, &error))));
-                break;
+/// The results of one coordinator. If some are missing at the end, `failure` is the reason.
+struct ShardResults<T> {
+    results: VecDeque<T>,
+    failure: Option<Error>,
+}
+
+impl<T: Send> Query<'_, T> {
+    /// Returns the results in the order of the groups.
+    async fn send(&self, context: &RequestContext) -> Vec<Result<T, ErrorCode>> {
+        let host = &context.broker.host;
+        let Some(count) = locate::partition_count(&host.image(), ShardKind::Group) else {
+            return self.group_ids.iter().map(|_| Err(ErrorCode::NotCoordinator)).collect();
+        };
+
+        let shards: Vec<_> = self.group_ids.iter().map(|id| partition_for(id, count)).collect();
+        let mut by_shard: BTreeMap<PartitionIndex, Vec<usize>> = BTreeMap::new();
+        for (position, shard) in shards.iter().enumerate() {
+            by_shard.entry(*shard).or_default().push(position);
+        }
+
+        let calls = by_shard.iter().map(|(shard, positions)| async move {
+            let mut results = VecDeque::new();
+            let failure = self.send_to(context, *shard, positions, &mut results).await.err();
+            (*shard, ShardResults { results, failure })
+        });
+        let answers = batching::call_shards(context, calls.collect()).await;
+        let mut answers: BTreeMap<_, _> = answers.into_iter().collect();
+
+        let results = self.group_ids.iter().zip(&shards).map(|(group_id, shard)| {
+            let answer = answers.get_mut(shard).expect("every shard with a group was called");
+            answer.results.pop_front().ok_or_else(|| match &answer.failure {
+                Some(error) => standby::groups::client_code(host, group_id, error),
+                None => ErrorCode::UnknownServerError,
+            })
+        });
+        results.collect()
+    }
+
+    /// Stops at the first error, because each further command could take as long to fail.
+    async fn send_to(
+        &self,
+        context: &RequestContext,
+        partition: PartitionIndex,
+        positions: &[usize],
+        results: &mut VecDeque<T>,
+    ) -> Result<(), Error> {
+        let shard = locate::shard::<GroupMachine>(&context.broker.shards, partition)?;
+
+        for chunk in positions.chunks(GROUPS_AT_ONCE) {
+            let command = (self.command)(chunk);
+            let response = shard.call_for(context.sender(), command, CALL_TIMEOUT).await?;
+            let Some(more) = (self.results)(response) else { break };
+
+            if results.is_empty() {
+                *results = more.into();
+            } else {
+                results.extend(more);
             }
         }
+        Ok(())
     }
-    results
 }

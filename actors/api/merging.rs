@@ -1,7 +1,7 @@
 //! Merges duplicates in a request, so that a few repeated bytes cannot cause thousands in the
 //! response. Keeps the order of first occurrence. Pure.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
 
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -92,13 +92,13 @@ fn extend<T>(first: &mut Option<Vec<T>>, duplicate: Option<Vec<T>>) {
     }
 }
 
-fn merge<T, K: Ord>(
+fn merge<T, K: Eq + Hash>(
     items: Vec<T>,
     key: impl Fn(&T) -> K,
     add: impl Fn(&mut T, T),
 ) -> impl Iterator<Item = T> {
-    let mut places: BTreeMap<K, usize> = BTreeMap::new();
-    let mut merged: Vec<T> = Vec::new();
+    let mut places: HashMap<K, usize> = HashMap::with_capacity(items.len());
+    let mut merged: Vec<T> = Vec::with_capacity(items.len());
     for item in items {
         let place = *places.entry(key(&item)).or_insert(merged.len());
         match merged.get_mut(place) {

@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use protocol::error_code::ErrorCode;
 use protocol::ids::LeaderEpoch;
 use protocol::inspect::{Inspect, Value};
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ractor::Message;
 
 use super::ShardKind;
@@ -103,6 +104,10 @@ fn entries_in(message: &dyn Inspect) -> usize {
     }
 }
 
+fn entries_in_fetch(group: &OffsetFetchRequestGroup) -> usize {
+    group.topics.iter().flatten().map(|topic| 1 + topic.partition_indexes.len()).sum()
+}
+
 impl ShardMachine for GroupMachine {
     const KIND: ShardKind = ShardKind::Group;
 
@@ -155,9 +160,10 @@ impl ShardMachine for GroupMachine {
             // One request sends many of the next kinds at once. Their work follows from the
             // offsets that they return or delete.
             GroupCommand::FetchOffsets(group) | GroupCommand::FetchStableOffsets(group) => {
-                let topics = group.topics.iter().flatten();
-                let entries = topics.map(|topic| 1 + topic.partition_indexes.len()).sum();
-                return Effort::Small.unless_large(entries);
+                return Effort::Small.unless_large(entries_in_fetch(group));
+            }
+            GroupCommand::FetchMany { groups, .. } => {
+                return Effort::Small.unless_large(groups.iter().map(entries_in_fetch).sum());
             }
             GroupCommand::DeleteGroup { .. } => return Effort::Small,
             _ => 0,

@@ -759,3 +759,23 @@ async fn commands_that_wait_for_their_turn_leave_room_for_another_account() {
     drop((backlog, running));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fetch_of_many_groups_keeps_their_order_across_commands_and_coordinators() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut cluster = start("many-groups", LinkMode::Local, dir.path()).await;
+    create_topic(&cluster, "t", 1).await;
+    let code = |r: &OffsetCommitResponse| r.topics[0].partitions[0].error_code;
+    call(&cluster, 9, commit("", -1, &["t"], 7), code).await;
+
+    let ids: Vec<_> = (0..600).map(|n| format!("other-{n}")).chain([GROUP.to_owned()]).collect();
+    let groups = ids.iter().map(|id| OffsetFetchRequestGroup::all_offsets(id)).collect();
+    let request = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
+    let response = call(&cluster, 8, request, |r| r.groups[600].error_code).await;
+
+    assert!(response.groups.iter().map(|group| &group.group_id).eq(&ids));
+    assert_eq!(response.groups[600].topics[0].partitions[0].committed_offset, 7);
+    let moved = ErrorCode::NotCoordinator.code();
+    assert!(response.groups.iter().any(|group| group.error_code == moved));
+    cluster.stop().await;
+}

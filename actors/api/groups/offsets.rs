@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
+use coordinator::groups::offset_fetch::{FetchedOffsets, groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
 use mirror::offset_ownership::Ruling;
@@ -33,7 +33,7 @@ use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
 use super::ownership::{self, Requester};
-use super::{CALL_TIMEOUT, call_coordinator};
+use super::{CALL_TIMEOUT, Query, call_coordinator};
 use crate::api::records::list_offsets::EARLIEST;
 use crate::api::{batching, merging};
 use crate::host::leader_offsets;
@@ -218,17 +218,28 @@ fn check_topic(
 
 /// Handles an OffsetFetch request.
 pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
-    let command = if request.require_stable {
-        GroupCommand::FetchStableOffsets
-    } else {
-        GroupCommand::FetchOffsets
-    };
+    let requires_stable = request.require_stable;
     let includes_origins = request.include_origins;
+    let host = &context.broker.host;
+    let image = host.image();
     let groups = merging::groups(groups_of(request, context.version));
-    let fetches = groups.map(|group| fetch_group(context, group, command, includes_origins));
-    let mut groups: Vec<OffsetFetchResponseGroup> = batching::call_all(fetches).await;
+    let mut fetches: Vec<_> = groups.map(|group| Fetch::new(context, &image, group)).collect();
 
-    let now = context.broker.host.clock.wall_time();
+    if fetches.len() > 1 {
+        fetch_together(context, &mut fetches, requires_stable).await;
+    }
+    let remaining = fetches.iter_mut().filter(|fetch| fetch.result.is_none());
+    batching::call_all(remaining.map(|fetch| fetch.send_alone(context, requires_stable))).await;
+
+    // A mirror's sync and a failback, which request origins, need the offsets as stored.
+    if !includes_origins {
+        let mirrored = fetches.iter_mut().filter(|fetch| fetch.involves_mirror());
+        batching::call_all(mirrored.map(|fetch| fetch.fit_to_logs(context, &image))).await;
+    }
+    let groups = fetches.into_iter().map(|fetch| fetch.into_response(context, &image));
+    let mut groups: Vec<_> = groups.collect();
+
+    let now = host.clock.wall_time();
     let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
     for offset in topics.flat_map(|topic| &mut topic.partitions) {
         if !includes_origins {
@@ -240,7 +251,6 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
         }
     }
 
-    let host = &context.broker.host;
     let image = host.image();
     let refused_groups = groups
         .iter()
@@ -251,74 +261,138 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     OffsetFetchResponse { refused_groups, ..response_of(groups, context.version) }
 }
 
-async fn fetch_group(
-    context: &RequestContext,
-    mut group: OffsetFetchRequestGroup,
-    command: fn(OffsetFetchRequestGroup) -> GroupCommand,
-    includes_origins: bool,
-) -> OffsetFetchResponseGroup {
-    let access = context.access();
-    if let Err(denial) = access.check(Operation::Describe, ResourceType::Group, &group.group_id) {
-        return refused(&group, denial.code(), context.version);
-    }
-    let image = context.broker.host.image();
-    let by_id = context.version >= TOPIC_IDS_VERSION;
-    let mut failed = Vec::new();
-    if !by_id {
-        for topic in group.topics.iter_mut().flatten() {
-            topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
+/// One group's part of an OffsetFetch.
+struct Fetch {
+    /// The request for the coordinator.
+    group: OffsetFetchRequestGroup,
+    /// The requested topics that the coordinator does not get, with their errors.
+    failed: Vec<OffsetFetchResponseTopics>,
+    /// `None` until the coordinator has responded, or the group is refused.
+    result: Option<Result<FetchedOffsets, ErrorCode>>,
+}
+
+impl Fetch {
+    /// Checks the permissions, and gives each topic both its name and its id.
+    fn new(
+        context: &RequestContext,
+        image: &MetadataImage,
+        mut group: OffsetFetchRequestGroup,
+    ) -> Fetch {
+        let mut failed = Vec::new();
+        let access = context.access();
+        let checked = access.check(Operation::Describe, ResourceType::Group, &group.group_id);
+        if let Err(denial) = checked {
+            return Fetch { group, failed, result: Some(Err(denial.code())) };
         }
-    }
-    if by_id && let Some(topics) = &mut group.topics {
-        topics.retain_mut(|topic| match image.topics.name_of(TopicId(topic.topic_id)) {
-            Some(name) => {
-                topic.name = name.to_string();
-                true
+        let Some(topics) = &mut group.topics else { return Fetch { group, failed, result: None } };
+
+        if context.version >= TOPIC_IDS_VERSION {
+            topics.retain_mut(|topic| match image.topics.name_of(TopicId(topic.topic_id)) {
+                Some(name) => {
+                    topic.name = name.to_string();
+                    true
+                }
+                None => {
+                    failed.push(failed_topic(topic, ErrorCode::UnknownTopicId));
+                    false
+                }
+            });
+        } else {
+            for topic in &mut *topics {
+                topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
             }
-            None => {
-                failed.push(failed_topic(topic, ErrorCode::UnknownTopicId));
-                false
-            }
-        });
-    }
-    if let Some(topics) = &mut group.topics {
+        }
         topics.retain(|topic| {
             let checked = access.check(Operation::Describe, ResourceType::Topic, &topic.name);
             checked.map_err(|denial| failed.push(failed_topic(topic, denial.code()))).is_ok()
         });
-    }
-    if let Some(topics) = &group.topics {
+
         let ids: Vec<_> = topics.iter().map(|topic| TopicId(topic.topic_id)).collect();
         ownership::note_resumption(context, &group.group_id, &ids);
+        Fetch { group, failed, result: None }
     }
 
-    let command = command(group.clone());
-    let result = match call_coordinator(context, &group.group_id, command, CALL_TIMEOUT).await {
-        // A mirror's sync and a failback, which request origins, need the offsets as stored.
-        Ok(GroupResponse::FetchOffsets(result, _)) if includes_origins => result,
-        Ok(GroupResponse::FetchOffsets(mut result, mirrored)) => {
-            Box::pin(hide_metadata_beyond_logs(context, &image, &mut result)).await;
-            // A consumer names its partitions, and must wait for their leaders. Tools need not.
-            let is_complete = raise_to_log_starts(context, &mut result, &mirrored).await;
-            if !is_complete && group.topics.is_some() {
-                refused(&group, ErrorCode::CoordinatorLoadInProgress, context.version)
-            } else {
-                result
+    async fn send_alone(&mut self, context: &RequestContext, requires_stable: bool) {
+        let command = if requires_stable {
+            GroupCommand::FetchStableOffsets(self.group.clone())
+        } else {
+            GroupCommand::FetchOffsets(self.group.clone())
+        };
+        let response =
+            call_coordinator(context, &self.group.group_id, command, CALL_TIMEOUT).await;
+
+        self.result = Some(response.and_then(|response| match response {
+            GroupResponse::FetchOffsets(offsets, mirrored) => {
+                Ok(FetchedOffsets { offsets, mirrored })
             }
+            _ => Err(ErrorCode::UnknownServerError),
+        }));
+    }
+
+    /// Whether any of the offsets has an origin, or lies in a partition that has been mirrored.
+    fn involves_mirror(&self) -> bool {
+        let Some(Ok(fetched)) = &self.result else { return false };
+        let mut offsets = fetched.offsets.topics.iter().flat_map(|topic| &topic.partitions);
+        !fetched.mirrored.is_empty() || offsets.any(|offset| !offset.origin.is_empty())
+    }
+
+    /// Adapts the offsets to what the logs here contain. `image` must be older than the offsets.
+    async fn fit_to_logs(&mut self, context: &RequestContext, image: &MetadataImage) {
+        let Some(Ok(FetchedOffsets { offsets, mirrored })) = &mut self.result else { return };
+        hide_metadata_beyond_logs(context, image, offsets).await;
+
+        // A consumer names its partitions, and must wait for their leaders. Tools need not.
+        let is_complete = raise_to_log_starts(context, offsets, mirrored).await;
+        if !is_complete && self.group.topics.is_some() {
+            self.result = Some(Err(ErrorCode::CoordinatorLoadInProgress));
         }
-        Ok(_) => refused(&group, ErrorCode::UnknownServerError, context.version),
-        Err(code) => refused(&group, code, context.version),
+    }
+
+    fn into_response(
+        self,
+        context: &RequestContext,
+        image: &MetadataImage,
+    ) -> OffsetFetchResponseGroup {
+        let mut response = match self.result.unwrap_or(Err(ErrorCode::UnknownServerError)) {
+            Ok(fetched) => fetched.offsets,
+            Err(code) => return refused(&self.group, code, context.version),
+        };
+
+        if self.group.topics.is_none() {
+            let access = context.access();
+            keep_existing(image, &mut response.topics);
+            response.topics.retain(|topic| {
+                access.allows(Operation::Describe, ResourceType::Topic, &topic.name)
+            });
+        }
+        if response.error_code == 0 {
+            response.topics.extend(self.failed);
+        }
+        response
+    }
+}
+
+/// Sends the groups of each coordinator together. Those that may have to wait for a mirror's
+/// source remain without a result.
+async fn fetch_together(context: &RequestContext, fetches: &mut [Fetch], requires_stable: bool) {
+    let mut open: Vec<_> = fetches.iter_mut().filter(|fetch| fetch.result.is_none()).collect();
+    let command = |positions: &[usize]| {
+        let groups = positions.iter().map(|at| open[*at].group.clone()).collect();
+        GroupCommand::FetchMany { groups, requires_stable }
     };
-    let OffsetFetchResponseGroup { group_id, mut topics, error_code } = result;
-    if group.topics.is_none() {
-        keep_existing(&image, &mut topics);
-        topics
-            .retain(|topic| access.allows(Operation::Describe, ResourceType::Topic, &topic.name));
+    let query = Query {
+        group_ids: open.iter().map(|fetch| fetch.group.group_id.as_str()).collect(),
+        command: &command,
+        results: |response| match response {
+            GroupResponse::FetchMany(groups) => Some(groups),
+            _ => None,
+        },
+    };
+    let results = query.send(context).await;
+
+    for (fetch, result) in open.iter_mut().zip(results) {
+        fetch.result = result.transpose();
     }
-    if error_code == 0 {
-        topics.extend(failed);
-    }
-    OffsetFetchResponseGroup { group_id, topics, error_code }
 }
 
 /// Hides copied metadata until the log here has all records that it may describe. A consumer or

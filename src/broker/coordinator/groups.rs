@@ -37,6 +37,7 @@ use bytes::Bytes;
 use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TimestampMs};
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
 use crate::events::Events;
@@ -59,6 +60,7 @@ pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
 use observers::Observers;
+use offset_fetch::FetchedOffsets;
 use offset_store::OffsetStore;
 use offsets::PendingCommit;
 pub use records::GroupRecord;
@@ -339,6 +341,21 @@ impl GroupMachine {
             out: Vec::new(),
         };
         (&mut self.groups, cx)
+    }
+
+    /// The offsets of a group, unless a standby has a say in fetching them.
+    fn fetch_at_once(
+        &self,
+        group: OffsetFetchRequestGroup,
+        requires_stable: bool,
+    ) -> Option<FetchedOffsets> {
+        let alone = GroupCommand::FetchOffsets(group);
+        if let GroupCommand::FetchOffsets(group) = &alone
+            && !standby::is_involved(self, &alone)
+        {
+            return Some(self.fetch(group, requires_stable));
+        }
+        None
     }
 
     /// The committed offsets of a group: topic, partition, offset. For tests and diagnosis.

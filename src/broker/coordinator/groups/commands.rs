@@ -26,6 +26,7 @@ use uuid::Uuid;
 
 use super::group_filter::GroupFilter;
 use super::modern::GroupKind;
+use super::offset_fetch::FetchedOffsets;
 use crate::machine::TransactionalProducer;
 
 /// The sender of a request.
@@ -95,6 +96,8 @@ pub enum GroupCommand {
     /// Like `FetchOffsets`, but an offset that an open transaction may change is an error
     /// (KIP-447).
     FetchStableOffsets(OffsetFetchRequestGroup),
+    /// `FetchOffsets` or `FetchStableOffsets` for several groups of this shard. It never waits.
+    FetchMany { groups: Vec<OffsetFetchRequestGroup>, requires_stable: bool },
     /// ListGroups: this shard's part of the response.
     ListGroups(Arc<GroupFilter>),
     /// Describes the groups with these ids, which are this shard's part of a request.
@@ -187,6 +190,9 @@ pub enum GroupResponse {
     /// To FetchOffsets: the offsets, and the partitions among them that have been mirrored since
     /// their commit.
     FetchOffsets(OffsetFetchResponseGroup, BTreeSet<TopicIdPartition>),
+    /// To FetchMany: one for each group, in the same order. `None` for a group that needs a
+    /// command of its own, because it may have to wait for a mirror's source.
+    FetchMany(Vec<Option<FetchedOffsets>>),
     /// To ListGroups.
     ListGroups(ListGroupsResponse),
     /// To Describe: one for each id, in the same order.

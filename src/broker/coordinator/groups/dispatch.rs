@@ -47,11 +47,13 @@ impl GroupMachine {
             GroupCommand::EndTransaction { marker, guard } => {
                 self.on_end_transaction(now, request, marker, guard)
             }
-            GroupCommand::FetchOffsets(body) => {
-                reply(self.offsets_response(self.fetch_offsets(&body)))
-            }
+            GroupCommand::FetchOffsets(body) => reply(self.fetch(&body, false).into_response()),
             GroupCommand::FetchStableOffsets(body) => {
-                reply(self.offsets_response(self.fetch_stable_offsets(&body)))
+                reply(self.fetch(&body, true).into_response())
+            }
+            GroupCommand::FetchMany { groups, requires_stable } => {
+                let groups = groups.into_iter().map(|it| self.fetch_at_once(it, requires_stable));
+                reply(GroupResponse::FetchMany(groups.collect()))
             }
             GroupCommand::ListGroups(body) => reply(GroupResponse::ListGroups(self.list(&body))),
             GroupCommand::Describe(api, ids) => {

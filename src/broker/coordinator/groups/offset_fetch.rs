@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
+use protocol::ids::TopicIdPartition;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -24,6 +25,33 @@ pub const MANY_GROUPS_VERSION: i16 = 8;
 
 /// The first version with an error code for the whole group.
 const GROUP_CODE_VERSION: i16 = 2;
+
+/// The offsets of one group.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FetchedOffsets {
+    pub offsets: OffsetFetchResponseGroup,
+    /// The partitions with an offset that have been mirrored since its commit.
+    pub mirrored: BTreeSet<TopicIdPartition>,
+}
+
+impl FetchedOffsets {
+    /// Removes the partitions without an offset from `mirrored`.
+    pub(super) fn drop_missing(&mut self) {
+        if self.mirrored.is_empty() {
+            return;
+        }
+
+        for topic in &self.offsets.topics {
+            for missing in topic.partitions.iter().filter(|result| result.committed_offset < 0) {
+                self.mirrored.remove(&partition_id(topic.topic_id, missing.partition_index));
+            }
+        }
+    }
+
+    pub(super) fn into_response(self) -> GroupResponse {
+        GroupResponse::FetchOffsets(self.offsets, self.mirrored)
+    }
+}
 
 /// The groups of a request, each to be sent to its coordinator.
 #[must_use]
@@ -94,17 +122,17 @@ pub fn refused(
     api_version: i16,
 ) -> OffsetFetchResponseGroup {
     let topics = if api_version < GROUP_CODE_VERSION {
-        with_offsets(group, |_, _| None)
+        with_offsets(group, |_, place| partition_response(place.1, None))
     } else {
         Vec::new()
     };
     OffsetFetchResponseGroup { group_id: group.group_id.clone(), topics, error_code: code.code() }
 }
 
-/// The partitions that a request names, each with the offset that `find` has for it.
+/// The partitions that a request names, each with the result that `find` has for it.
 fn with_offsets(
     request: &OffsetFetchRequestGroup,
-    find: impl Fn(Uuid, &OffsetPlace) -> Option<CommittedOffset>,
+    mut find: impl FnMut(Uuid, &OffsetPlace) -> OffsetFetchResponsePartitions,
 ) -> Vec<OffsetFetchResponseTopics> {
     let topics = request.topics.iter().flatten().map(|topic| {
         let mut place = (topic.name.clone(), 0);
@@ -113,7 +141,7 @@ fn with_offsets(
             .iter()
             .map(|index| {
                 place.1 = *index;
-                partition_response(*index, find(topic.topic_id, &place).as_ref())
+                find(topic.topic_id, &place)
             })
             .collect();
         OffsetFetchResponseTopics {
@@ -143,45 +171,45 @@ fn partition_response(
 }
 
 impl GroupMachine {
-    /// Responds with these offsets, and names the partitions that have been mirrored since their
-    /// last commit.
-    pub(super) fn offsets_response(&self, offsets: OffsetFetchResponseGroup) -> GroupResponse {
-        let find = self.offsets.finder(&offsets.group_id);
+    pub(super) fn fetch(
+        &self,
+        request: &OffsetFetchRequestGroup,
+        requires_stable: bool,
+    ) -> FetchedOffsets {
         let mut mirrored = BTreeSet::new();
-        for topic in &offsets.topics {
-            let mut place = (topic.name.clone(), 0);
-            for partition in
-                topic.partitions.iter().filter(|partition| partition.committed_offset >= 0)
-            {
-                place.1 = partition.partition_index;
-                if find(&place)
-                    .is_some_and(|commit| commit.may_be_outdated(place.1, &*self.mirrored))
-                {
-                    mirrored.insert(partition_id(topic.topic_id, place.1));
-                }
+        let mut offsets = self.stored_offsets(request, |partition, committed| {
+            if !committed.may_be_outdated(partition, &*self.mirrored) {
+                return partition_response(partition, Some(committed));
             }
+
+            mirrored.insert(partition_id(committed.topic_id, partition));
+            let current =
+                committed.after_truncations(&request.group_id, partition, &*self.mirrored);
+            partition_response(partition, Some(&current))
+        });
+        if requires_stable {
+            self.refuse_unstable(&mut offsets);
         }
 
-        GroupResponse::FetchOffsets(offsets, mirrored)
+        let mut fetched = FetchedOffsets { offsets, mirrored };
+        fetched.drop_missing();
+        fetched
     }
 
     /// A commit that is still being appended counts as well: it has passed the check of its
     /// member, so it may take effect although its partition has a new owner.
-    pub(super) fn fetch_stable_offsets(
-        &self,
-        request: &OffsetFetchRequestGroup,
-    ) -> OffsetFetchResponseGroup {
-        let is_open = self.offsets.transactional.finder(&request.group_id);
+    fn refuse_unstable(&self, response: &mut OffsetFetchResponseGroup) {
+        let is_open = self.offsets.transactional.finder(&response.group_id);
         let mut appending = BTreeSet::new();
         for pending in self.pending.values() {
             if let Pending::Offsets { group_id, commit, .. } = pending
                 && commit.producer_id.is_some()
-                && *group_id == request.group_id
+                && *group_id == response.group_id
             {
                 appending.extend(commit.places());
             }
         }
-        let mut response = self.fetch_offsets(request);
+
         for topic in &mut response.topics {
             let mut place = (topic.name.clone(), 0);
             for partition in &mut topic.partitions {
@@ -192,51 +220,55 @@ impl GroupMachine {
                 }
             }
         }
-        response
     }
 
-    pub(super) fn fetch_offsets(
+    /// The requested offsets. `show` turns each one that exists into its partition's result.
+    fn stored_offsets(
         &self,
         request: &OffsetFetchRequestGroup,
+        mut show: impl FnMut(i32, &CommittedOffset) -> OffsetFetchResponsePartitions,
     ) -> OffsetFetchResponseGroup {
         if let Err(code) = self.groups.check_fetch(request) {
             return refused(request, code, MANY_GROUPS_VERSION);
         }
-        if request.topics.is_none() {
-            // Only the caller knows which topics still exist, so it gets every name with every id.
-            let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-            for ((topic, partition), committed) in self.offsets.of(&request.group_id) {
-                let belongs_to = |last: &OffsetFetchResponseTopics| {
-                    last.name == *topic && last.topic_id == committed.topic_id
-                };
-                if !topics.last().is_some_and(belongs_to) {
-                    topics.push(OffsetFetchResponseTopics {
-                        name: topic.clone(),
-                        topic_id: committed.topic_id,
-                        partitions: Vec::new(),
-                    });
+
+        let topics = if request.topics.is_some() {
+            let find = self.offsets.finder(&request.group_id);
+            with_offsets(request, |topic_id, place| {
+                match find(place).filter(|committed| committed.belongs_to(topic_id)) {
+                    Some(committed) => show(place.1, committed),
+                    None => partition_response(place.1, None),
                 }
-                if let Some(last) = topics.last_mut() {
-                    let committed = committed.after_truncations(
-                        &request.group_id,
-                        *partition,
-                        &*self.mirrored,
-                    );
-                    last.partitions.push(partition_response(*partition, Some(&committed)));
-                }
-            }
-            return OffsetFetchResponseGroup {
-                group_id: request.group_id.clone(),
-                topics,
-                error_code: 0,
-            };
-        }
-        let find = self.offsets.finder(&request.group_id);
-        let topics = with_offsets(request, |topic_id, place| {
-            let committed = find(place).filter(|committed| committed.belongs_to(topic_id))?;
-            Some(committed.after_truncations(&request.group_id, place.1, &*self.mirrored))
-        });
+            })
+        } else {
+            self.all_offsets(&request.group_id, show)
+        };
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, error_code: 0 }
+    }
+
+    /// Only the caller knows which topics still exist, so it gets every name with every id.
+    fn all_offsets(
+        &self,
+        group_id: &str,
+        mut show: impl FnMut(i32, &CommittedOffset) -> OffsetFetchResponsePartitions,
+    ) -> Vec<OffsetFetchResponseTopics> {
+        let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
+        for ((topic, partition), committed) in self.offsets.of(group_id) {
+            let belongs_to = |last: &OffsetFetchResponseTopics| {
+                last.name == *topic && last.topic_id == committed.topic_id
+            };
+            if !topics.last().is_some_and(belongs_to) {
+                topics.push(OffsetFetchResponseTopics {
+                    name: topic.clone(),
+                    topic_id: committed.topic_id,
+                    partitions: Vec::new(),
+                });
+            }
+            if let Some(last) = topics.last_mut() {
+                last.partitions.push(show(*partition, committed));
+            }
+        }
+        topics
     }
 }
 

@@ -543,6 +543,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
         GroupResponse::Refused(code, why) => format!("refused {code:?}: {why}"),
         other @ (GroupResponse::Failed(_)
+        | GroupResponse::FetchMany(_)
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DeleteShareState(_)
         | GroupResponse::SharePartitions(_)

@@ -139,15 +139,11 @@ impl GroupMachine {
         }
 
         let requires_stable = matches!(command, GroupCommand::FetchStableOffsets(_));
-        let mut response = if requires_stable {
-            self.fetch_stable_offsets(request)
-        } else {
-            self.fetch_offsets(request)
-        };
+        let mut fetched = self.fetch(request, requires_stable);
 
         let owned = self.owned_partitions(group_id, command);
         let mut replaced = BTreeSet::new();
-        for topic in &mut response.topics {
+        for topic in &mut fetched.offsets.topics {
             for result in topic.partitions.iter_mut().filter(|partition| partition.error_code == 0)
             {
                 let id = partition_id(topic.topic_id, result.partition_index);
@@ -174,7 +170,8 @@ impl GroupMachine {
             }
         }
 
-        let mut response = self.offsets_response(response);
+        fetched.drop_missing();
+        let mut response = fetched.into_response();
         self.standby.add_versions(&mut response);
         if let GroupResponse::FetchOffsets(_, mirrored) = &mut response {
             mirrored.extend(replaced);

@@ -111,6 +111,28 @@ fn seal_refuses_only_the_commits_and_fetches_that_name_its_topic() {
 }
 
 #[test]
+fn fetch_of_many_groups_leaves_out_only_the_one_that_names_a_sealed_topic() {
+    let mut shard = group_at_20(Failback::Sealed);
+    let topics = Some(vec![OffsetFetchRequestTopics {
+        name: "t".to_owned(),
+        topic_id: topic_id("t"),
+        partition_indexes: vec![0],
+    }]);
+    let groups = vec![
+        OffsetFetchRequestGroup::all_offsets("unknown"),
+        OffsetFetchRequestGroup { group_id: "consumer".into(), topics, ..Default::default() },
+        OffsetFetchRequestGroup::all_offsets("g"),
+    ];
+
+    let response = shard.send(GroupCommand::FetchMany { groups, requires_stable: true });
+
+    let GroupResponse::FetchMany(results) = response else { panic!("{response:?}") };
+    let [Some(unknown), None, Some(known)] = &results[..] else { panic!("{results:?}") };
+    assert_eq!(unknown.offsets.topics, []);
+    assert_eq!(known.offsets.topics[0].partitions[0].committed_offset, 20);
+}
+
+#[test]
 fn fetch_of_all_offsets_waits_for_a_commit_that_was_accepted_before_the_seal() {
     let mut shard = Shard::new(&[("t", 1)]);
     let now = TimestampMs(1);
