@@ -37,9 +37,16 @@ const ALERT_TIME: Duration = Duration::from_secs(2);
 /// How many times more often they check in then.
 const ALERT_FACTOR: u32 = 20;
 
+/// The clock stands for this long after the stall that starts an alert is found. Up to a whole
+/// period of that stall has passed as running time, and a heartbeat may have been held up in it.
+const REPAYMENT: Duration = CONTROL_PERIOD;
+
 /// A runtime that stays away while another checks in this often is stuck, and not short of CPU.
 /// The clock goes on without it, or no failure would be noticed any more.
 const CHECK_INS_UNTIL_STUCK: u32 = 200;
+
+/// Takes the place of the limit while that is lowered. No deadline is this early.
+const LOWERING: u64 = 0;
 
 static CLOCK: LazyLock<RunningClock> = LazyLock::new(RunningClock::new);
 
@@ -52,7 +59,7 @@ pub struct Reading {
     pub real: Instant,
 }
 
-/// Reads the clock of this process. It takes no lock.
+/// Reads the clock of this process. It takes no lock, unless it coincides with a check-in.
 pub fn read() -> Reading {
     CLOCK.read(Instant::now)
 }
@@ -159,9 +166,18 @@ struct RunningClock {
 #[derive(Default)]
 struct Watched {
     runtimes: BTreeMap<u64, CheckIn>,
+    /// `None` once a runtime has gone back to its full period.
     alert_until: Option<Instant>,
+    /// The limit is not raised before this real time.
+    repays_until: Option<Instant>,
     /// The nanoseconds of the stalls that [`RunningClock::take_long_stall`] has seen end.
     ended: u64,
+}
+
+impl Watched {
+    fn earliest_deadline(&self) -> Option<Instant> {
+        self.runtimes.values().map(|runtime| runtime.deadline).min()
+    }
 }
 
 /// The last check-in of a runtime, in running time.
@@ -183,9 +199,20 @@ impl RunningClock {
     }
 
     fn read(&self, real_time: impl Fn() -> Instant) -> Reading {
+        let limit = self.limit.load(Ordering::SeqCst);
+        let now = self.read_up_to(limit, &real_time);
+        if limit != LOWERING && limit == self.limit.load(Ordering::SeqCst) {
+            return now;
+        }
+
+        // The reading may lie beyond a lower limit. The holder of the lock never gets here.
+        let _watched = self.watched.lock();
+        self.read_up_to(self.limit.load(Ordering::Acquire), real_time)
+    }
+
+    fn read_up_to(&self, limit: u64, real_time: impl Fn() -> Instant) -> Reading {
         // In this order, a later limit comes with the stall that preceded it, and no stall that
         // is subtracted lies after the real time.
-        let limit = self.limit.load(Ordering::Acquire);
         let stalled = self.stalled.load(Ordering::Acquire);
         let real = real_time();
 
@@ -201,9 +228,10 @@ impl RunningClock {
         align: fn(Duration) -> Duration,
     ) -> Duration {
         let mut watched = self.watched.lock();
-        let now = self.add_stall(&mut watched, real_time);
+        let now = self.add_stall(&mut watched, &real_time);
 
-        let is_alert = watched.alert_until.is_some_and(|end| now.real < end);
+        watched.alert_until.take_if(|end| *end <= now.real);
+        let is_alert = watched.alert_until.is_some();
         let pause = align(if is_alert { detector.period / ALERT_FACTOR } else { detector.period });
 
         let last = watched.runtimes.get(&detector.id).filter(|last| last.time == now.running);
@@ -214,15 +242,15 @@ impl RunningClock {
         if repeats >= CHECK_INS_UNTIL_STUCK {
             watched.runtimes.retain(|_, runtime| runtime.deadline > now.running);
         }
-        self.publish_limit(&watched);
+        self.publish_limit(&watched, real_time);
         pause
     }
 
-    /// Returns the length of a long stall once, when the clock runs again.
+    /// Returns the length of a long stall once, when all runtimes are back.
     fn take_long_stall(&self, real_time: impl Fn() -> Instant) -> Option<Duration> {
         let mut watched = self.watched.lock();
-        let running = nanos(self.read(real_time).running - self.origin);
-        if running >= self.limit.load(Ordering::Acquire) {
+        let running = self.read(real_time).running;
+        if watched.earliest_deadline().is_some_and(|deadline| deadline <= running) {
             return None;
         }
 
@@ -234,10 +262,10 @@ impl RunningClock {
 
     fn excuse(&self, detector: StallDetector, real_time: impl Fn() -> Instant) {
         let mut watched = self.watched.lock();
-        self.add_stall(&mut watched, real_time);
+        self.add_stall(&mut watched, &real_time);
 
         watched.runtimes.remove(&detector.id);
-        self.publish_limit(&watched);
+        self.publish_limit(&watched, real_time);
     }
 
     /// Adds the time for which the clock has stood at its limit, before that limit moves on.
@@ -246,19 +274,31 @@ impl RunningClock {
         let stalled = nanos(now.real - now.running);
 
         if self.stalled.swap(stalled, Ordering::AcqRel) < stalled {
+            // Only the first, or the clock of a starved process would never move.
+            if watched.alert_until.is_none() {
+                watched.repays_until = Some(now.real + REPAYMENT);
+            }
             watched.alert_until = Some(now.real + ALERT_TIME);
         }
         now
     }
 
-    fn publish_limit(&self, watched: &Watched) {
-        let earliest = watched.runtimes.values().map(|runtime| runtime.deadline).min();
-        let limit = earliest.map_or(u64::MAX, |deadline| nanos(deadline - self.origin));
-
-        // A reader may have used the previous limit, and its clock must not go back.
+    fn publish_limit(&self, watched: &Watched, real_time: impl Fn() -> Instant) {
+        let Some(deadline) = watched.earliest_deadline() else {
+            return self.limit.store(u64::MAX, Ordering::Release);
+        };
+        let limit = nanos(deadline - self.origin);
         let previous = self.limit.load(Ordering::Acquire);
-        let limit = if previous == u64::MAX { limit } else { limit.max(previous) };
-        self.limit.store(limit, Ordering::Release);
+
+        if limit < previous {
+            // A runtime with a shorter period has joined. Readers may have passed its deadline
+            // already, and their clock must not go back, so they wait while the time is read.
+            self.limit.store(LOWERING, Ordering::SeqCst);
+            let reached = nanos(self.read_up_to(previous, real_time).running - self.origin);
+            self.limit.store(limit.max(reached), Ordering::Release);
+        } else if watched.repays_until.is_none_or(|end| end <= real_time()) {
+            self.limit.store(limit, Ordering::Release);
+        }
     }
 }
 

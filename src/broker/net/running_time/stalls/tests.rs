@@ -1,5 +1,6 @@
 //! The running clock, with check-ins at chosen times.
 
+use std::cell::Cell;
 use std::convert::identity;
 
 use super::*;
@@ -78,10 +79,71 @@ fn stop_of_the_process_does_not_count_even_before_a_runtime_has_woken() {
     assert_eq!(process.running(60_000), 110);
 
     process.check_in(0, 60_000);
-    assert_eq!(process.running(60_020), 110, "the other runtime is still stalled");
+    process.check_in(0, 60_120);
+    assert_eq!(process.running(60_120), 110, "the other runtime is still stalled");
 
-    process.check_in(1, 60_020);
-    assert_eq!(process.running(60_025), 115);
+    process.check_in(1, 60_120);
+    assert_eq!(process.running(60_125), 115);
+}
+
+#[test]
+fn stop_after_the_start_is_seen_whichever_runtime_checked_in_first() {
+    let StallDetectors { control, data } = StallDetectors::dev();
+
+    for detectors in [[control, data], [data, control]] {
+        assert_eq!(Process::with(detectors).running(60_000), 110);
+    }
+}
+
+#[test]
+fn clock_does_not_go_back_if_the_process_stops_while_a_runtime_joins() {
+    let StallDetectors { control, data } = StallDetectors::dev();
+    let process = Process::with([data, data]);
+
+    // The stop follows the check-in's first reading, so others can read up to the old limit.
+    let real_ms = Cell::new(0);
+    process.clock.check_in(control, || process.at(real_ms.replace(500)), identity);
+
+    assert_eq!(process.running(60_000), 500);
+}
+
+#[test]
+fn dev_leader_has_100_ms_for_a_heartbeat_that_a_stop_held_up() {
+    let timing = Timing::dev();
+    let process = Process::node(StallDetectors::dev());
+
+    // The last heartbeat arrived at 0. The stop falls between the next check-in and heartbeat.
+    process.check_in(0, 100);
+    for real_ms in (60_000..=60_100).step_by(5) {
+        process.check_in(0, real_ms);
+        process.check_in(1, real_ms);
+    }
+
+    // A follower waits for the leader's lease, and then for more than half of it again.
+    let election_ms = timing.raft_election_max.as_millis() * 3 / 4;
+    assert!(process.running(60_110) < election_ms, "{}", process.running(60_110));
+    assert_eq!(process.running(60_110), 220, "the clock runs again");
+}
+
+#[test]
+fn clock_moves_even_if_every_stall_outlasts_the_alert() {
+    let process = Process::new();
+
+    for real_ms in (10_000..=50_000).step_by(10_000) {
+        process.check_in(0, real_ms);
+        process.check_in(1, real_ms);
+    }
+    assert_eq!(process.running(50_000), 110 + 3 * 15);
+}
+
+#[test]
+fn clock_runs_freely_if_the_last_runtime_ends_right_after_a_stall() {
+    let process = Process::new();
+
+    for detector in process.detectors {
+        process.clock.excuse(detector, || process.at(1_000));
+    }
+    assert_eq!(process.running(2_000), 110 + 1_000);
 }
 
 #[test]
@@ -90,14 +152,14 @@ fn starved_process_runs_a_little_in_each_round_and_recovers() {
     for real_ms in (150..=1_500).step_by(150) {
         assert_eq!([process.check_in(0, real_ms), process.check_in(1, real_ms)], [5, 5]);
     }
-    assert_eq!(process.running(1_500), 110 + 9 * 15);
+    assert_eq!(process.running(1_500), 110 + 8 * 15);
 
     for real_ms in (1_505..3_500).step_by(5) {
         process.check_in(0, real_ms);
         process.check_in(1, real_ms);
     }
     assert_eq!(process.check_in(0, 3_500), 100);
-    assert_eq!(process.running(3_500), 245 + 2_000);
+    assert_eq!(process.running(3_500), 230 + 2_000);
 }
 
 #[test]
