@@ -70,6 +70,13 @@ impl SourcePartitionLog {
         };
 
         let source_start = self.list_offset(source::EARLIEST).await?;
+        let is_deleted = !is_proven && log.log_start() < end && end <= source_start;
+        let end = if is_deleted && epoch != LeaderEpoch::NONE {
+            Box::pin(self.end_below_first_batch(end, source_start)).await?
+        } else {
+            end
+        };
+
         let backfilled_end = match backfilled_epoch {
             LeaderEpoch::NONE => None,
             epoch => self.epoch_end(epoch).await?.filter(|end| end.epoch == epoch),
@@ -90,6 +97,22 @@ impl SourcePartitionLog {
             && self.sample(log, source_start).await?.is_some_and(|(found, _)| found.is_copy_start);
 
         Ok(CommonPrefix { is_copy_start, source_start, source_end, end, is_proven })
+    }
+
+    /// Lowers `end` if the source's first batch reaches below it: the source wrote that batch after
+    /// it had lost the records that we have there. One more offset goes, so that the copy continues
+    /// after a gap, which aborts transactions whose end the source may have lost too.
+    async fn end_below_first_batch(
+        &self,
+        end: Offset,
+        source_start: Offset,
+    ) -> Result<Offset, CallError> {
+        let batches = self.read(source_start).await?.unwrap_or_default();
+        let mut headers = batch::split(batches).map_while(Result::ok).map(|found| found.header);
+        let first = headers.find(|header| header.next_offset() > source_start);
+
+        let overlapping = first.filter(|first| first.base_offset < end);
+        Ok(overlapping.map_or(end, |first| Offset((first.base_offset.0 - 1).max(0))))
     }
 
     /// How far the source is known to have a record at each of these offsets. Its compaction

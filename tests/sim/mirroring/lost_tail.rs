@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use mirror::problem::Problem;
 
+use crate::harness::faults::nemesis;
+use crate::harness::mirroring::clients::Producer;
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair, restart};
 use crate::harness::mirroring::site::{Records, TOPIC, retry};
@@ -113,4 +115,30 @@ fn standby_that_follows_truncations_needs_no_operator() {
             }
         });
     }
+}
+
+#[test]
+fn batch_over_lost_records_shows_a_divergence_that_the_source_has_deleted() {
+    pair::run(1, async |pair| {
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", "86400000").await;
+        pair.write(3).await;
+        let backup = pair.source.cluster.snapshot(pair.source.leader(0).await.0);
+        pair.write(3).await;
+        let held = pair.converge().await;
+
+        pair.standby.pause().await;
+        nemesis::restore(&mut pair.source.cluster, &backup).await;
+        let values: Vec<u64> = (100..108).collect();
+        assert_eq!(Producer::default().write(&pair.source, 0, &values).await, 3);
+        pair.source.delete_records(0, 8).await;
+        pair.standby.resume().await;
+
+        let row = pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+        let reason = row.reason.map(Problem::decode);
+        assert!(matches!(reason, Some(Problem::Diverged { .. })), "{reason:?}");
+        pair.standby_holds(&held).expect("the standby dropped the last copy");
+
+        pair.standby.start(Start::Discard).await;
+        pair.converge().await;
+    });
 }

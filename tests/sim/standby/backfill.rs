@@ -353,8 +353,10 @@ fn backfill_moves_every_record_once_and_no_group_skips_one() {
     // with a marker (12), delete a group's next record (13), put a stray record in the place of
     // the last filler (26), and have a group in front of a late copy (30). In 1237, the source
     // loses a commit marker, and deletes the records before it. Nobody uses the standby in
-    // 400022, and in 400043 the source deletes stray records among the backfilled ones.
-    check_seeds([1, 2, 7, 8, 12, 13, 26, 30, 1237, 400_022, 400_043], run);
+    // 400022, and in 400043 the source deletes stray records among the backfilled ones. In
+    // 500744 and 501008, its first batch lies over records that it has lost.
+    let seeds = [1, 2, 7, 8, 12, 13, 26, 30, 1237, 400_022, 400_043, 500_744, 501_008];
+    check_seeds(seeds, run);
 }
 
 #[test]
