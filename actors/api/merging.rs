@@ -9,6 +9,9 @@ use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 
+/// For how many distinct items memory is reserved in advance.
+const RESERVED_MAX: usize = 4_096;
+
 /// The keys that appear more than once.
 pub(crate) fn repeated<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
     let mut seen = BTreeSet::new();
@@ -97,8 +100,11 @@ fn merge<T, K: Eq + Hash>(
     key: impl Fn(&T) -> K,
     add: impl Fn(&mut T, T),
 ) -> impl Iterator<Item = T> {
-    let mut places: HashMap<K, usize> = HashMap::with_capacity(items.len());
-    let mut merged: Vec<T> = Vec::with_capacity(items.len());
+    // The items may all be the same, so their number alone reserves little.
+    let capacity = items.len().min(RESERVED_MAX);
+    let mut places: HashMap<K, usize> = HashMap::with_capacity(capacity);
+    let mut merged: Vec<T> = Vec::with_capacity(capacity);
+
     for item in items {
         let place = *places.entry(key(&item)).or_insert(merged.len());
         match merged.get_mut(place) {

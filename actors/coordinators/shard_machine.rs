@@ -157,13 +157,11 @@ impl ShardMachine for GroupMachine {
             | GroupCommand::CommitInTransaction { request, .. } => {
                 request.topics.iter().map(|topic| topic.partitions.len()).sum()
             }
+            GroupCommand::FetchMany { groups, .. } => groups.iter().map(entries_in_fetch).sum(),
             // One request sends many of the next kinds at once. Their work follows from the
             // offsets that they return or delete.
             GroupCommand::FetchOffsets(group) | GroupCommand::FetchStableOffsets(group) => {
                 return Effort::Small.unless_large(entries_in_fetch(group));
-            }
-            GroupCommand::FetchMany { groups, .. } => {
-                return Effort::Small.unless_large(groups.iter().map(entries_in_fetch).sum());
             }
             GroupCommand::DeleteGroup { .. } => return Effort::Small,
             _ => 0,
