@@ -210,7 +210,7 @@ impl MirrorFetcherState {
         match self.partitions.get(&id).map(|assigned| assigned.valid_from) {
             Some(valid_from) if valid_from <= receipt.number => match result {
                 Ok(position) => self.confirm(id, receipt, Some(position.log_end)),
-                Err(error) => self.on_append_failed(id, &error, receipt.high_watermark),
+                Err(error) => self.on_append_failed(id, &error, &receipt),
             },
             // It was reassigned in the meantime: only now is its log end known.
             Some(_) => self.reset_position(id),

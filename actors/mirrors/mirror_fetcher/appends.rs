@@ -29,6 +29,8 @@ const APPEND_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Receipt {
     /// The request that fetched the batches.
     pub(super) number: u64,
+    /// The log end that the batches continue.
+    pub(super) fetched_from: Offset,
     pub(super) high_watermark: Offset,
     /// The highest epoch among the batches; `NONE` if there are none.
     pub(super) epoch: LeaderEpoch,

@@ -10,6 +10,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
 use storage::epochs::EpochStart;
 
+use super::appends::Receipt;
 use super::history_check::HistoryCheck;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, Retry, gap, oversized};
 use crate::error::{ActorRefusal, Error};
@@ -220,20 +221,20 @@ impl MirrorFetcherState {
         self.report(report);
     }
 
-    /// `source_end` is the high watermark of the response whose batches were not appended.
+    /// `receipt` is that of the response whose batches were not appended.
     pub(super) fn on_append_failed(
         &mut self,
         id: TopicIdPartition,
         error: &Error,
-        source_end: Offset,
+        receipt: &Receipt,
     ) {
         if error.is_disk_full() {
-            return self.wait_for_space(id, source_end);
+            return self.wait_for_space(id, receipt.high_watermark);
         }
 
         tracing::debug!(mirror = %self.shared.name, partition = %id, %error, "append failed");
         let failures = self.partitions.get(&id).map_or(0, |assigned| assigned.retries.failures());
-        match Remedy::of(error, failures) {
+        match Remedy::of(error, receipt.fetched_from, failures) {
             Remedy::Wait => self.park(id),
             Remedy::TryAgain => self.try_again(id),
             Remedy::End(event) => self.end(id, event),
@@ -354,7 +355,7 @@ enum Remedy {
 
 impl Remedy {
     /// `failures` is how many appends failed in a row before this one.
-    fn of(error: &Error, failures: u32) -> Remedy {
+    fn of(error: &Error, fetched_from: Offset, failures: u32) -> Remedy {
         match error {
             Error::Refused(ActorRefusal::NotMirroring { .. } | ActorRefusal::LogUnderRepair) => {
                 Remedy::Wait
@@ -370,6 +371,11 @@ impl Remedy {
                 }
                 storage::Error::UnsupportedMagic { .. } => {
                     Remedy::End(SourceEvent::Failed(SourceError::OldFormat).into())
+                }
+                // The first batch lies over records of the copy, so the source has lost those. No
+                // comparison shows that once it has deleted everything below the copy's end.
+                storage::Error::NotContiguous { log_end, .. } if *log_end == fetched_from => {
+                    Remedy::End(FetchEvent::Diverged.into())
                 }
                 // A log that was truncated or has a new owner may end elsewhere.
                 fault
@@ -397,8 +403,9 @@ mod tests {
     #[test]
     fn a_partition_that_left_mirroring_is_not_fetched_until_it_is_back() {
         let left = ActorRefusal::NotMirroring { state: "STOPPING" };
-        assert_eq!(Remedy::of(&left.into(), 0), Remedy::Wait);
-        assert_eq!(Remedy::of(&ActorRefusal::NotLeader.into(), 0), Remedy::TryAgain);
+        assert_eq!(Remedy::of(&left.into(), Offset::ZERO, 0), Remedy::Wait);
+        let deposed = ActorRefusal::NotLeader;
+        assert_eq!(Remedy::of(&deposed.into(), Offset::ZERO, 0), Remedy::TryAgain);
     }
 
     #[test]
@@ -406,7 +413,7 @@ mod tests {
         let base_offset = Offset(7);
         let log_end = Offset(9);
         let error = Error::Log(Arc::new(storage::Error::NotContiguous { base_offset, log_end }));
-        assert_eq!(Remedy::of(&error, FAILURES_MAX - 1), Remedy::TryAgain);
-        assert!(matches!(Remedy::of(&error, FAILURES_MAX), Remedy::End(_)));
+        assert_eq!(Remedy::of(&error, Offset(5), FAILURES_MAX - 1), Remedy::TryAgain);
+        assert!(matches!(Remedy::of(&error, Offset(5), FAILURES_MAX), Remedy::End(_)));
     }
 }

@@ -7,7 +7,7 @@
 //! that a follower which had copied part of the gap from an earlier leader can append it too.
 
 use bytes::Bytes;
-use protocol::batch::{self, BatchHeader};
+use protocol::batch;
 use protocol::control::mirror_gap;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use raft::ResourceKind;
@@ -41,7 +41,7 @@ impl PendingGap {
             None if high_watermark == self.to => (self.to, self.epoch),
             Some(Err(_)) | None => return None,
         };
-        if end == self.from {
+        if end <= self.from {
             return Some(records.clone());
         }
         let control_batch = mirror_gap(&(self.from..end), epoch);
@@ -54,14 +54,6 @@ impl PendingGap {
 pub fn fetch_offset(pending: &mut Option<PendingGap>, log_end: Offset) -> Offset {
     pending.take_if(|gap| gap.from != log_end);
     pending.map_or(log_end, |gap| gap.to)
-}
-
-/// Whether the source's first batch begins below a pending gap. Then the source has written it
-/// over records that were copied, and has deleted all else that could show that.
-pub fn is_overlapped(gap: Option<PendingGap>, records: &Bytes) -> bool {
-    gap.is_some_and(|gap| {
-        BatchHeader::parse(records).is_ok_and(|first| first.base_offset < gap.from)
-    })
 }
 
 /// Puts the control record of a pending gap in front of `records`, if the end of the gap is known

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use mirror::FetchEvent;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
@@ -115,11 +114,6 @@ impl MirrorFetcherState {
 
         let (_, mut records) =
             same_epochs::split_at(&data.records.unwrap_or_default(), position.offset);
-        if gap::is_overlapped(assigned.gap, &records) {
-            self.end(id, FetchEvent::Diverged);
-            return None;
-        }
-
         let is_limited = offset_topics::apply_copy_limit(self, id, &mut records);
         let gap_start = gap::cross(self, id, &mut records, high_watermark);
         let fetched_from = gap_start.unwrap_or(position.offset);
@@ -160,7 +154,7 @@ impl MirrorFetcherState {
             holes_end: has_holes.then_some(reached),
             is_source_suspected: data.may_keep_deleted_keys,
         };
-        let receipt = Receipt { number: self.number, high_watermark, epoch, halt };
+        let receipt = Receipt { number: self.number, fetched_from, high_watermark, epoch, halt };
         Some(Delivery { append: changes_log.then_some(append), receipt })
     }
 

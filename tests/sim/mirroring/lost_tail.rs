@@ -117,28 +117,32 @@ fn standby_that_follows_truncations_needs_no_operator() {
     }
 }
 
+/// The source loses three of six copied records, writes a batch with the offsets 3 to 10, and
+/// deletes up to `log_start`.
+async fn write_over_lost_records(pair: &mut Pair, log_start: i64) {
+    pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", "86400000").await;
+    pair.write(3).await;
+    let backup = pair.source.cluster.snapshot(pair.source.leader(0).await.0);
+    pair.write(3).await;
+    let held = pair.converge().await;
+
+    pair.standby.pause().await;
+    pair.row("PAUSED", |row| row.state == "PAUSED").await;
+    nemesis::restore(&mut pair.source.cluster, &backup).await;
+    let values: Vec<u64> = (100..108).collect();
+    assert_eq!(Producer::default().write(&pair.source, 0, &values).await, 3);
+    pair.source.delete_records(0, log_start).await;
+    pair.standby.resume().await;
+
+    // Nothing is left at the source to prove that the first three records are common.
+    assert_kept(pair, &held, 0).await;
+    pair.standby.start(Start::Discard).await;
+    pair.converge().await;
+}
+
 #[test]
 fn batch_over_lost_records_shows_a_divergence_that_the_source_has_deleted() {
-    pair::run(1, async |pair| {
-        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", "86400000").await;
-        pair.write(3).await;
-        let backup = pair.source.cluster.snapshot(pair.source.leader(0).await.0);
-        pair.write(3).await;
-        let held = pair.converge().await;
-
-        pair.standby.pause().await;
-        nemesis::restore(&mut pair.source.cluster, &backup).await;
-        let values: Vec<u64> = (100..108).collect();
-        assert_eq!(Producer::default().write(&pair.source, 0, &values).await, 3);
-        pair.source.delete_records(0, 8).await;
-        pair.standby.resume().await;
-
-        let row = pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
-        let reason = row.reason.map(Problem::decode);
-        assert!(matches!(reason, Some(Problem::Diverged { .. })), "{reason:?}");
-        pair.standby_holds(&held).expect("the standby dropped the last copy");
-
-        pair.standby.start(Start::Discard).await;
-        pair.converge().await;
-    });
+    for log_start in [6, 8] {
+        pair::run(1, async |pair| write_over_lost_records(pair, log_start).await);
+    }
 }
