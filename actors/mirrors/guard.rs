@@ -179,14 +179,19 @@ impl<'a> OffsetGuard<'a> {
         let has_rewinds = ready.iter().any(|(group, offsets)| {
             offsets.iter().any(|(id, commit)| is_rewind(known, group, id, commit))
         });
-        if has_rewinds && permit_change(self.context).await.is_err() {
-            for (group, offsets) in ready.iter_mut() {
-                offsets.retain(|id, commit| !is_rewind(known, group, id, commit));
-            }
+        let is_permitted = has_rewinds && permit_change(self.context).await.is_ok();
+
+        // The permit says nothing about the log of a topic that was paused meanwhile.
+        let image = self.context.host.image();
+        let may_rewind = |id: &TopicIdPartition| {
+            let topic = image.topics.by_id(id.topic_id);
+            is_permitted && topic.is_some_and(|topic| topic.is_active_in(self.context.mirror()))
+        };
+        for (group, offsets) in ready.iter_mut() {
+            offsets.retain(|id, commit| may_rewind(id) || !is_rewind(known, group, id, commit));
         }
 
         // An offset that was read before a stop or a swap would undo what has happened since.
-        let image = self.context.host.image();
         for offsets in ready.values_mut() {
             offsets.retain(|id, _| {
                 !image.is_gone_at_source(id.topic_id)

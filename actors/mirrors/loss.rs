@@ -146,6 +146,13 @@ impl LossCheck {
         let scan = scan.with_local_ids(image);
 
         let logs = locate::ends::log_bounds(context).await;
+        // A restore that has begun since `image` has kept its topics out of `logs`.
+        let latest = context.host.image();
+        let is_frozen = |id: TopicId| {
+            let mut versions = [image, &*latest].into_iter().filter_map(|at| at.topics.by_id(id));
+            versions.any(|topic| !topic.policy.may_follow_source)
+        };
+
         let brokers = context.client.view().brokers.len();
         let checks = topics.into_iter().map(|topic| {
             let recorded = image.mirrors.loss(topic.id);
@@ -156,7 +163,7 @@ impl LossCheck {
                     Presence::Diverged
                 }
                 // A restore has found the loss first, and a frozen log is no longer compared.
-                Presence::Listed if !topic.policy.may_follow_source => Presence::Diverged,
+                Presence::Listed if is_frozen(topic.id) => Presence::Diverged,
                 Presence::Listed if logs.is_mirroring(topic) => Presence::Mirroring,
                 // Without ids, only a comparison of the logs shows that it is the same topic.
                 Presence::Listed if !has_source_id && image.is_gone_at_source(topic.id) => {

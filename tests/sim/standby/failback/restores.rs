@@ -266,8 +266,9 @@ fn restores_with_incidents_keep_every_record_offset_and_position() {
 fn seeds_that_have_found_faults_in_restores_pass() {
     // In 59, the restore begins before the standby has noticed the loss. In 542 and 525, a crash
     // of Kafka brings the padding back, before and after the swap. In 1229 and 905, Kafka loses
-    // only the restored commits, also before and after the swap.
-    check_seeds([59, 542, 525, 1229, 905], |seed| drop(run(seed)));
+    // only the restored commits, also before and after the swap. In 501107, the restore freezes
+    // the topics while a sync checks for a loss, in order to rewind a group.
+    check_seeds([59, 542, 525, 1229, 905, 501_107], |seed| drop(run(seed)));
 }
 
 #[test]
