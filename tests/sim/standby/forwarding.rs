@@ -213,7 +213,8 @@ fn run(seed: u64) {
 
 #[test]
 fn acknowledged_writes_survive_failovers_once_and_in_order() {
-    check_seeds(seeds(5), run);
+    // In seed 501,275, an isolated leader still names itself after another has taken over.
+    check_seeds(seeds(5).chain([501_275]), run);
 }
 
 #[test]

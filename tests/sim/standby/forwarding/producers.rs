@@ -46,8 +46,11 @@ struct Target {
     nodes: Running,
     route: Arc<Route>,
     client: Client,
-    /// The newest leader epoch when the producers arrived. They ignore leaders of older epochs.
+    /// The newest leader epoch when the producers arrived.
     first_epoch: Option<LeaderEpoch>,
+    /// The newest leader epoch that each producer has seen. Like Kafka's clients (KIP-320), it
+    /// ignores older ones: a deposed leader lacks its later batches, and would report a gap.
+    newest_epochs: Mutex<BTreeMap<u64, Option<LeaderEpoch>>>,
     /// How many writes of each producer it has acknowledged.
     progress: Mutex<BTreeMap<u64, u64>>,
 }
@@ -103,7 +106,23 @@ impl Target {
             ..ClientOptions::new(site.bootstrap.clone(), "producer", 1)
         });
         let first_epoch = site.replicas(0).iter().map(|(_, log)| log.serving().leader_epoch).max();
-        Arc::new(Target { nodes, route, client, first_epoch, progress: Mutex::default() })
+
+        Arc::new(Target {
+            nodes,
+            route,
+            client,
+            first_epoch,
+            newest_epochs: Mutex::default(),
+            progress: Mutex::default(),
+        })
+    }
+
+    /// Notes that a producer has seen a leader epoch, and returns whether it knows no newer one.
+    fn accept_epoch(&self, producer: u64, epoch: LeaderEpoch) -> bool {
+        let mut epochs = self.newest_epochs.lock().unwrap();
+        let newest = epochs.entry(producer).or_insert(self.first_epoch);
+        *newest = Some(epoch).max(*newest);
+        *newest == Some(epoch)
     }
 
     /// Connects to the leader that one of the nodes names.
@@ -113,7 +132,8 @@ impl Target {
         let topic = image.topics.by_name(TOPIC)?;
         let partition = topic.partitions.get(&PartitionIndex(0))?;
         let leader =
-            partition.leader.filter(|_| Some(partition.leader_epoch) >= self.first_epoch)?.0;
+            partition.leader.filter(|_| self.accept_epoch(producer, partition.leader_epoch))?.0;
+
         if !self.client.view().brokers.contains_key(&leader) {
             self.client.refresh(Duration::from_secs(1)).await.ok()?;
         }
