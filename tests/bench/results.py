@@ -26,8 +26,8 @@ PANELS = [
      "fetch, per broker CPU second"),
     ("Starting three nodes (less is better)", "Kafka 4.4", "start", "the same, seen from outside"),
 ]
-# A further competitor in the panel of a row, and its own row. That is of the same part, so all bars
-# of a panel are from the same runs.
+# A further competitor in the panel of a row, and its own row. That is of the same part, so all
+# bars of a panel are from the same runs.
 FURTHER_BARS = {"catch-up of 1 GB": ("Kafka replica", "catch-up of 1 GB, beside a new replica")}
 # In pixels.
 MARGIN, PANEL_WIDTH, NAME_WIDTH, BAR_WIDTH = 16, 460, 100, 125

@@ -6,7 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::groups::offset_fetch::{FetchedOffsets, groups_of, refused, response_of};
+use coordinator::groups::FetchedOffsets;
+use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::ready;
 use mirror::offset_ownership::Ruling;

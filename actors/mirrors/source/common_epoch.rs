@@ -99,9 +99,9 @@ impl SourcePartitionLog {
         Ok(CommonPrefix { is_copy_start, source_start, source_end, end, is_proven })
     }
 
-    /// Lowers `end` if the source's first batch reaches below it: the source wrote that batch after
-    /// it had lost the records that we have there. One more offset goes, so that the copy continues
-    /// after a gap, which aborts transactions whose end the source may have lost too.
+    /// Lowers `end` if the source's first batch reaches below it: the source wrote that batch
+    /// after it had lost the records that we have there. One more offset goes, so that the copy
+    /// continues after a gap, which aborts transactions whose end the source may have lost too.
     async fn end_below_first_batch(
         &self,
         end: Offset,

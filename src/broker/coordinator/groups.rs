@@ -48,8 +48,8 @@ use crate::machine::{
 use crate::standby::offset_call::{OffsetCall, OffsetResult};
 pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
 pub use commands::{
-    ClientIdentity, ConsumerHeartbeat, DescribeApi, Disruption, GroupCommand, GroupDescription,
-    GroupResponse, RegexMatches, ShareCommand, StreamsHeartbeat,
+    ClientIdentity, ConsumerHeartbeat, DescribeApi, Disruption, FetchedOffsets, GroupCommand,
+    GroupDescription, GroupResponse, RegexMatches, ShareCommand, StreamsHeartbeat,
 };
 pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
@@ -60,7 +60,6 @@ pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
 use observers::Observers;
-use offset_fetch::FetchedOffsets;
 use offset_store::OffsetStore;
 use offsets::PendingCommit;
 pub use records::GroupRecord;

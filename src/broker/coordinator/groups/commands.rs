@@ -26,7 +26,6 @@ use uuid::Uuid;
 
 use super::group_filter::GroupFilter;
 use super::modern::GroupKind;
-use super::offset_fetch::FetchedOffsets;
 use crate::machine::TransactionalProducer;
 
 /// The sender of a request.
@@ -146,6 +145,14 @@ pub enum Disruption {
     /// Removes all members and commits these offsets in the same step, so that no member's commit
     /// can come after them. The response is that to [`GroupCommand::CommitOffsets`].
     Rewind(OffsetCommitRequest),
+}
+
+/// The offsets of one group.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FetchedOffsets {
+    pub offsets: OffsetFetchResponseGroup,
+    /// The partitions with an offset that have been mirrored since its commit.
+    pub mirrored: BTreeSet<TopicIdPartition>,
 }
 
 /// A group coordinator's response.

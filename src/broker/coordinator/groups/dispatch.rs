@@ -52,7 +52,8 @@ impl GroupMachine {
                 reply(self.fetch(&body, true).into_response())
             }
             GroupCommand::FetchMany { groups, requires_stable } => {
-                let groups = groups.into_iter().map(|it| self.fetch_at_once(it, requires_stable));
+                let groups =
+                    groups.into_iter().map(|group| self.fetch_at_once(group, requires_stable));
                 reply(GroupResponse::FetchMany(groups.collect()))
             }
             GroupCommand::ListGroups(body) => reply(GroupResponse::ListGroups(self.list(&body))),

@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
-use protocol::ids::TopicIdPartition;
 use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
@@ -18,21 +17,13 @@ use uuid::Uuid;
 
 use super::mirrored::partition_id;
 use super::offset_store::{CommittedOffset, OffsetPlace};
-use super::{GroupMachine, GroupResponse, Pending};
+use super::{FetchedOffsets, GroupMachine, GroupResponse, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
 
 /// The first version with an error code for the whole group.
 const GROUP_CODE_VERSION: i16 = 2;
-
-/// The offsets of one group.
-#[derive(Clone, Debug, PartialEq)]
-pub struct FetchedOffsets {
-    pub offsets: OffsetFetchResponseGroup,
-    /// The partitions with an offset that have been mirrored since its commit.
-    pub mirrored: BTreeSet<TopicIdPartition>,
-}
 
 impl FetchedOffsets {
     /// Removes the partitions without an offset from `mirrored`.
