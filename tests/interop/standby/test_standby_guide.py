@@ -224,8 +224,9 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
                         "--operation ClusterAction", "administrator to --from")
         operator.expect(f"{operator.blocks[0].rstrip()} --dry-run", "510 new records",
                         "80 records that the standby never got")
-        for _ in range(2):
-            midway = sum(ends(kafka, "invoices", PARTITIONS)) + 150
+        # A run can finish its copy before the kill, so count only on the invoices that are new.
+        for new_invoices in (210, 100):
+            midway = sum(ends(kafka, "invoices", PARTITIONS)) + new_invoices // 2
             operator.begin_next()
             harness.eventually(lambda: sum(ends(kafka, "invoices", PARTITIONS)) >= midway, 90,
                                "backfilled invoices", interval=0.002)
