@@ -30,10 +30,9 @@ def topic(cluster, unique):
     return create_topic(cluster, unique("orders"), 1, [[1]])
 
 
-def hold_write(cluster, topic, effect="hold", timeout_ms=None, **settings):
+def hold_write(cluster, topic, effect="hold", **settings):
     """Returns the rule, and a producer whose first record it holds."""
-    [rule] = cluster.chaos("inject", api="Produce", effect=effect, topic=topic, client_id="app",
-                           timeout_ms=timeout_ms)
+    [rule] = cluster.chaos("inject", api="Produce", effect=effect, topic=topic, client_id="app")
     writer = Writer(cluster, topic, client_id="app", **settings).send()
     cluster.chaos("await-rule", rule=rule)
     return rule, writer
@@ -216,7 +215,9 @@ def test_later_requests_of_a_connection_wait_behind_a_held_one(cluster, topic, u
 
 
 def test_an_expired_hold_lets_its_requests_continue_and_cannot_be_released(cluster, topic):
-    rule, writer = hold_write(cluster, topic, timeout_ms=300)
+    [rule] = cluster.chaos("inject", api="Produce", effect="hold", topic=topic, client_id="app",
+                           timeout_ms=300)
+    writer = Writer(cluster, topic, client_id="app").send()
     assert [writer.outcome(), writer.send().outcome()] == [0, 1]
     for ending in ("release", "drop-held"):
         with pytest.raises(ChaosError, match="failed: .*expired"):

@@ -133,8 +133,8 @@ def test_retention_deletes_old_records_and_keeps_new_ones(quick, unique):
         client.poll(0)
     client.flush(30)
     harness.eventually(lambda: bounds(quick, by_age) == (50, 50), 30, "an empty log")
-    start = harness.eventually(lambda: bounds(quick, by_size)[0], 30, "less than 4 MB")
-    assert 1_000 < start < 3_000, "the rest is at least as large as retention.bytes"
+    harness.eventually(lambda: bounds(quick, by_size)[0] > 1_000, 30, "less than 3 MB")
+    assert bounds(quick, by_size)[0] < 3_000, "the rest is at least as large as retention.bytes"
     # The same topic again, with records that stay.
     alter(quick, by_age, retention_ms="-1")
     produce(quick, by_age, 20)

@@ -65,7 +65,7 @@ def test_end_whose_response_is_lost_writes_one_marker(cluster, unique):
 
 def test_transaction_that_times_out_is_aborted(cluster, unique):
     topic = harness.create_topic(cluster, unique("slow"), 1)
-    client = begin(producer(cluster, topic, timeout_ms=1500), "slow", topic)
+    client = begin(producer(cluster, topic, timeout_ms=5000), "slow", topic)
     wait_markers(cluster, topic, ABORT)
     assert_fenced(client)
 

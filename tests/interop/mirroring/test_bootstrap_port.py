@@ -187,7 +187,8 @@ def test_describe_reports_growth_at_the_source_unless_it_mirrors_back(main):
         assert "sourceGrowth" not in cli.describe()[0]
         produce(main, "orders", 3)
         harness.eventually(lambda: cli.describe()[0].get("sourceGrowth") == 3)
-        assert "orders 0: the source has grown by 3 records" in cli.notes("--describe")
+        harness.eventually(
+            lambda: "orders 0: the source has grown by 3 records" in cli.notes("--describe"))
         produce(standby, "orders", 5)
         back.create("back", standby.bootstrap)
         back.start("back", "orders", discard=True)

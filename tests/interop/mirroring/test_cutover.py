@@ -389,7 +389,8 @@ def test_repeated_drain_fails_only_if_the_source_has_grown(source, destination, 
     done = cli.run("--stop", "--drain", "--mirror", topic, "--topics", ".*", "--verbose")
     assert done.returncode == 0 and "These patterns are removed" in done.stderr, done
     assert "go on discovering" not in done.stderr, done
-    (partition,) = mirrored.json("--stop", "--drain")["partitions"]
+    # The drain of a stopped topic fails if the source needs more than a second.
+    (partition,) = harness.eventually(lambda: mirrored.json("--stop", "--drain"))["partitions"]
     assert partition["recordsLost"] == {"exact": None, "atLeast": 0}, "not compared since the stop"
     produce(source, topic, 5)
     done = cli.run("--stop", "--drain", *mirrored.selection)

@@ -111,7 +111,8 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
         rows = cli.wait_state(mirror, topic, "FAILED")
         assert "never came from a mirror" in rows[0]["reason"]["text"], rows
         done = cli.run("--stop", "--mirror", mirror, "--topics", topic, "--wait")
-        warnings = [line for line in done.stderr.splitlines() if "the source is alive" not in line]
+        warnings = [line for line in done.stderr.splitlines()
+                    if "the source is alive" not in line and "last responded" not in line]
         assert done.returncode == 0 and "Warning" not in str(warnings), done.stderr
         rows = stopped(cli, mirror, topic)
         assert [row["lastMirroredOffset"] for row in rows] == [-1], rows

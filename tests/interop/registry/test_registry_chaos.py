@@ -15,7 +15,9 @@ ACTOR = "schema-registry"
 
 @pytest.fixture(scope="module")
 def shared():
-    with harness.Heliograph(nodes=3, arguments=ARGUMENTS) as cluster:
+    """A paused follower stays in the ISR, and so holds up writes."""
+    with harness.Heliograph(3, {"replica.lag.time.max.ms": 600_000},
+                            arguments=ARGUMENTS) as cluster:
         yield cluster
 
 

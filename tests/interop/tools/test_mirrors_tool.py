@@ -376,11 +376,10 @@ def test_ctrl_c_cancels_only_the_wait(cli, source, unique):
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                           text=True) as waiting:
         cli.wait_state(mirror, topic, "MIRRORING")
-        time.sleep(1)
+        harness.eventually(lambda: "0 of 1 partitions" in waiting.stderr.readline())
         waiting.send_signal(signal.SIGINT)
         output, errors = waiting.communicate(timeout=10)
     assert waiting.returncode == 1 and output.startswith("Started 1 mirror topic(s)"), errors
-    assert "0 of 1 partitions" in errors, errors
     assert "Interrupted. Mirroring continues by itself" in errors, errors
     configs(cli.cluster, *rate, "--delete-config", "mirror.replication.throttled.rate")
     cli.wait_state(mirror, topic, "MIRRORING", lag=0)
