@@ -440,8 +440,8 @@ async fn stored_topics(node: &Broker, partition: PartitionIndex) -> Vec<String> 
         ..OffsetFetchRequestGroup::default()
     };
     match shard.call(GroupCommand::FetchOffsets(all), WAIT_TIMEOUT).await {
-        Ok(GroupResponse::FetchOffsets(stored, _)) => {
-            stored.topics.into_iter().map(|topic| topic.name).collect()
+        Ok(GroupResponse::FetchOffsets(stored)) => {
+            stored.offsets.topics.into_iter().map(|topic| topic.name).collect()
         }
         other => panic!("no offsets: {:?}", other.err()),
     }
@@ -468,10 +468,10 @@ async fn an_older_topics_offset_is_ignored_and_removed_after_a_load(
         let all = OffsetFetchRequestGroup { group_id: GROUP.to_owned(), ..Default::default() };
         let all = GroupCommand::FetchOffsets(OffsetFetchRequestGroup { topics: None, ..all });
         if let Some(shard) = shard()
-            && let Ok(GroupResponse::FetchOffsets(stored, _)) = shard.call(all, WAIT_TIMEOUT).await
-            && stored.topics.iter().all(|stored| stored.name != topic)
+            && let Ok(GroupResponse::FetchOffsets(stored)) = shard.call(all, WAIT_TIMEOUT).await
+            && stored.offsets.topics.iter().all(|stored| stored.name != topic)
         {
-            assert_eq!(stored.topics.len(), 1, "the other topic's offset stays");
+            assert_eq!(stored.offsets.topics.len(), 1, "the other topic's offset stays");
             return;
         }
         assert!(Instant::now() < end, "the older topic's offset is still stored");

@@ -323,9 +323,7 @@ impl Fetch {
             call_coordinator(context, &self.group.group_id, command, CALL_TIMEOUT).await;
 
         self.result = Some(response.and_then(|response| match response {
-            GroupResponse::FetchOffsets(offsets, mirrored) => {
-                Ok(FetchedOffsets { offsets, mirrored })
-            }
+            GroupResponse::FetchOffsets(fetched) => Ok(fetched),
             _ => Err(ErrorCode::UnknownServerError),
         }));
     }

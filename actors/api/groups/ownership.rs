@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::groups::ShareCommand;
+use coordinator::groups::{FetchedOffsets, ShareCommand};
 use coordinator::shares::{ShareKey, ShareOperation};
 use coordinator::{GroupCommand, GroupResponse};
 use mirror::offset_ownership::{CopyStage, Ruling, SourceGroup, StoredOffset, rule};
@@ -448,7 +448,7 @@ async fn committed_origins(context: &RequestContext, group: &str) -> Result<Orig
     let context = RequestContext { delivered: None, ..context.clone() };
     let command = GroupCommand::FetchOffsets(OffsetFetchRequestGroup::all_offsets(group));
     let response = call_coordinator(&context, group, command, CALL_TIMEOUT).await?;
-    let GroupResponse::FetchOffsets(offsets, _) = response else {
+    let GroupResponse::FetchOffsets(FetchedOffsets { offsets, .. }) = response else {
         return Err(ErrorCode::UnknownServerError);
     };
 

@@ -115,7 +115,7 @@ async fn add_shard(
         let all = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
         let left = end.saturating_duration_since(Instant::now());
         match shard.call(GroupCommand::FetchOffsets(all), left).await {
-            Ok(GroupResponse::FetchOffsets(offsets, _)) => groups.push(offsets),
+            Ok(GroupResponse::FetchOffsets(fetched)) => groups.push(fetched.offsets),
             Ok(_) | Err(_) => return false,
         }
     }

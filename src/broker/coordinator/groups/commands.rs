@@ -194,9 +194,8 @@ pub enum GroupResponse {
     CommitOffsets(OffsetCommitResponse),
     /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
     EndTransaction(ErrorCode),
-    /// To FetchOffsets: the offsets, and the partitions among them that have been mirrored since
-    /// their commit.
-    FetchOffsets(OffsetFetchResponseGroup, BTreeSet<TopicIdPartition>),
+    /// To FetchOffsets and FetchStableOffsets.
+    FetchOffsets(FetchedOffsets),
     /// To FetchMany: one for each group, in the same order. `None` for a group that needs a
     /// command of its own, because it may have to wait for a mirror's source.
     FetchMany(Vec<Option<FetchedOffsets>>),

@@ -47,9 +47,11 @@ impl GroupMachine {
             GroupCommand::EndTransaction { marker, guard } => {
                 self.on_end_transaction(now, request, marker, guard)
             }
-            GroupCommand::FetchOffsets(body) => reply(self.fetch(&body, false).into_response()),
+            GroupCommand::FetchOffsets(body) => {
+                reply(GroupResponse::FetchOffsets(self.fetch(&body, false)))
+            }
             GroupCommand::FetchStableOffsets(body) => {
-                reply(self.fetch(&body, true).into_response())
+                reply(GroupResponse::FetchOffsets(self.fetch(&body, true)))
             }
             GroupCommand::FetchMany { groups, requires_stable } => {
                 let groups =

@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::mirrored::partition_id;
 use super::offset_store::{CommittedOffset, OffsetPlace};
-use super::{FetchedOffsets, GroupMachine, GroupResponse, Pending};
+use super::{FetchedOffsets, GroupMachine, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -37,10 +37,6 @@ impl FetchedOffsets {
                 self.mirrored.remove(&partition_id(topic.topic_id, missing.partition_index));
             }
         }
-    }
-
-    pub(super) fn into_response(self) -> GroupResponse {
-        GroupResponse::FetchOffsets(self.offsets, self.mirrored)
     }
 }
 

@@ -22,7 +22,9 @@ use super::seals::names_sealed_topic;
 use crate::groups::mirrored::partition_id;
 use crate::groups::offset_store::OffsetPlace;
 use crate::groups::offsets::PendingCommit;
-use crate::groups::{Context, GroupCommand, GroupMachine, GroupResponse, GroupTimer, Pending};
+use crate::groups::{
+    Context, FetchedOffsets, GroupCommand, GroupMachine, GroupResponse, GroupTimer, Pending,
+};
 use crate::machine::{CoordinatorEffect, EffectToken, Effects, RequestId};
 use crate::partition_for;
 use crate::standby::offset_call::{OffsetCall, OffsetFailure, OffsetResult, OffsetStep};
@@ -471,9 +473,8 @@ impl GroupsStandby {
     }
 
     /// Gives each fetched offset of a mirrored partition the version of its last forwarded change.
-    pub(super) fn add_versions(&self, response: &mut GroupResponse) {
-        let GroupResponse::FetchOffsets(offsets, mirrored) = response else { return };
-
+    pub(super) fn add_versions(&self, fetched: &mut FetchedOffsets) {
+        let FetchedOffsets { offsets, mirrored } = fetched;
         for topic in &mut offsets.topics {
             for partition in &mut topic.partitions {
                 let id = partition_id(topic.topic_id, partition.partition_index);

@@ -56,8 +56,11 @@ pub(super) fn serve(
 
     let mut effects = machine.handle_here(now, to, command);
     for effect in &mut effects {
-        if let CoordinatorEffect::Reply { response, .. } = effect {
-            machine.standby.add_versions(response);
+        if let CoordinatorEffect::Reply {
+            response: GroupResponse::FetchOffsets(fetched), ..
+        } = effect
+        {
+            machine.standby.add_versions(fetched);
         }
     }
     effects

@@ -516,7 +516,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::EndTransaction(code) => format!("marker {code:?}"),
         GroupResponse::ConsumerHeartbeat(beat) => consumer_groups::show_heartbeat(&beat),
         GroupResponse::ResolveRegex(regex) => format!("resolve {regex}"),
-        GroupResponse::FetchOffsets(fetch, _) => show_offsets(&fetch),
+        GroupResponse::FetchOffsets(fetched) => show_offsets(&fetched.offsets),
         GroupResponse::ListGroups(mut list) => {
             list.groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
             let groups: Vec<String> = list

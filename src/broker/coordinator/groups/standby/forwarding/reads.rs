@@ -171,11 +171,8 @@ impl GroupMachine {
         }
 
         fetched.drop_missing();
-        let mut response = fetched.into_response();
-        self.standby.add_versions(&mut response);
-        if let GroupResponse::FetchOffsets(_, mirrored) = &mut response {
-            mirrored.extend(replaced);
-        }
-        response
+        self.standby.add_versions(&mut fetched);
+        fetched.mirrored.extend(replaced);
+        GroupResponse::FetchOffsets(fetched)
     }
 }

@@ -174,8 +174,8 @@ impl Standby {
         let request = self.fetch();
         self.answer(result);
         match (&self.replies[&request], self.code(request).unwrap()) {
-            (GroupResponse::FetchOffsets(group, _), ErrorCode::None) => {
-                Ok(group.topics[0].partitions[0].committed_offset)
+            (GroupResponse::FetchOffsets(fetched), ErrorCode::None) => {
+                Ok(fetched.offsets.topics[0].partitions[0].committed_offset)
             }
             (_, code) => Err(code),
         }
@@ -210,7 +210,9 @@ impl Standby {
     fn code(&self, request: RequestId) -> Option<ErrorCode> {
         Some(ErrorCode::from_code(match self.replies.get(&request)? {
             GroupResponse::CommitOffsets(it) => it.topics[0].partitions[0].error_code,
-            GroupResponse::FetchOffsets(it, _) => it.topics[0].partitions[0].error_code,
+            GroupResponse::FetchOffsets(fetched) => {
+                fetched.offsets.topics[0].partitions[0].error_code
+            }
             GroupResponse::DeleteOffsets(it) => it.topics[0].partitions[0].error_code,
             GroupResponse::Failed(code) | GroupResponse::DeleteGroup(code) => code.code(),
             other => panic!("{other:?}"),
@@ -403,8 +405,8 @@ fn fetch_of_all_offsets_has_the_version_of_the_last_forwarded_change() {
         let all = OffsetFetchRequestGroup::all_offsets("g");
         let request = standby.send(GroupCommand::FetchOffsets(all));
         let response = &standby.replies[&request];
-        let GroupResponse::FetchOffsets(group, _) = response else { panic!("{response:?}") };
-        group.topics[0].partitions[0].local_version
+        let GroupResponse::FetchOffsets(fetched) = response else { panic!("{response:?}") };
+        fetched.offsets.topics[0].partitions[0].local_version
     };
     let mut standby = Standby::new();
     assert_eq!(fetch_version(&mut standby), 0);

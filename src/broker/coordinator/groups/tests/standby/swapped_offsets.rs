@@ -86,8 +86,8 @@ fn group_at_20(failback: Failback) -> Shard {
 fn stored(shard: &mut Shard) -> (i64, OffsetAuthor, i64) {
     let response =
         shard.send(GroupCommand::FetchOffsets(OffsetFetchRequestGroup::all_offsets("g")));
-    let GroupResponse::FetchOffsets(group, _) = response else { panic!("{response:?}") };
-    let partition = &group.topics[0].partitions[0];
+    let GroupResponse::FetchOffsets(fetched) = response else { panic!("{response:?}") };
+    let partition = &fetched.offsets.topics[0].partitions[0];
     let origin = OffsetOrigin::decode(&partition.origin);
     (partition.committed_offset, origin.author, origin.copied_offset)
 }
