@@ -48,8 +48,11 @@ impl MirroredPartitions for CurrentImage {
     fn is_mirrored(&self, id: TopicIdPartition) -> bool {
         let image = self.0.image();
         // Most topics are in no mirror, and that is quicker to find out than a partition's role.
-        image.logs().by_id(id.topic_id).is_some_and(|topic| topic.mirror.is_some())
-            && image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+        let topic = image.logs().by_id(id.topic_id).filter(|topic| topic.mirror.is_some());
+        let Some(topic) = topic else { return false };
+
+        let partition = topic.partitions.get(&id.partition);
+        partition.is_some_and(|partition| topic.mirror_role(partition).is_read_only())
     }
 
     fn is_closed(&self, topic_id: TopicId) -> bool {
