@@ -5,12 +5,14 @@ the nodes. Its CPU time includes that of the nodes and of the language's runtime
 """
 
 import functools
+import json
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
+import harness
 from harness.packages import java_packages, package_sources
 
 from features import data, stages
@@ -51,7 +53,17 @@ def java() -> list[object]:
     return [*command, classes, "RoundTrip"]
 
 
+@functools.cache
+def rust() -> list[object]:
+    """It contains the nodes of this checkout, and is as unoptimised as a user's `cargo test`."""
+    command = ["cargo", "build", "--locked", "--bench", "round_trip", "--message-format", "json"]
+    messages = map(json.loads, subprocess.check_output(command, cwd=harness.ROOT).splitlines())
+    return [message["executable"] for message in messages
+            if message.get("target", {}).get("name") == "round_trip"]
+
+
 def one_test(trial: Trial, build: Callable[[], list[object]]) -> Operation:
+    assert build is not rust or trial.side.name == stages.OURS, "Rust runs no other binary"
     command = [*build(), trial.size]
     environment = package_sources.environment() | {"HELIOGRAPH_BIN": str(trial.side.binary)}
     return lambda: expect(int(trial.meter.run(command, env=environment)), trial.size)
@@ -76,5 +88,5 @@ ROWS = [
     Row("library-clear", "clear a topic of {} partitions", 10, clear, stage=stages.dev, peer=None),
     *(Row(f"library-{build.__name__}", "a test with its own cluster and {} records", 500,
           functools.partial(one_test, build=build), stage=stages.bare, peer=None, is_program=True)
-      for build in (python, javascript, go, java)),
+      for build in (python, javascript, go, java, rust)),
 ]
