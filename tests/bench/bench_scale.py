@@ -24,7 +24,7 @@ STARTED_TOPICS = max(1, round(1000 * SCALE))
 RESTARTED_TOPICS = max(1, round(500 * SCALE))
 MIRRORED_TOPICS = [max(1, round(count * SCALE)) for count in (25, 100)]
 FAILOVER_MS_PER_PARTITION_MAX = 0.5
-CONNECTIONS = max(1, round(10_000 * SCALE))
+CONNECTIONS = max(1, round(4_000 * SCALE))
 TOPICS_PER_PRODUCER = 10
 # Seconds for each step. Only a hang should exceed it.
 TIMEOUT = 1200
@@ -125,7 +125,8 @@ def measure_restart(report):
 def measure_connections(report):
     """Each connection has completed two requests, as a client's has after its bootstrap."""
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    assert files_max >= 2 * CONNECTIONS, f"raise the hard limit of open files from {files_max}"
+    # One user gets about a quarter of the limit.
+    assert files_max >= 5 * CONNECTIONS, f"raise the hard limit of open files from {files_max}"
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with one_node() as cluster, contextlib.ExitStack() as connections:
         def connect():
