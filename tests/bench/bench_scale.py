@@ -2,7 +2,7 @@
 Kafka's default timing. Every partition holds a record of an idempotent producer.
 
 BENCH_SCALE multiplies the sizes, and the targets for times with them: 0.1 is a quick trial.
-The part `scale` needs 3 GB of disk and about a quarter of an hour, mostly to delete the files.
+The part `scale` needs 3 GB of disk and up to a quarter of an hour, mostly to delete the files.
 Memory is the growth of the process's resident memory, so it excludes what the kernel holds.
 """
 
