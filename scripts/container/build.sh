@@ -53,12 +53,14 @@ trap clean_up EXIT
 # The files that come from this machine's packages.
 borrowed=()
 
-# add_program FILE NAME: copies a program and its shared libraries.
+# add_program FILE NAME: copies a program and its shared libraries. It takes the distribution's
+# own, because the image's loader would not search the directory of a compiler in /opt.
 add_program() {
   local library
   install "$1" "$system/usr/bin/$2"
   [ "$1" = "$binary" ] || borrowed+=("$1")
-  for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*'); do
+  for library in $(LD_LIBRARY_PATH=/lib/$(uname -m)-linux-gnu ldd "$1" 2>/dev/null |
+    grep -o '/[^ ]*'); do
     install -D "$library" "$system$library"
     borrowed+=("$library")
   done
