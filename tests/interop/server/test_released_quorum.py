@@ -6,16 +6,13 @@ If this fails, users could not upgrade. Fix the code, and never write an archive
 
 import json
 import re
-import shutil
-import time
-from pathlib import Path
 
 import harness
 import pytest
 from harness.clients import confluent
 from harness.clusters import released_quorum, segments, servers
 from harness.clusters.metrics import Scrape
-from harness.clusters.released_data import ARCHIVES
+from harness.clusters.released_quorum import connect, wait_keys
 from harness.commands import dump_log
 from harness.mirroring.mirrors import assert_refuses_writes
 from harness.protocol.group_offsets import stored_offsets
@@ -28,8 +25,6 @@ RELEASES = ["0.1.0"]
 
 COPIED = ["copied-0", "copied-1"]
 FIRST = ["first-0", "first-1", "first-2"]
-# The time in the name of a file or directory that a node removes after some days.
-TIME = re.compile(r"\.\d{13}(?=$|-stray)")
 SET_ASIDE = ["truncated-0/*.truncated.log", "damaged-0/*.damaged", "torn-0/*.torn.*",
              "stray-0.*-stray/*.log"]
 
@@ -38,12 +33,8 @@ SET_ASIDE = ["truncated-0/*.truncated.log", "damaged-0/*.damaged", "torn-0/*.tor
                                  pytest.param("rebooted", marks=pytest.mark.long)])
 @pytest.mark.parametrize("release", RELEASES)
 def test_quorum_of_a_release_is_opened_and_continues_its_work(release, end, tmp_path):
-    directory = unpack(release, end, tmp_path)
-    set_aside = read_set_aside_files(directory / "standby-1")
-
-    with released_quorum.new_source() as source, released_quorum.new_standby() as standby:
-        for name, node in released_quorum.nodes_by_directory(source, standby).items():
-            node.settings["log.dirs"] = node.data = directory / name
+    with released_quorum.unpacked(f"{release}-quorum", end, tmp_path) as (source, standby):
+        set_aside = read_set_aside_files(standby.data(1))
         source.start(wait=False)
         standby.start()
         source.start()
@@ -61,42 +52,12 @@ def test_quorum_of_a_release_is_opened_and_continues_its_work(release, end, tmp_
         check_failed_partition_recovers(source, standby)
 
 
-def unpack(release, end, to):
-    """Returns the directories as if the release had ended a moment ago, on this machine."""
-    shutil.unpack_archive(ARCHIVES / f"{release}-quorum.tar.xz", to)
-    directory = to / ("stopped" if end == "stopped" else "killed")
-
-    now = f".{time.time_ns() // 1_000_000}"
-    for path in segments.find(directory, "*"):
-        if TIME.search(path.name):
-            path.rename(path.with_name(TIME.sub(now, path.name)))
-
-    # A node tells a kill from a power cut by the boot id in the first line of this file.
-    boot = Path("/proc/sys/kernel/random/boot_id").read_text()
-    for lock in directory.glob("*/.lock"):
-        _, rest = lock.read_text().split("\n", 1)
-        lock.write_text(("an earlier boot\n" if end == "rebooted" else boot) + rest)
-    return directory
-
-
 def read_set_aside_files(data):
     found = {}
     for pattern in SET_ASIDE:
         (path,) = data.glob(pattern)
         found[path] = path.read_bytes()
     return found
-
-
-def connect(source, standby, mirror):
-    """The stored address is that of the machine which wrote the archive."""
-    standby.configure("mirrors", mirror, f"bootstrap.servers={source.bootstrap}")
-
-
-def wait_keys(cluster, topic, expected):
-    def has_them():
-        assert cluster.keys(topic) == expected
-        return True
-    harness.eventually(has_them, 60, f"the records of {topic}")
 
 
 def check_metadata(standby):

@@ -2,7 +2,7 @@
 
 The archive VERSION.tar.xz has two clusters of one node each, `source` and `standby`.
 save_released_data.py writes it, and server/test_released_data.py checks it. released_quorum.py
-describes the other archive of a release.
+and released_protections.py describe the other archives of a release.
 """
 
 import json

@@ -7,7 +7,7 @@ from typing import Any
 from confluent_kafka import Producer
 
 import harness
-from harness.clients import load
+from harness.clients import confluent, load
 from harness.clusters import segments
 from harness.commands import dump_log
 
@@ -19,11 +19,13 @@ FILLER = "filler"
 class Table:
     """The topic and its mirror have the same name."""
 
-    def __init__(self, source: Any, destination: Any, name: str, **settings: str) -> None:
+    def __init__(self, source: Any, destination: Any, name: str, *, exists: bool = False,
+                 **settings: str) -> None:
         self.source, self.destination, self.name = source, destination, name
         self.cli = destination.mirrors()
         self.selection = "--mirror", name, "--topics", name
-        harness.create_topic(source, name, 1, **(FORGETFUL | settings))
+        if not exists:
+            harness.create_topic(source, name, 1, **(FORGETFUL | settings))
         self.producer = Producer({"bootstrap.servers": source.bootstrap, "linger.ms": 0,
                                   "compression.type": "gzip", "log_level": 0})
 
@@ -31,6 +33,13 @@ class Table:
         for key, value in values.items():
             self.producer.produce(self.name, key=key, value=value)
         assert self.producer.flush(30) == 0
+
+    def write_locally(self, **values: str | None) -> None:
+        """Writes to the destination, after a stop."""
+        producer = confluent.producer(self.destination)
+        for key, value in values.items():
+            producer.produce(self.name, key=key, value=value)
+        assert producer.flush(30) == 0
 
     def mirror(self, **settings: str) -> None:
         self.cli.create(self.name, self.source.bootstrap, **settings)
