@@ -4,7 +4,7 @@ needs level 2 of `heliograph.version`. Commit f33f308a wrote those of 0.1.0.
 The archive VERSION-protections.tar.xz has the layout of the one in released_quorum.py, and also
 the directory `dev` of a `heliograph dev --mirror-from`. `killed` and `stopped` come from two runs.
 The first has its metadata only in the log, and the second in a snapshot. In both, node 3 has ended
-before the others. server/save_released_protections.py writes the archive, and
+before the others. save_released_protections.py writes the archive, and
 server/test_released_protections.py checks it.
 """
 

@@ -1,8 +1,8 @@
 """Saves data directories with all that the protections of mirrors store, which every later build
 must open. Run it once for each release, and commit the archive that it prints:
 
-    HELIOGRAPH_BIN=target/release/heliograph PYTHONPATH=tests/interop \\
-        .venv/bin/python tests/interop/server/save_released_protections.py
+    HELIOGRAPH_BIN=target/release/heliograph \\
+        .venv/bin/python tests/interop/save_released_protections.py
 
 No tool shows every field, so it reads the metadata records back before it writes the archive.
 """
