@@ -23,6 +23,7 @@ use super::error::{Error, join_errors, refusal};
 use super::guard::{self, ChangePermit};
 use super::locate::CopiedTopics;
 use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
+use super::sync_status::OffsetSyncReason;
 
 /// `ConfigOperation`: set.
 pub(super) const SET: i8 = 0;
@@ -39,7 +40,10 @@ pub(super) async fn sync(
     context: &MirrorContext,
     config: &MirrorConfig,
     copied: &CopiedTopics,
+    purpose: &OffsetSyncReason,
 ) -> Result<(), Error> {
+    // The changes of a periodic sync must not arrive after those of a drain.
+    let _turn = context.shared.syncs.settings_turn.lock().await;
     let excluded = PatternSet::new(&config.topic_properties_exclude)?;
     let image = context.host.image();
     let topics = image.followed_topics(context.mirror());
@@ -88,6 +92,7 @@ pub(super) async fn sync(
                 delay_ms,
                 now: context.host.clock.now(),
                 is_mirroring: copied.mirroring.contains(&id),
+                is_drained: purpose.drains(&name),
             };
             status.delayed_settings.hold_back(topic, &mut configs, &delay);
         });
@@ -100,17 +105,26 @@ pub(super) async fn sync(
         }
     }
 
-    for part in resources.chunks(TOPICS_MAX) {
-        tracing::info!(mirror = context.mirror(), topics = part.len(), "copying topic settings");
-        let permit = guard::permit_change(context).await?;
-        errors.extend(alter(context, permit, part.to_vec()).await?);
-    }
-
+    errors.extend(apply(context, &resources).await?);
     if has_changed {
         // The last comparison may have relied on the old settings.
         context.shared.check.changed.notify_one();
     }
     join_errors(errors)
+}
+
+/// Changes the topics' settings, and returns an error for each topic that was refused.
+async fn apply(
+    context: &MirrorContext,
+    resources: &[AlterConfigsResource],
+) -> Result<Vec<Error>, Error> {
+    let mut errors = Vec::new();
+    for part in resources.chunks(TOPICS_MAX) {
+        tracing::info!(mirror = context.mirror(), topics = part.len(), "copying topic settings");
+        let permit = guard::permit_change(context).await?;
+        errors.extend(alter(context, permit, part.to_vec()).await?);
+    }
+    Ok(errors)
 }
 
 /// The changes that make a topic's settings equal the source's. Leaves out values that are invalid

@@ -61,7 +61,7 @@ pub async fn run(context: MirrorContext) {
         partitions::sync(&context, &scan, &copied.all).await.map(|()| None),
     );
 
-    let result = settings::sync(&context, &config, &copied).await;
+    let result = settings::sync(&context, &config, &copied, &OffsetSyncReason::Periodic).await;
     let result = Box::pin(group_settings::sync(&context, result, ErrorReporting::Failures)).await;
     // A drain's last sync reports more than this one, and the stop's summary has yet to show that.
     if !(context.is_draining() && context.shared.syncs.is_failing(SyncStep::Settings)) {
@@ -87,7 +87,7 @@ pub async fn before_stop(
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
-    let result = settings::sync(context, &config, &copied).await;
+    let result = settings::sync(context, &config, &copied, purpose).await;
     drop(permit);
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;

@@ -95,6 +95,11 @@ pub enum OffsetSyncReason {
 }
 
 impl OffsetSyncReason {
+    /// Whether the topic is about to be stopped.
+    pub(super) fn drains(&self, topic: &str) -> bool {
+        matches!(self, OffsetSyncReason::Drain { .. }) && self.covers(topic)
+    }
+
     pub(super) fn covers(&self, topic: &str) -> bool {
         match self {
             OffsetSyncReason::Periodic | OffsetSyncReason::Start => true,
@@ -120,6 +125,8 @@ pub struct SyncStatus {
     /// How long the last periodic copy of offsets took.
     last_offset_copy: Mutex<Duration>,
     pub(super) settings_cache: Mutex<SettingsCache>,
+    /// Held while the settings of topics are copied.
+    pub(super) settings_turn: tokio::sync::Mutex<()>,
     /// Why clients cannot commit offsets that the source owns, as of the last copy of offsets.
     pub(super) commit_problems: Mutex<Vec<Problem>>,
     /// The source's topics to which the mirror may not write, if its listing has shown that.

@@ -5,6 +5,7 @@
 //! thousands of seeds, build with `--release`.
 
 mod broken_parts;
+mod cleanup_policy;
 mod delayed_deletion;
 mod distance;
 pub mod drain;

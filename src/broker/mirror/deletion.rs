@@ -8,6 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use protocol::ids::{Offset, TimestampMs};
 
+/// The setting that says whether retention and compaction apply.
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
+
 /// Moves of a log start share an entry within this fraction of the delay, which bounds the queue.
 const STEPS_PER_DELAY: i64 = 64;
 
@@ -65,9 +68,17 @@ pub fn keeps_less(key: &str, old: &str, new: &str) -> bool {
         "retention.ms" | "retention.bytes" | "min.compaction.lag.ms" | "max.compaction.lag.ms" => {
             parse_limit(new) < parse_limit(old)
         }
-        "cleanup.policy" => !policies(new).is_subset(&policies(old)),
+        CLEANUP_POLICY => !policies(new).is_subset(&policies(old)),
         _ => false,
     }
+}
+
+/// The `cleanup.policy` of a copy while a change from `old` to `new` waits: what both have in
+/// common, which may be nothing. `old` would delete records that the source now keeps, and `new`
+/// may be a mistake.
+#[must_use]
+pub fn policy_while_waiting(old: &str, new: &str) -> String {
+    policies(old).intersection(&policies(new)).copied().collect::<Vec<_>>().join(",")
 }
 
 fn policies(list: &str) -> BTreeSet<&str> {
@@ -121,6 +132,19 @@ mod tests {
             assert!((exact - DELAY / STEPS_PER_DELAY..=exact).contains(&applied.0), "{now}");
             assert!(starts.moves.len() <= 130);
         }
+    }
+
+    #[test]
+    fn waiting_policy_deletes_no_more_than_the_old_or_the_new_one() {
+        let all = ["", "compact", "delete", "delete, compact"];
+        for (old, new) in all.iter().flat_map(|old| all.map(|new| (*old, new))) {
+            let waiting = policy_while_waiting(old, new);
+            assert!(!keeps_less(CLEANUP_POLICY, old, &waiting), "{old} to {new}");
+            assert!(!keeps_less(CLEANUP_POLICY, new, &waiting), "{old} to {new}");
+        }
+        assert_eq!(policy_while_waiting("delete", "compact"), "");
+        assert_eq!(policy_while_waiting("delete", "compact, delete"), "delete");
+        assert_eq!(policy_while_waiting("compact", "delete,compact"), "compact");
     }
 
     #[test]

@@ -1,0 +1,148 @@
+//! The source changes a topic's `cleanup.policy`, and the standby has a deletion delay of a day.
+
+use std::time::Duration;
+
+use mirror::problem::Problem;
+use tokio::time::sleep;
+
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::{Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::site::{Records, TOPIC};
+use crate::harness::mirroring::tool::Tool;
+
+const POLICY: &str = "cleanup.policy";
+const RETENTION: Duration = Duration::from_secs(20);
+
+/// Long enough for the mirror to read the source's settings.
+const SYNC: Duration = Duration::from_secs(3);
+
+/// Runs a story with a mirrored topic that has this policy, and is cleaned eagerly.
+fn run(policy: &str, story: impl AsyncFnOnce(&mut Pair)) {
+    // This seed has the delay, one partition, and one node in each cluster.
+    pair::run_with_kafka(2, async |pair| {
+        let retention = RETENTION.as_millis().to_string();
+        for (key, value) in [
+            (POLICY, policy),
+            ("retention.ms", &retention),
+            ("segment.ms", "500"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ] {
+            pair.source.set(TOPIC_RESOURCE, TOPIC, key, value).await;
+        }
+        pair.standby.start(Start::Keep).await;
+        pair.converge().await;
+        Box::pin(story(pair)).await;
+    });
+}
+
+async fn change(pair: &Pair, settings: &[(&str, &str)]) {
+    for (key, value) in settings {
+        pair.source.set(TOPIC_RESOURCE, TOPIC, key, value).await;
+    }
+    sleep(SYNC).await;
+}
+
+/// Writes two records for each of five keys, and returns them once they are copied.
+async fn write(pair: &mut Pair) -> Records {
+    pair.write(10).await;
+    pair.converge().await
+}
+
+async fn fail_over(pair: &Pair) {
+    pair.standby.cluster.to_source.cut();
+    pair.standby.stop().await;
+    pair.row("STOPPED", |row| row.state == "STOPPED").await;
+}
+
+async fn drain(pair: &Pair) {
+    let failures = Tool::new(pair).drain().await.unwrap().outcome.failures;
+    assert!(failures.is_empty(), "{failures:?}");
+}
+
+/// The standby's first ten offsets, after retention and compaction have had their chance.
+async fn survivors(pair: &Pair) -> Records {
+    sleep(SYNC).await;
+    // Only a new segment lets the standby compact.
+    Producer::default().write(&pair.standby, 0, &[100]).await;
+    sleep(RETENTION + SYNC).await;
+    let mut records = pair.standby.records(0).await;
+    records.retain(|offset, _| *offset < 10);
+    records
+}
+
+fn policy(pair: &Pair) -> String {
+    pair.copied_setting(POLICY).unwrap_or_else(|| "delete".to_owned())
+}
+
+#[test]
+fn drain_after_a_change_to_compaction_keeps_every_key() {
+    run("delete", async |pair| {
+        let newest = write(pair).await.split_off(&5);
+        change(pair, &[(POLICY, "compact"), ("retention.ms", "1")]).await;
+        drain(pair).await;
+
+        assert_eq!(survivors(pair).await, newest);
+        assert_eq!(policy(pair), "compact");
+    });
+}
+
+#[test]
+fn drain_applies_a_waiting_policy_but_no_shorter_retention() {
+    for (old, new) in
+        [("compact", "delete"), ("compact", "compact,delete"), ("delete", "compact,delete")]
+    {
+        run(old, async |pair| {
+            change(pair, &[(POLICY, new), ("retention.ms", "1")]).await;
+            drain(pair).await;
+
+            assert_eq!(policy(pair), new);
+            let retention = RETENTION.as_millis().to_string();
+            assert_eq!(pair.copied_setting("retention.ms"), Some(retention));
+        });
+    }
+}
+
+#[test]
+fn failover_after_a_change_to_compaction_deletes_by_neither_policy() {
+    run("delete", async |pair| {
+        let written = write(pair).await;
+        change(pair, &[(POLICY, "compact")]).await;
+        fail_over(pair).await;
+
+        assert_eq!(survivors(pair).await, written);
+        let is_dropped =
+            |problem: &Problem| matches!(problem, Problem::DelayedSettingsDropped { .. });
+        pair.standby.has_topic_problem(is_dropped).await.unwrap();
+    });
+}
+
+#[test]
+fn failover_after_a_change_from_compaction_deletes_by_neither_policy() {
+    run("compact", async |pair| {
+        change(pair, &[("retention.ms", "-1"), (POLICY, "delete")]).await;
+        let written = write(pair).await;
+        fail_over(pair).await;
+
+        assert_eq!(survivors(pair).await, written);
+    });
+}
+
+#[test]
+fn copy_has_only_what_both_policies_share_until_the_change_is_undone() {
+    for (old, new, waiting, undone) in [
+        ("delete", "compact", "", "delete"),
+        ("compact", "delete", "", "compact"),
+        ("delete", "compact,delete", "delete", "delete"),
+        ("compact", "compact,delete", "compact", "compact"),
+        // This change does not wait, so the way back is a change of its own.
+        ("compact,delete", "compact", "compact", "compact"),
+    ] {
+        run(old, async |pair| {
+            change(pair, &[(POLICY, new)]).await;
+            assert_eq!(policy(pair), waiting, "{old} to {new}");
+            change(pair, &[(POLICY, old)]).await;
+            assert_eq!(policy(pair), undone, "{old} to {new} and back");
+        });
+    }
+}
