@@ -140,13 +140,19 @@ fn to_request(key: &ShareKey, operation: &ShareOperation) -> Request {
         }};
     }
     match operation {
-        ShareOperation::Initialize { state_epoch, start_offset }
-        | ShareOperation::Copy { state_epoch, start_offset, .. } => {
+        ShareOperation::Initialize { state_epoch, start_offset } => {
+            request!(InitializeShareGroupStateRequest {
+                state_epoch: *state_epoch,
+                start_offset: *start_offset
+            })
+        }
+        ShareOperation::Copy { state_epoch, start_offset, is_raised, truncation } => {
             request!(InitializeShareGroupStateRequest {
                 state_epoch: *state_epoch,
                 start_offset: *start_offset,
-                is_copy: matches!(operation, ShareOperation::Copy { .. }),
-                is_raised: matches!(operation, ShareOperation::Copy { is_raised: true, .. })
+                is_copy: true,
+                is_raised: *is_raised,
+                truncation: *truncation
             })
         }
         ShareOperation::Read { leader_epoch, epoch_starts } => {

@@ -191,13 +191,19 @@ impl<'a> OffsetGuard<'a> {
             offsets.retain(|id, commit| may_rewind(id) || !is_rewind(known, group, id, commit));
         }
 
-        // An offset that was read before a stop or a swap would undo what has happened since.
+        // An offset that was read before a stop or a swap would undo what has happened since. A
+        // stop can also overtake the request, so the coordinators repeat this check.
         for offsets in ready.values_mut() {
             offsets.retain(|id, _| {
                 !image.is_gone_at_source(id.topic_id)
                     && last_truncation(&image, *id) == last_truncation(self.image_before_read, *id)
             });
         }
+    }
+
+    /// The metadata from before the read, which the coordinators compare with their own.
+    pub(super) fn image_before_read(&self) -> &MetadataImage {
+        self.image_before_read
     }
 }
 
@@ -224,6 +230,7 @@ fn is_rewind(
     known[group].get(id).is_some_and(|at_destination| commit.offset < *at_destination)
 }
 
-fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {
+/// The number of a partition's last truncation, stop or swap.
+pub(super) fn last_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<i32> {
     image.topics.partition(id).map(|partition| partition.history.last_truncation())
 }

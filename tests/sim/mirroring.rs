@@ -12,6 +12,7 @@ pub mod drain;
 mod gaps;
 mod group_offsets;
 mod idle_load;
+mod late_offsets;
 mod late_start;
 mod live_source;
 mod lost_tail;

@@ -2,7 +2,7 @@
 //! DeleteShareGroupOffsets (version 0). The group's coordinator knows the partitions and allows
 //! changes; the share coordinators have the offsets.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::GroupResponse;
@@ -222,8 +222,7 @@ async fn try_alter(
     check_group_id(&request.group_id)?;
     let group_id = request.group_id.clone();
     let mut topics = Vec::new();
-    let mut seen = BTreeSet::new();
-    let mut raised = BTreeSet::new();
+    let mut accepted = BTreeMap::new();
     for topic in &mut request.topics {
         let found = find(context, &topic.topic_name);
         let topic_id = found.id;
@@ -243,8 +242,8 @@ async fn try_alter(
                 error_code: code.code(),
                 error_message: None,
             });
-            raised.extend(requested.is_raised.then_some((topic_id, partition_index)));
-            code == ErrorCode::None && seen.insert((topic_id, partition_index))
+            code == ErrorCode::None
+                && accepted.insert((topic_id, partition_index), requested.clone()).is_none()
         });
         topics.push(AlteredTopic { topic_name: topic.topic_name.clone(), topic_id, partitions });
     }
@@ -263,7 +262,10 @@ async fn try_alter(
             for topic in &mut request.topics {
                 for partition in &mut topic.partitions {
                     partition.is_copy = context.is_from_mirror();
-                    partition.is_raised = raised.contains(&(topic.topic_id, partition.partition));
+                    if let Some(requested) = accepted.get(&(topic.topic_id, partition.partition)) {
+                        partition.is_raised = requested.is_raised;
+                        partition.truncation = requested.truncation;
+                    }
                 }
             }
             initialize_state(context, request).await?;

@@ -114,6 +114,7 @@ fn plain_topic(topic: TxnOffsetCommitRequestTopic) -> OffsetCommitRequestTopic {
         is_raised: false,
         metadata_end: -1,
         local_version: 0,
+        truncation: -1,
     });
     let partitions = partitions.collect();
     OffsetCommitRequestTopic { name: topic.name, topic_id: topic.topic_id, partitions }

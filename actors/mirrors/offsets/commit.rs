@@ -21,7 +21,7 @@ use super::stored::{Committed, GroupQuery, LocalOffsets, LocalReader, StoredOffs
 use super::{expiry, metadata};
 use crate::coordinators::locate::group_partition;
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::guard::OffsetGuard;
+use crate::mirrors::guard::{OffsetGuard, last_truncation};
 use crate::mirrors::locate::locate_offsets;
 
 /// Offsets that are compared and committed at a time. Each takes about 1 KiB meanwhile, and a
@@ -119,7 +119,13 @@ async fn commit_batch(
     let commits = ready
         .iter()
         .filter_map(|(group, offsets)| {
-            let request = commit_request(group, offsets, stored, &located.offsets);
+            let request = commit_request(
+                group,
+                offsets,
+                stored,
+                &located.offsets,
+                guard.image_before_read(),
+            );
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
@@ -217,6 +223,7 @@ fn commit_request(
     offsets: &BTreeMap<TopicIdPartition, SourceOffset>,
     stored: &StoredOffsets,
     located: &BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
+    image_before_read: &MetadataImage,
 ) -> OffsetCommitRequest {
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (id, commit) in offsets {
@@ -238,6 +245,7 @@ fn commit_request(
             is_raised: at_destination.offset > commit.offset,
             local_version: commit.local_version,
             metadata_end: commit.metadata_end,
+            truncation: last_truncation(image_before_read, *id).unwrap_or(0),
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {
@@ -301,7 +309,8 @@ mod tests {
         };
         let mut groups = BTreeMap::from([("g".to_owned(), offsets)]);
         remove_moved_metadata(&mut groups, &located);
-        let request = commit_request("g", &groups["g"], &stored, &located);
+        let request =
+            commit_request("g", &groups["g"], &stored, &located, &MetadataImage::default());
         let partitions = &request.topics[0].partitions;
         assert_eq!((request.topics.len(), partitions.len()), (1, 1));
         let committed = &partitions[0];

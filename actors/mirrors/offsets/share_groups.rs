@@ -298,6 +298,7 @@ pub(super) fn as_change(
                 partition_index: partition.partition_index,
                 start_offset: partition.committed_offset,
                 is_raised: partition.is_raised,
+                truncation: partition.truncation,
             });
         let topic_name = image.topics.name_of(TopicId(topic.topic_id))?.to_string();
         Some(AlterShareGroupOffsetsRequestTopic { topic_name, partitions: partitions.collect() })

@@ -313,7 +313,8 @@ async fn read_stored(
 enum CopyOutcome {
     Stored,
     GroupInUse,
-    /// The group's coordinator has changed since the source was read.
+    /// The group's coordinator or a partition's history has changed since the source was read, or
+    /// that coordinator's metadata lags.
     Outdated,
 }
 

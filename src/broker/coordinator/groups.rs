@@ -540,6 +540,7 @@ impl Machine for GroupMachine {
 #[cfg(test)]
 mod tests {
     mod missing_offsets;
+    mod outdated_copies;
     mod properties;
     mod scripted;
     mod shard;

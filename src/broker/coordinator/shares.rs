@@ -124,6 +124,8 @@ pub enum ShareOperation {
         start_offset: i64,
         /// Whether it is above the source's, because the log here begins later.
         is_raised: bool,
+        /// See [`MirroredPartitions::refuses_copy`].
+        truncation: i32,
     },
     /// Loads the state for a leader, and fences earlier leaders.
     Read {
@@ -144,9 +146,9 @@ pub enum ShareOperation {
 impl ShareOperation {
     /// The operation for a partition of an InitializeShareGroupState request.
     pub fn initialize(requested: &PartitionData) -> ShareOperation {
-        let &PartitionData { state_epoch, start_offset, .. } = requested;
+        let &PartitionData { state_epoch, start_offset, is_raised, truncation, .. } = requested;
         if requested.is_copy {
-            ShareOperation::Copy { state_epoch, start_offset, is_raised: requested.is_raised }
+            ShareOperation::Copy { state_epoch, start_offset, is_raised, truncation }
         } else {
             ShareOperation::Initialize { state_epoch, start_offset }
         }

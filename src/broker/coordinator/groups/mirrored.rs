@@ -64,6 +64,15 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     /// Whether it is a mirror partition that has not been stopped.
     fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
 
+    /// Whether a copied offset must be refused, given the number of the last truncation from
+    /// before it was read. After a stop or a swap it would undo what has happened since, even if
+    /// the partition is mirrored again. A copy that is ahead of this node's metadata is refused
+    /// too, and the mirror repeats it. Older brokers send no number, which arrives as -1.
+    fn refuses_copy(&self, partition: TopicIdPartition, truncation: i32) -> bool {
+        truncation >= 0
+            && (truncation != self.last_truncation(partition) || !self.is_mirrored(partition))
+    }
+
     /// Whether a topic's policy keeps consumers from reading it for the moment. Its offsets can
     /// then be neither stored nor given to a consumer.
     fn is_closed(&self, _topic_id: TopicId) -> bool {

@@ -158,9 +158,27 @@ pub(super) fn check(
         commit
     } else if is_copy && request.missing_ms >= 0 {
         with_missing_time(cx, &request)
+    } else if is_copy {
+        take_copies(cx, request)
     } else {
         take(cx, request, sender)
     }
+}
+
+/// Like [`take`], but refuses outdated copies. The mirror's own check is not enough, because a
+/// stop and a client's commit can overtake its request.
+fn take_copies(cx: &Context<'_>, request: OffsetCommitRequest) -> PendingCommit {
+    let mut outdated = BTreeSet::new();
+    for topic in &request.topics {
+        for copy in &topic.partitions {
+            let id = partition_id(topic.topic_id, copy.partition_index);
+            outdated.extend(cx.mirrored.refuses_copy(id, copy.truncation).then_some(id));
+        }
+    }
+
+    let mut commit = take(cx, request, CommitSender::Mirror);
+    commit.refuse(|id| outdated.contains(&id).then_some(ErrorCode::UnstableOffsetCommit));
+    commit
 }
 
 /// Appends a commit's offsets, or responds at once if it has none.

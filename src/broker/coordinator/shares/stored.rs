@@ -238,6 +238,21 @@ fn depends_on_log(operation: &ShareOperation) -> bool {
     }
 }
 
+/// Whether a copy may have been read before a stop. This node's metadata can lack a stop after
+/// which the partition's leader has already stored progress, but the stop raises the leader epoch.
+fn is_outdated_copy(
+    key: &ShareKey,
+    stored: Option<&Stored>,
+    operation: &ShareOperation,
+    mirrored: &dyn MirroredPartitions,
+) -> bool {
+    let ShareOperation::Copy { truncation, .. } = operation else { return false };
+    let has_later_progress = stored
+        .zip(mirrored.leader_epoch(key.id()))
+        .is_some_and(|(stored, known)| !stored.origin.is_copy() && stored.leader_epoch > known.0);
+    has_later_progress || mirrored.refuses_copy(key.id(), *truncation)
+}
+
 /// The record that carries out an operation, if it needs one.
 pub(super) fn decide(
     key: &ShareKey,
@@ -253,6 +268,9 @@ pub(super) fn decide(
     let is_closed = mirrored.is_some_and(|mirrored| mirrored.is_closed(key.id().topic_id));
     if is_closed && depends_on_log(operation) {
         return Err(ErrorCode::CoordinatorLoadInProgress);
+    }
+    if mirrored.is_some_and(|mirrored| is_outdated_copy(key, stored, operation, mirrored)) {
+        return Err(ErrorCode::UnstableOffsetCommit);
     }
 
     let origin = origin_after(operation, key, stored, mirrored, now);

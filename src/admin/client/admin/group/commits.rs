@@ -196,6 +196,7 @@ impl GroupClient {
                 is_raised: false,
                 metadata_end: -1,
                 local_version: 0,
+                truncation: -1,
             };
             (partition, committed)
         });

@@ -76,6 +76,7 @@ impl GroupClient {
                     partition_index: id.partition.0,
                     start_offset: start.offset,
                     is_raised: false,
+                    truncation: -1,
                 },
             )
         });

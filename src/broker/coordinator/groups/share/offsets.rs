@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::ShareGroup;
 use super::state::PartitionStart;
+use crate::groups::mirrored::partition_id;
 use crate::groups::modern::GroupRefusal;
 use crate::groups::{Context, GroupResponse};
 
@@ -31,6 +32,7 @@ impl ShareGroup {
         cx: &Context<'_>,
         request: AlterShareGroupOffsetsRequest,
     ) -> Result<GroupResponse, GroupRefusal> {
+        check_current(cx, &request)?;
         let mut topics =
             request.topics.iter().filter_map(|topic| cx.metadata.topic(&topic.topic_name));
         if !topics.all(|(id, _)| cx.mirrored.is_guarded(&request.group_id, TopicId(id))) {
@@ -104,4 +106,23 @@ impl ShareGroup {
             "The group has members: stop them first.".to_owned(),
         ))
     }
+}
+
+/// Refuses an outdated copy before it raises the group's epoch, with which it would replace a
+/// later reset at a share coordinator that does not know of the stop yet.
+fn check_current(
+    cx: &Context<'_>,
+    copies: &AlterShareGroupOffsetsRequest,
+) -> Result<(), GroupRefusal> {
+    for topic in &copies.topics {
+        let Some((topic_id, _)) = cx.metadata.topic(&topic.topic_name) else { continue };
+        for copy in &topic.partitions {
+            let id = partition_id(topic_id, copy.partition_index);
+            if cx.mirrored.refuses_copy(id, copy.truncation) {
+                let message = "The topic has changed since the offsets were read.".to_owned();
+                return Err(GroupRefusal(ErrorCode::UnstableOffsetCommit, message));
+            }
+        }
+    }
+    Ok(())
 }

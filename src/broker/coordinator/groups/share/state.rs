@@ -138,6 +138,7 @@ impl ShareGroup {
             start_offset: start.offset,
             is_copy: false,
             is_raised: false,
+            truncation: -1,
         });
         InitializeStateData { topic_id, partitions: partitions.collect() }
     }

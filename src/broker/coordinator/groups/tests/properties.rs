@@ -365,6 +365,7 @@ fn commit(
                 is_raised: false,
                 metadata_end: -1,
                 local_version: 0,
+                truncation: -1,
             }],
         }],
         ..OffsetCommitRequest::default()

@@ -434,6 +434,7 @@ fn commit(words: &Words<'_>) -> GroupCommand {
                     is_raised: false,
                     metadata_end: -1,
                     local_version: 0,
+                    truncation: -1,
                 })
                 .collect(),
         }],
