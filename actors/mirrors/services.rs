@@ -159,7 +159,8 @@ impl MirrorServices for NodeMirrorServices {
         partition: SourcePartition,
     ) -> Option<Box<dyn LogReader>> {
         let mirror = self.mirrors.get(mirror)?;
-        Some(Box::new(SourceReader { host: Arc::clone(&self.host), mirror, partition, log: None }))
+        let host = Arc::clone(&self.host);
+        Some(Box::new(SourceReader { host, mirror, partition, log: None, leader: None }))
     }
 
     fn tombstone_retention_ms(

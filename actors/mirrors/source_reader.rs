@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mirror::problem::Problem;
-use protocol::ids::Offset;
+use protocol::ids::{LeaderEpoch, Offset};
 
 use super::MirrorHandle;
 use super::source::CallError;
@@ -27,6 +27,8 @@ pub(super) struct SourceReader {
     pub(super) partition: SourcePartition,
     /// The leader that has served the last request.
     pub(super) log: Option<SourcePartitionLog>,
+    /// The broker that has last reported the log's end, and its leader epoch.
+    pub(super) leader: Option<(i32, LeaderEpoch)>,
 }
 
 impl SourceReader {
@@ -56,9 +58,14 @@ impl LogReader for SourceReader {
         Box::pin(async move {
             let log = self.take_log().await?;
             let start = log.start().await.map_err(problem_of)?;
-            let end = log.end().await.map_err(problem_of)?;
-
+            let (end, epoch) = log.end_with_epoch().await.map_err(problem_of)?;
+            let leader = (log.leader, epoch);
             self.log = Some(log);
+
+            // A new leader's end may lie below the records for which the old one has compacted.
+            if self.leader.replace(leader).is_some_and(|previous| previous != leader) {
+                return Err(Problem::other("the source's leader has changed"));
+            }
             Ok(start..end)
         })
     }

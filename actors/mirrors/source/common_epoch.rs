@@ -229,6 +229,17 @@ impl SourcePartitionLog {
         self.list_offset(source::LATEST).await
     }
 
+    /// The high watermark at the source, and its leader's epoch if that is reported.
+    ///
+    /// # Errors
+    /// As [`SourcePartitionLog::common_prefix`].
+    pub async fn end_with_epoch(&self) -> Result<(Offset, LeaderEpoch), CallError> {
+        let SourcePartitionLog { client, partition, leader, timeout, .. } = self;
+        let found =
+            source::list_partition(client, partition, *leader, source::LATEST, *timeout).await?;
+        Ok((Offset(found.offset), LeaderEpoch(found.leader_epoch)))
+    }
+
     async fn list_offset(&self, timestamp: i64) -> Result<Offset, CallError> {
         let SourcePartitionLog { client, partition, leader, timeout, .. } = self;
         let found =

@@ -82,7 +82,8 @@ pub enum StoreError {
 
 /// Reads another log of the same partition.
 pub trait LogReader: Send {
-    /// From the log's start to its high watermark.
+    /// From the log's start to its high watermark. Fails if the leader has changed since the last
+    /// call.
     fn offsets(&mut self) -> BoxFuture<'_, Result<Range<Offset>, Problem>>;
 
     /// The last stable offset, as a fetch at `offset` shows it.

@@ -227,7 +227,7 @@ fn view_of(partition: &PartitionHandle) -> Result<Arc<ReadView>, Problem> {
     partition.shared().view().ok_or_else(|| Problem::other("the log is not open yet"))
 }
 
-/// Retries for a while, so that an election does not end a long comparison.
+/// Retries for a while, so that an election does not end a long comparison that finds nothing.
 async fn read_other(other: &mut dyn LogReader, from: Offset) -> Result<Bytes, Problem> {
     let mut retries = READ_RETRIES;
     let deadline = Instant::now() + READ_TIME_MAX;

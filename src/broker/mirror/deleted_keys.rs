@@ -10,6 +10,11 @@
 //! 3. **Select** those keys' records that the other log lacks, oldest first. So a removal that is
 //!    interrupted never uncovers an older value.
 //!
+//! While the copy catches up, the other log may compact a record in favour of one beyond the end
+//! that the copy is waiting for. So the second phase goes on until the copy has reached an end
+//! without a hole since it was asked for. It then has the newest record of every key that was
+//! live at that moment, however much has been written since.
+//!
 //! The marker of a transaction expires like a tombstone. If an abort was missed, the producer's
 //! next commit has made the aborted records visible here. They are found in the same way.
 //!
@@ -81,7 +86,7 @@ pub enum ComparisonStep {
     /// Pass the other log's batches from this offset on to [`KeyComparison::on_other`].
     ReadOther(Offset),
     /// Wait until the copy has all that the other log has now, and call
-    /// [`KeyComparison::on_caught_up`].
+    /// [`KeyComparison::on_caught_up`]. The other log must still have the same leader.
     CatchUp,
     /// Catch up in the same way, and then remove the records at these ascending offsets.
     Remove(Vec<Offset>),
@@ -160,6 +165,8 @@ pub struct KeyComparison {
     other_start: Offset,
     /// The offsets that the first phase has yet to read.
     unsearched: Range<Offset>,
+    /// The last end of the other log that the copy has reached.
+    copied_end: Offset,
     keys_max: usize,
     seeds: [RandomState; 2],
     phase: Phase,
@@ -178,6 +185,8 @@ pub struct KeyComparison {
 struct Explanation {
     /// When the copy had caught up.
     now: TimestampMs,
+    /// The first offset without a record, among those that the last catch-up may have copied.
+    first_hole: Offset,
     last: Option<OwnRecord>,
     /// The number of missed offsets up to that record.
     missed: i64,
@@ -203,6 +212,7 @@ impl KeyComparison {
             other_start,
             unread: unsearched.clone(),
             unsearched,
+            copied_end: own.end,
             keys_max,
             seeds: [RandomState::new(), RandomState::new()],
             phase: Phase::Search,
@@ -236,6 +246,7 @@ impl KeyComparison {
                 Phase::Explain if has_more && !self.suspects.is_empty() => {
                     return ComparisonStep::ReadOwn(self.unread.start);
                 }
+                Phase::Explain if self.may_lack_newer_records() => self.phase = Phase::CatchUp,
                 Phase::Explain => {
                     if let Some(offset) = self.end_explanation() {
                         return ComparisonStep::Lost(offset);
@@ -319,9 +330,9 @@ impl KeyComparison {
 
     /// Answers [`ComparisonStep::CatchUp`] with the copy's committed end, and the wall time.
     pub fn on_caught_up(&mut self, end: Offset, now: TimestampMs) {
-        let first = self.suspects.values().map(|suspect| suspect.offset).min();
-        self.unread = first.unwrap_or(end)..end;
-        self.explanation = Explanation { now, ..Explanation::default() };
+        self.unread.end = end;
+        self.explanation.now = now;
+        self.explanation.first_hole = std::mem::replace(&mut self.copied_end, end);
         self.phase = Phase::Explain;
     }
 
@@ -374,10 +385,25 @@ impl KeyComparison {
 
     fn end_search(&mut self) {
         self.unsearched.start = self.unread.start;
-        self.phase = if self.suspects.is_empty() { Phase::Done } else { Phase::CatchUp };
+        self.explanation = Explanation::default();
+
+        if let Some(first) = self.suspects.values().map(|suspect| suspect.offset).min() {
+            self.unread.start = first;
+            self.phase = Phase::CatchUp;
+        } else {
+            self.phase = Phase::Done;
+        }
+    }
+
+    /// Whether a suspect's key may have been in a hole of the last catch-up, and again beyond it.
+    fn may_lack_newer_records(&self) -> bool {
+        !self.suspects.is_empty() && self.explanation.first_hole < self.copied_end
     }
 
     fn explain(&mut self, record: OwnRecord) {
+        if record.offset == self.explanation.first_hole {
+            self.explanation.first_hole = record.offset.next();
+        }
         if let Some(previous) = self.explanation.last.replace(record) {
             self.explanation.missed +=
                 self.missed.count(previous, record.offset, self.explanation.now);
