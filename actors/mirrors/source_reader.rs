@@ -73,11 +73,10 @@ impl LogReader for SourceReader {
     fn stable_end(&mut self, offset: Offset) -> BoxFuture<'_, Result<Offset, Problem>> {
         Box::pin(async move {
             let log = self.take_log().await?;
-            let data = log.read_chunk(offset).await.map_err(problem_of)?;
+            let end = log.stable_end(offset).await.map_err(problem_of)?;
 
             self.log = Some(log);
-            let data = data.ok_or_else(|| Problem::other("the source's log start has moved"))?;
-            Ok(Offset(data.last_stable_offset))
+            end.ok_or_else(|| Problem::other("the source's log start has moved"))
         })
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::admin::Admin;
 use client::admin::empty_fetch::EmptyFetches;
 use mirror::SourceError;
+use mirror::empty_fetch::{Cause, EmptyFetch};
 use mirror::epochs::EpochEnd;
 use mirror::overlap::{Conclusion, OverlapSearch, Probe, ProbeSample};
 use mirror::truncation::CommonPrefix;
@@ -196,21 +197,42 @@ impl SourcePartitionLog {
         Ok(self.next_batches(offset, true).await?.and_then(|(data, _permit)| data.records))
     }
 
-    /// Like [`SourcePartitionLog::read`], for those who read much of the log. Returns the whole
-    /// response for the partition.
+    /// The last stable offset; `None` if the source's log does not have `offset`.
     ///
     /// # Errors
     /// As [`SourcePartitionLog::common_prefix`].
+    pub async fn stable_end(&self, offset: Offset) -> Result<Option<Offset>, CallError> {
+        let found = self.next_batches(offset, true).await?;
+        Ok(found.map(|(data, _permit)| Offset(data.last_stable_offset)))
+    }
+
+    /// The response to a large fetch at exactly this offset; `None` if the source's log does not
+    /// have it. Unlike [`SourcePartitionLog::read`], it never skips offsets after empty responses:
+    /// some brokers tier compacted topics without saying so, and keys are removed for what a chunk
+    /// lacks.
+    ///
+    /// # Errors
+    /// As [`SourcePartitionLog::common_prefix`], and if the source returns nothing below its end.
     pub async fn read_chunk(&self, offset: Offset) -> Result<Option<PartitionData>, CallError> {
         let mut request = source::sample_request(&self.partition, offset);
         request.max_bytes = CHUNK_BYTES;
         request.topics[0].partitions[0].partition_max_bytes = CHUNK_BYTES;
 
         let response = self.client.call_bulk(self.leader, request, self.timeout).await?;
-        if let Sample::Batches(data) = source::read_sample(&self.partition, offset, response)? {
-            return Ok(Some(*data));
+        let mut sample = source::read_sample(&self.partition, offset, response)?;
+        let mut empty_fetches = EmptyFetches::new(EMPTY_SAMPLES_MAX);
+        loop {
+            let empty = match sample {
+                Sample::Batches(data) => return Ok(Some(*data)),
+                Sample::OutOfRange => return Ok(None),
+                Sample::Empty(empty) => empty,
+            };
+            if self.after_empty(&mut empty_fetches, offset, &empty).await? != offset {
+                let reason = Cause::Unexplained.describe(offset.0);
+                return Err(CallError::Source(SourceError::Temporary { reason }));
+            }
+            sample = Box::pin(self.request_sample(offset, true)).await?.0;
         }
-        Ok(self.next_batches(offset, true).await?.map(|(data, _permit)| data))
     }
 
     /// The start of the source's log.
@@ -325,14 +347,23 @@ impl SourcePartitionLog {
                 (Sample::OutOfRange, _) => return Ok(None),
                 (Sample::Empty(empty), _) => empty,
             };
-
-            let admin = Admin::new(self.client.clone(), self.timeout);
-            let position = self.position(from);
-            let next = Box::pin(empty_fetches.on_empty(&admin, self.leader, &position, &empty));
-            from = next.await.map(Offset).map_err(|error| {
-                CallError::Source(SourceError::Temporary { reason: error.to_string() })
-            })?;
+            from = self.after_empty(&mut empty_fetches, from, &empty).await?;
         }
+    }
+
+    /// The offset to fetch after an empty response; see [`EmptyFetches::on_empty`].
+    async fn after_empty(
+        &self,
+        empty_fetches: &mut EmptyFetches,
+        from: Offset,
+        empty: &EmptyFetch,
+    ) -> Result<Offset, CallError> {
+        let admin = Admin::new(self.client.clone(), self.timeout);
+        let position = self.position(from);
+        let next = Box::pin(empty_fetches.on_empty(&admin, self.leader, &position, empty)).await;
+        next.map(Offset).map_err(|error| {
+            CallError::Source(SourceError::Temporary { reason: error.to_string() })
+        })
     }
 
     fn position(&self, offset: Offset) -> ReadPosition {

@@ -54,7 +54,8 @@ pub enum Outcome {
 pub struct MissedOffsets {
     /// The holes below this offset are known to hide no deletion.
     pub from: Offset,
-    /// The source's `delete.retention.ms`. Nothing has expired in a hole that is younger.
+    /// The source's `delete.retention.ms`. Nothing has expired in a hole that is younger. If it
+    /// is negative, as Redpanda allows, nothing ever expires.
     pub retention_ms: i64,
     /// An end of the source's log, and a wall time at which it had nothing beyond that.
     pub seen_end: Option<(Offset, TimestampMs)>,
@@ -68,7 +69,7 @@ impl MissedOffsets {
             let age_ms = now.0.saturating_sub(time.0).saturating_abs();
             age_ms < self.retention_ms - self.retention_ms / 10
         };
-        if is_recent(previous.timestamp) {
+        if self.retention_ms < 0 || is_recent(previous.timestamp) {
             return 0;
         }
 

@@ -7,7 +7,8 @@
 //!
 //! - A later batch, or the log start in OFFSET_OUT_OF_RANGE. Neither response is empty.
 //! - A repeated, unthrottled empty response for offsets that are not tiered, from a log that is or
-//!   was compacted. See [`LogFacts`].
+//!   was compacted. See [`LogFacts`]. A broker may tier offsets without saying so, so the repair
+//!   of deleted keys does not accept this.
 //!
 //! Otherwise it asks for fewer bytes, waits, and in the end fails with the [`Cause`].
 
