@@ -1,5 +1,7 @@
 //! A standby of three nodes misses tombstones, and repairs its copy while nodes and links fail.
 
+mod live_keys;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +63,7 @@ async fn write(site: &Site, keys: &[u8], value: Option<&[u8]>) {
 }
 
 /// Writes the keys 0 to 9 to a topic whose tombstones expire after a second, and copies them.
-async fn begin(pair: &Pair) {
+pub(super) async fn begin(pair: &Pair) {
     let settings = [
         ("cleanup.policy", "compact"),
         ("segment.ms", "500"),
@@ -83,7 +85,7 @@ async fn begin(pair: &Pair) {
 }
 
 /// Cuts the link, and has the source write and compact. It forgets the keys if `value` is `None`.
-async fn change_unseen(pair: &Pair, keys: &[u8], value: Option<&[u8]>) {
+pub(super) async fn change_unseen(pair: &Pair, keys: &[u8], value: Option<&[u8]>) {
     pair.standby.cluster.to_source.cut();
     write(&pair.source, keys, value).await;
 
@@ -98,7 +100,7 @@ async fn change_unseen(pair: &Pair, keys: &[u8], value: Option<&[u8]>) {
 }
 
 /// Whenever the copy is complete and not suspected, its in-sync replicas have the source's keys.
-async fn wait_until_repaired(pair: &Pair) {
+pub(super) async fn wait_until_repaired(pair: &Pair) {
     let (_, source) = pair.source.leader(0).await;
     let expected = table(&source);
 
@@ -190,7 +192,7 @@ fn replica_that_was_down_removes_the_keys_before_it_is_in_sync_even_after_a_stop
     check_seeds(seeds_with_three_nodes().take(1), |seed| pair::run(seed, return_after_the_stop));
 }
 
-async fn stop_before_the_repair(pair: &mut Pair) {
+pub(super) async fn stop_before_the_repair(pair: &mut Pair) {
     begin(pair).await;
     change_unseen(pair, &[1], None).await;
     pair.standby.cluster.to_source.heal();

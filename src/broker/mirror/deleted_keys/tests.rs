@@ -62,8 +62,19 @@ fn repair(
     run(KeyComparison::new(Reference::Source, offsets, Offset::ZERO, missed, keys_max), own, other)
 }
 
-fn run(mut comparison: KeyComparison, own: &mut Log, other: &Log) -> Result<Vec<i64>, i64> {
+fn run(comparison: KeyComparison, own: &mut Log, other: &Log) -> Result<Vec<i64>, i64> {
+    run_with_ends(comparison, own, other, &[])
+}
+
+/// The copy catches up to each of `ends` in turn, and from then on to its own end.
+fn run_with_ends(
+    mut comparison: KeyComparison,
+    own: &mut Log,
+    other: &Log,
+    ends: &[i64],
+) -> Result<Vec<i64>, i64> {
     let mut removed = Vec::new();
+    let mut ends = ends.iter().copied().map(Offset);
 
     loop {
         match comparison.next_step() {
@@ -76,7 +87,9 @@ fn run(mut comparison: KeyComparison, own: &mut Log, other: &Log) -> Result<Vec<
             ComparisonStep::ReadOther(from) => {
                 comparison.on_other(from, chunk(other, from)).unwrap()
             }
-            ComparisonStep::CatchUp => comparison.on_caught_up(end(own), TimestampMs(200)),
+            ComparisonStep::CatchUp => {
+                comparison.on_caught_up(ends.next().unwrap_or(end(own)), TimestampMs(200));
+            }
             ComparisonStep::Remove(offsets) => {
                 own.retain(|offset, _| !offsets.contains(&Offset(*offset)));
                 removed.extend(offsets.iter().map(|offset| offset.0));
@@ -127,6 +140,7 @@ fn hole_explains_a_missing_key_only_if_it_is_new_and_its_tombstone_can_have_expi
     let cases = [
         ("a long outage", 2, 100, Ok(vec![0, 1])),
         ("a short outage", 2, 1000, Err(1)),
+        ("tombstones that never expire", 2, -1, Err(1)),
         ("a hole from before the last comparison", 3, 100, Err(0)),
         ("no new hole", 4, 100, Err(1)),
     ];
@@ -174,6 +188,29 @@ fn transactional_records_share_a_hole_only_if_their_marker_may_have_been_there()
 #[test]
 fn record_that_arrives_during_the_comparison_explains_a_missing_one() {
     assert_eq!(repair(&mut log("ab.ca"), &log(".b.ca"), 4, 100), Ok(vec![]));
+}
+
+#[test]
+fn key_is_kept_if_its_newer_records_are_compacted_while_the_copy_catches_up() {
+    // Each hole had a value of the first key. A short retention makes them look like tombstones,
+    // and with a long one the key looks lost.
+    for retention_ms in [100, 1000] {
+        let missed = MissedOffsets { retention_ms, ..MissedOffsets::default() };
+        let offsets = Offset::ZERO..Offset(2);
+        let comparison = KeyComparison::new(Reference::Source, offsets, Offset::ZERO, missed, 100);
+        let found = run_with_ends(comparison, &mut log("ab.c.da"), &log(".b.c.da"), &[4, 6]);
+        assert_eq!(found, Ok(vec![]), "{retention_ms}");
+    }
+}
+
+#[test]
+fn comparison_of_a_growing_log_ends_once_the_copy_has_caught_up_without_a_hole() {
+    let offsets = Offset::ZERO..Offset(2);
+    let missed = MissedOffsets::default();
+    let comparison = KeyComparison::new(Reference::Source, offsets, Offset::ZERO, missed, 100);
+    // The deleted key returns later, so a comparison that went on would remove nothing.
+    let found = run_with_ends(comparison, &mut log("ab.cdea"), &log(".b.cdea"), &[4, 6]);
+    assert_eq!(found, Ok(vec![0]));
 }
 
 #[test]

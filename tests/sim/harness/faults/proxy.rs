@@ -67,6 +67,9 @@ impl Writes {
     }
 }
 
+/// Changes the response to a request.
+type Rewrite = Box<dyn FnMut(&Request, &mut Response) + Send>;
+
 /// Chooses the faults on all connections of one client, and the moments at which it is killed.
 pub struct RequestFaults {
     pub holds: Holds,
@@ -76,6 +79,7 @@ pub struct RequestFaults {
     writes: Mutex<Writes>,
     corrupts_fetches: Mutex<bool>,
     inserted_error: Mutex<Option<(ApiKey, ErrorCode)>>,
+    rewrite: Mutex<Option<Rewrite>>,
     late_apis: Mutex<Vec<ApiKey>>,
     response_sizes: Mutex<BTreeMap<ApiKey, Vec<usize>>>,
     /// Each late request holds a read lock until it has been served.
@@ -95,6 +99,7 @@ impl RequestFaults {
             writes: Mutex::default(),
             corrupts_fetches: Mutex::default(),
             inserted_error: Mutex::default(),
+            rewrite: Mutex::default(),
             late_apis: Mutex::default(),
             response_sizes: Mutex::default(),
             late_requests: RwLock::default(),
@@ -129,6 +134,11 @@ impl RequestFaults {
     /// Puts an error into all responses of one API, or with `None` into no more.
     pub fn insert_error(&self, error: Option<(ApiKey, ErrorCode)>) {
         *self.inserted_error.lock().unwrap() = error;
+    }
+
+    /// Passes all later responses through `rewrite`.
+    pub fn rewrite(&self, rewrite: impl FnMut(&Request, &mut Response) + Send + 'static) {
+        *self.rewrite.lock().unwrap() = Some(Box::new(rewrite));
     }
 
     /// Makes each request with markers take this much longer.
@@ -216,6 +226,10 @@ impl RequestFaults {
             call.with_error(&frame, error)
         } else if *self.corrupts_fetches.lock().unwrap() {
             call.with_corrupt_records(frame)
+        } else if let Some(rewrite) = self.rewrite.lock().unwrap().as_mut() {
+            let mut response = call.decode_response(&frame);
+            rewrite(&call.request(), &mut response);
+            response_frame(&response, call.header.api_version, call.header.correlation_id).unwrap()
         } else {
             frame
         }
