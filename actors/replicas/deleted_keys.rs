@@ -93,7 +93,7 @@ fn duty(host: &Host, image: &MetadataImage, id: TopicIdPartition) -> Option<Duty
         }));
     }
 
-    let is_compacted = host.settings().topic(&topic.name).cleanup_policy.compact;
+    let is_compacted = holes::source_may_compact(host.settings().topic(&topic.name));
     match topic.mirror_role(partition) {
         MirrorRole::Mirroring { mirror, desired: MirrorDesired::Active, .. }
             if is_compacted || is_awaited =>

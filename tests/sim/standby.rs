@@ -10,7 +10,7 @@ mod lost_data;
 mod moved_groups;
 mod positions;
 mod rebinding;
-mod remedies;
+pub mod remedies;
 mod request_counts;
 mod staging_copy;
 mod swap;

@@ -14,6 +14,7 @@ use crate::mirrors::delayed_settings::DelayedSettings;
 use crate::mirrors::settings::{Retention, differences, effective};
 use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::sync_status::TopicStatus;
+use crate::partition::mirror::holes::source_may_compact;
 
 /// The recorded time of a fetch can be this old without any interruption.
 const FETCH_AGE_MAX_MS: i64 = 5_000;
@@ -66,11 +67,11 @@ pub(super) fn local_notes(
         }
         problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
         let config = settings.topic(&topic.name);
-        if config.cleanup_policy.compact
+        if source_may_compact(config)
             && topic.partitions.values().any(|partition| partition.may_keep_deleted_keys())
         {
             problems.push(Problem::MayLackTombstones);
-        } else if config.cleanup_policy.compact
+        } else if source_may_compact(config)
             && interruption_ms(topic, host.clock.wall_time())
                 > config.delete_retention_ms.max(FETCH_AGE_MAX_MS)
         {

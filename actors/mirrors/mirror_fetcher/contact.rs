@@ -8,6 +8,7 @@ use raft::{MirrorEventKind, MirrorHistory};
 
 use super::MirrorFetcherState;
 use crate::mirrors::history;
+use crate::partition::mirror::holes::source_may_compact;
 use crate::runtime::tasks::AbortOnDrop;
 
 /// How often the fetched partitions are checked, and reported at most.
@@ -62,7 +63,7 @@ impl MirrorFetcherState {
             let config = settings.topic(&assigned.partition.topic);
             if is_fetched
                 && assigned.success_reported
-                && config.cleanup_policy.compact
+                && source_may_compact(config)
                 && let Some(partition) = image.logs().partition(*id)
             {
                 self.note_fetch(*id, wall_time);

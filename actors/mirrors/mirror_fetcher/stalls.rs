@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::{MirrorFetcherMsg, MirrorFetcherState};
 use crate::mirrors::source::{CallError, SOURCE_TIMEOUT};
+use crate::partition::mirror::holes::source_may_compact;
 use crate::partition::mirror::services::SourcePartition;
 
 /// How long a position must stay before the leader is asked where its local log begins.
@@ -196,7 +197,7 @@ pub(super) fn on_local_starts_found(fetcher: &mut MirrorFetcherState, starts: Lo
         let Some((offset, cause)) = stalls.on_local_start(id, start, now) else { continue };
         session.resize(id);
 
-        let is_compacted = settings.topic(&assigned.partition.topic).cleanup_policy.compact;
+        let is_compacted = source_may_compact(settings.topic(&assigned.partition.topic));
         if cause == Cause::Tiered || !is_compacted {
             if shared.offsets.fetch_failure(id).is_none() {
                 first_cause = Some(cause);

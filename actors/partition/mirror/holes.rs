@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::TopicConfig;
 use mirror::problem::Problem;
 use parking_lot::Mutex;
 use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
@@ -21,6 +22,12 @@ use crate::host::{Host, controller_client};
 
 /// Timeout for the controller's response, and again for the image that shows it.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whether the source may compact the topic of a copy with these settings. The copy has no policy
+/// while a change between `delete` and `compact` waits.
+pub(crate) fn source_may_compact(config: &TopicConfig) -> bool {
+    config.cleanup_policy.compact || !config.cleanup_policy.delete
+}
 
 /// What a replica remembers of the holes that it has copied as the leader.
 #[derive(Debug, Default)]

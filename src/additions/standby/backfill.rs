@@ -76,7 +76,7 @@ use self::records::pass;
 pub use self::report::{BackfillReport, Cost, OffsetConflict, PartitionReport, Warnings};
 pub(crate) use self::rules::choice::is_progress;
 pub use self::rules::placement::GroupPlacement;
-pub(crate) use self::settings::is_relaxed;
+pub(crate) use self::settings::{is_relaxed, with_policy};
 pub use self::staging::compacted::RecordSet;
 pub use self::staging::discards::{DiscardedRange, Discards};
 use self::staying_topics::StayingTopics;

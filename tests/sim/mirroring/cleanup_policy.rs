@@ -5,11 +5,13 @@ use std::time::Duration;
 use mirror::problem::Problem;
 use tokio::time::sleep;
 
+use super::tombstones;
 use crate::harness::mirroring::clients::Producer;
 use crate::harness::mirroring::operator::{Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
-use crate::harness::mirroring::site::{Records, TOPIC};
+use crate::harness::mirroring::site::{Records, TOPIC, retry};
 use crate::harness::mirroring::tool::Tool;
+use crate::standby::remedies::desk::{self, Desk, OTHER_TOPIC, Setup, commands_in, values};
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: Duration = Duration::from_secs(20);
@@ -145,4 +147,74 @@ fn copy_has_only_what_both_policies_share_until_the_change_is_undone() {
             assert_eq!(policy(pair), undone, "{old} to {new} and back");
         });
     }
+}
+
+#[test]
+fn missed_tombstones_are_repaired_while_a_change_to_compaction_waits() {
+    run("delete", async |pair| {
+        tombstones::begin(pair).await;
+        tombstones::change_unseen(pair, &[1], None).await;
+        pair.standby.cluster.to_source.heal();
+
+        tombstones::wait_until_repaired(pair).await;
+        assert_eq!(policy(pair), "");
+    });
+}
+
+#[test]
+fn stop_before_the_repair_names_the_topic_while_a_change_to_compaction_waits() {
+    run("delete", async |pair| {
+        tombstones::stop_before_the_repair(pair).await;
+        assert_eq!(policy(pair), "");
+    });
+}
+
+/// Kafka loses its topics while the standby's copy of one has no policy.
+async fn lose_topics_during_a_change(desk: &Desk) {
+    desk.create("").await;
+    desk.pair.source.set(TOPIC_RESOURCE, TOPIC, POLICY, "compact").await;
+    retry("the empty policy", async || {
+        let found = policy(&desk.pair);
+        if found.is_empty() { Ok(()) } else { Err(found) }
+    })
+    .await;
+
+    let names = [TOPIC, OTHER_TOPIC].map(str::to_owned);
+    for result in desk.tool.source().delete_topics(&names).await.unwrap() {
+        result.unwrap();
+    }
+    for name in &names {
+        desk.row(name, |row| row.loss.is_some()).await;
+    }
+}
+
+async fn assert_kafka_keeps_everything(desk: &Desk) {
+    assert_eq!(values(&desk.pair.source, TOPIC), [100]);
+    let topics = desk.tool.source().topic_settings(&[TOPIC.to_owned()]).await.unwrap();
+    for (key, value) in [(POLICY, "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")] {
+        assert_eq!(topics[TOPIC][key].value.as_deref(), Some(value), "{key}");
+    }
+}
+
+#[test]
+fn restore_during_a_change_creates_a_topic_that_deletes_nothing() {
+    desk::run(Setup::Plain, async |desk| {
+        lose_topics_during_a_change(desk).await;
+        desk.confirm("restore").await;
+        assert_kafka_keeps_everything(desk).await;
+    });
+}
+
+#[test]
+fn restore_during_a_change_fills_an_existing_topic_once_that_deletes_nothing() {
+    desk::run(Setup::Plain, async |desk| {
+        lose_topics_during_a_change(desk).await;
+        desk.pair.source.create_topic(TOPIC, 1).await;
+
+        let refusal = desk.standby("restore --yes").await;
+        assert_eq!(refusal.reason(), "topic-keeps-less", "{}", refusal.text);
+        desk.paste(&commands_in(&refusal.text)[0]).await;
+        desk.confirm("restore").await;
+        assert_kafka_keeps_everything(desk).await;
+    });
 }

@@ -4,7 +4,7 @@
 mod advice;
 mod coverage;
 mod creation;
-pub(super) mod desk;
+pub mod desk;
 mod findings;
 mod permissions;
 mod removal;

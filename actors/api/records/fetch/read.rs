@@ -19,6 +19,7 @@ use crate::api::records::follower_rules::{
 };
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::ReplicaThrottle;
+use crate::partition::mirror::holes::source_may_compact;
 use crate::partition::reads::{FetchRead, read_cached_first};
 use crate::partition::{ComparedLog, PartitionHandle, PositionReport};
 use crate::request::context::RequestContext;
@@ -282,7 +283,7 @@ fn describe_copy(
     data.may_keep_deleted_keys = topic.is_some_and(|topic| {
         topic.partitions.get(&id.partition).is_some_and(|found| found.may_keep_deleted_keys())
             && topic.is_read_only()
-            && context.broker.host.settings().topic(&topic.name).cleanup_policy.compact
+            && source_may_compact(context.broker.host.settings().topic(&topic.name))
     });
 }
 

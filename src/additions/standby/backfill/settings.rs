@@ -32,12 +32,29 @@ const RELAXED: [(&str, &str); 8] = [
     ("retention.ms", "-1"),
 ];
 
+/// These delete nothing, like an empty `cleanup.policy`.
+const KEEP_ALL: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
 type Settings = BTreeMap<String, Setting>;
 
 /// Whether a backfill has relaxed a topic with these settings. The unusual limit of sizes tells it
 /// from a topic whose owner has lifted all limits.
 pub(crate) fn is_relaxed(settings: &Settings) -> bool {
     relaxation(settings).is_empty()
+}
+
+/// The settings of a copy, as the source gets them. A copy has no `cleanup.policy` while a change
+/// of it waits. Older brokers cannot take that, and either policy may delete what the source kept.
+pub(crate) fn with_policy(mut settings: Settings) -> Settings {
+    let policy = settings.get("cleanup.policy").and_then(|setting| setting.value.as_deref());
+    if policy == Some("") {
+        settings.extend(KEEP_ALL.map(|(key, value)| {
+            let value = Some(value.to_owned());
+            (key.to_owned(), Setting { value, is_default: false, is_explicit: true })
+        }));
+    }
+    settings
 }
 
 /// Must follow the first checkpoints of a run, and precede its first write.
@@ -87,6 +104,7 @@ fn relaxation(settings: &Settings) -> SettingChanges {
 fn note_final_values(noted: &mut SettingChanges, ours: &Settings, theirs: &Settings) {
     if noted.is_empty() && is_relaxed(theirs) {
         // The checkpoint with the source's own values was given up.
+        let ours = with_policy(ours.clone());
         let known = RELAXED.into_iter().filter(|(key, _)| theirs.contains_key(*key));
         noted.extend(known.map(|(key, _)| {
             let our_value = ours.get(key).and_then(|setting| setting.value.clone());

@@ -21,7 +21,7 @@ use protocol::messages::create_topics_request::CreatableTopic;
 
 use super::blocker::{Blocker, Permission};
 use super::changes::{StandbyDifference, setting_changes};
-use crate::backfill::is_relaxed;
+use crate::backfill::{is_relaxed, with_policy};
 use crate::settings::PROPERTIES_EXCLUDE;
 
 /// The number of replicas if the source has no mirrored topic left to show what is usual there.
@@ -225,10 +225,11 @@ impl Creation {
             return;
         }
         let policy = value(theirs, "cleanup.policy").unwrap_or_default();
+        let needed = with_policy(ours.clone());
         for key in config::DECISIVE_TOPIC_KEYS {
             let is_in_force = (policy.contains("delete") || !key.starts_with("retention."))
                 && (policy.contains("compact") || !key.contains("compaction"));
-            if let Some((expected, found)) = value(&ours, key).zip(value(theirs, key))
+            if let Some((expected, found)) = value(&needed, key).zip(value(theirs, key))
                 && is_in_force
                 && keeps_less(key, expected, found)
             {
@@ -268,7 +269,11 @@ impl AbsentTopic {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let bare = new_topic(&topic.name, partitions, replicas, &[]);
         let defaults = source.validate_topic(bare).await?;
+        let mut replaced = Vec::new();
         if !is_new {
+            let needed = with_policy(ours.clone());
+            replaced = setting_changes(&topic.name, ours, &needed);
+            ours = needed;
             choose_safe_replication(&mut ours, &defaults, replicas);
             if is_timestamp_type_unknown {
                 ours.retain(|key, setting| key != TIMESTAMP_TYPE || setting.is_explicit);
@@ -292,7 +297,7 @@ impl AbsentTopic {
         Ok(Definition {
             topic: creatable,
             durability: Durability::new(replicas.unsigned_abs().into(), min_isr),
-            differences: differences.collect(),
+            differences: differences.chain(replaced).collect(),
         })
     }
 }
