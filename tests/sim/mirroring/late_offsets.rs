@@ -6,7 +6,9 @@ use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use protocol::messages::describe_share_group_offsets_request as describe;
-use protocol::messages::{AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest};
+use protocol::messages::{
+    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, OffsetFetchRequest,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
@@ -40,12 +42,20 @@ async fn start(trace: &Trace) -> Pair {
     let mut pair = Pair::new(0, source, standby, 1);
     pair.source.create_topic(TOPIC, 1).await;
     pair.write(10).await;
+    move_other_groups(&pair.source, 1).await;
+    move_groups(&pair.source, 1).await;
     pair.standby.create_mirror(&pair.source).await;
     pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.groups.include", ".*").await;
     pair.standby.start(Start::Keep).await;
-    move_groups(&pair.source, 1).await;
     await_positions(&pair.standby, 1).await;
     pair
+}
+
+/// Moves the groups whose commits the mirror sends first.
+async fn move_other_groups(site: &Site, offset: i64) {
+    for index in 0..COMMITS_MAX {
+        site.commit_for(&format!("group-{index}"), 0, offset).await;
+    }
 }
 
 /// Moves the consumer group and the share group.
@@ -71,6 +81,13 @@ async fn positions(site: &Site) -> [Option<i64>; 2] {
     [committed, topic.map(|topic| topic.partitions[0].start_offset)]
 }
 
+/// The offset of the first group. With origins, the response does not wait for the delayed link.
+async fn first_stored_offset(site: &Site) -> i64 {
+    let request = OffsetFetchRequest::for_groups(&["group-0".to_owned()]);
+    let response = site.call_any(OffsetFetchRequest { include_origins: true, ..request }).await;
+    response.unwrap().groups[0].topics[0].partitions[0].committed_offset
+}
+
 async fn await_positions(site: &Site, offset: i64) {
     retry("the copy", async || match positions(site).await {
         found if found == [Some(offset); 2] => Ok(()),
@@ -81,10 +98,10 @@ async fn await_positions(site: &Site, offset: i64) {
 
 /// Returns while the offset 2 of both groups is on its way from the mirror to their coordinator.
 async fn delay_copy(Pair { source, standby, .. }: &Pair) {
+    // One copy has to find all changes, so none may be under way.
     standby.cluster.to_source.cut();
-    for index in 0..COMMITS_MAX {
-        source.commit_for(&format!("group-{index}"), 0, 2).await;
-    }
+    sleep(5 * DELAY).await;
+    move_other_groups(source, 2).await;
     move_groups(source, 2).await;
 
     let node = standby.cluster.nodes()[0];
@@ -92,7 +109,7 @@ async fn delay_copy(Pair { source, standby, .. }: &Pair) {
     link.delay(DELAY, DELAY);
     standby.cluster.to_source.heal();
     let began = Instant::now();
-    while standby.committed_by("group-0", 0).await != Some(2) {
+    while first_stored_offset(standby).await != 2 {
         assert!(began.elapsed() < WAIT_TIMEOUT, "the first commits do not arrive");
         sleep(DELAY / 10).await;
     }
