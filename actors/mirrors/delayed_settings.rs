@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use client::admin::configs::SET;
 use mirror::deletion::{CLEANUP_POLICY, keeps_less, policy_while_waiting};
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::incremental_alter_configs_request::AlterableConfig;
 use raft::{ExplicitSettings, TopicImage};
-
-use super::settings::SET;
 
 /// The changes of one topic's settings that are waiting.
 #[derive(Debug, Clone, Default)]

@@ -6,6 +6,7 @@ pub(crate) mod write_rules;
 
 use std::collections::BTreeSet;
 
+use client::admin::configs::SET;
 use config::{DynamicConfig, MirrorConfig};
 use mirror::patterns::PatternSet;
 use mirror::problem::Item;
@@ -25,8 +26,6 @@ use super::locate::CopiedTopics;
 use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
 use super::sync_status::OffsetSyncReason;
 
-/// `ConfigOperation`: set.
-pub(super) const SET: i8 = 0;
 /// `ConfigOperation`: delete.
 const DELETE: i8 = 1;
 

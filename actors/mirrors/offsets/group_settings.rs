@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 
+use client::admin::configs::SET;
 use config::ShareGroupConfig;
 use mirror::problem::{Item, Problem};
 use protocol::error_code::ErrorCode;
@@ -22,7 +23,7 @@ use super::stored::{self, GroupQuery};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard;
-use crate::mirrors::settings::{self, Retention, SET};
+use crate::mirrors::settings::{self, Retention};
 use crate::mirrors::source::SOURCE_TIMEOUT;
 use crate::mirrors::sync_status::StepResult;
 

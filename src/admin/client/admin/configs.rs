@@ -25,7 +25,7 @@ pub const GROUP: i8 = 32;
 pub const MIRROR: i8 = 64;
 
 /// The operations on a setting.
-const SET: i8 = 0;
+pub const SET: i8 = 0;
 const DELETE: i8 = 1;
 /// The source of a setting that is set on a topic.
 const TOPIC_SOURCE: i8 = 1;
