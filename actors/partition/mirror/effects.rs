@@ -25,6 +25,7 @@ pub(in crate::partition) fn execute(
 ) -> Option<MirroringEvent> {
     let machine = partition.replica.mirror();
     let runner = partition.mirror.as_mut()?;
+    tracing::trace!(partition = %runner.shared.id(), ?effect, "mirror effect");
     match effect {
         MirrorEffect::ReadState => runner.read_state(),
         MirrorEffect::WriteState(row) => runner.write_state(row),

@@ -4,11 +4,11 @@
 //!
 //! This file has the list of subcommands, and the help that leads a newcomer to the right one.
 
-mod arming;
+pub mod arming;
 pub mod create;
 mod drill;
 pub mod drop;
-mod export;
+pub mod export;
 pub mod failback;
 pub mod failover;
 pub mod remove;

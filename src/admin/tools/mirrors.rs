@@ -26,6 +26,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use client::settings::ClientSettings;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
 use operations::note::Mode;
@@ -38,6 +39,7 @@ use wording::text::printable;
 pub use self::arguments::Arguments;
 use self::plan::{MirrorsAction, MirrorsPlan, StartMode, UsageError};
 use self::printout::{Messages, Printout, success};
+pub use self::source::ConnectToSource;
 use crate::interrupt::{Interrupt, without_signals};
 use crate::layout::fit;
 use crate::{cluster, terminal_width};
@@ -45,78 +47,94 @@ use crate::{cluster, terminal_width};
 /// The exit code if `--verify` finds a difference.
 const DIFFERENT: u8 = 2;
 
+/// What a run of the tool prints when it ends.
+#[derive(Debug)]
+pub struct Transcript {
+    /// For standard output.
+    pub output: String,
+    /// For standard error.
+    pub messages: String,
+    pub exit_code: ExitCode,
+}
+
 /// Validates the arguments, runs the action, prints the result, and returns the exit code.
 pub fn run(arguments: &Arguments) -> ExitCode {
-    let plan = match plan::plan(arguments) {
-        Ok(plan) => plan,
-        Err(refusal) => return refuse(&refusal),
+    let Transcript { output, messages, exit_code } = match plan::plan(arguments) {
+        Ok(plan) => conclude(cluster::block_on(connect_and_perform(arguments, &plan)), arguments),
+        Err(refusal) => refuse(&refusal),
     };
-    let verbosity = arguments.verbosity();
-    match cluster::block_on(connect_and_perform(arguments, &plan)) {
-        // The JSON of --describe is the array that KIP-1279 defines.
-        Ok(printout) if arguments.json && !arguments.describe => {
-            report(&printout.into_json(), verbosity)
+
+    let mut stdout = std::io::stdout().lock();
+    let written = stdout.write_all(output.as_bytes()).and_then(|()| stdout.flush());
+    eprint!("{messages}");
+    if written.is_err() && exit_code == ExitCode::SUCCESS { ExitCode::FAILURE } else { exit_code }
+}
+
+/// Runs the tool with these clients, whatever the arguments say about the connection. It installs
+/// no signal handlers.
+pub async fn execute(
+    admin: &MirrorAdmin,
+    connect_to_source: ConnectToSource<'_>,
+    arguments: &Arguments,
+) -> Transcript {
+    match plan::plan(arguments) {
+        Ok(plan) => {
+            let action = Box::pin(perform(admin, connect_to_source, arguments, &plan));
+            conclude(without_signals(action).await, arguments)
         }
-        Ok(printout) => report(&printout, verbosity),
+        Err(refusal) => refuse(&refusal),
+    }
+}
+
+fn refuse(refusal: &UsageError) -> Transcript {
+    let mut messages = format!("{}\n", refusal.message);
+    if refusal.with_help {
+        messages.insert_str(0, &format!("{}\n\n", Arguments::subcommand().render_help()));
+    }
+    Transcript { output: String::new(), messages, exit_code: ExitCode::FAILURE }
+}
+
+fn conclude(result: Result<Printout>, arguments: &Arguments) -> Transcript {
+    // The JSON of --describe is the array that KIP-1279 defines.
+    let is_json = arguments.json && !arguments.describe;
+    match result {
+        Ok(printout) if is_json => transcribe(printout.into_json(), arguments.verbosity()),
+        Ok(printout) => transcribe(printout, arguments.verbosity()),
         Err(error) => {
             let message = explain(&error, arguments);
-            eprintln!("Error while executing mirror command : {}", printable(&message));
-            if arguments.json && !arguments.describe {
-                let failures = Messages::uncoded([message]);
-                let json = Printout { failures, ..Printout::default() }.into_json();
-                // The command has failed, whether or not this can be printed.
-                let _ = report(&success(json.output), verbosity);
-            }
-            ExitCode::FAILURE
+            let messages =
+                format!("Error while executing mirror command : {}\n", printable(&message));
+            let printout =
+                Printout { failures: Messages::uncoded([message]), ..Printout::default() };
+            let output = if is_json { printout.into_json().output } else { String::new() };
+            Transcript { output, messages, exit_code: ExitCode::FAILURE }
         }
     }
 }
 
-fn refuse(refusal: &UsageError) -> ExitCode {
-    if refusal.with_help {
-        let help = Arguments::subcommand().render_help();
-        eprintln!("{help}\n");
-    }
-    eprintln!("{}", refusal.message);
-    ExitCode::FAILURE
-}
-
-fn report(printout: &Printout, verbosity: Verbosity) -> ExitCode {
-    let mut stdout = std::io::stdout().lock();
-    let written = stdout.write_all(printout.output.as_bytes()).and_then(|()| stdout.flush());
+fn transcribe(printout: Printout, verbosity: Verbosity) -> Transcript {
     let terminal = terminal_width();
-    for text in printout.notes.shown(verbosity).iter().chain(printout.failures.iter()) {
-        eprint!("{}", fit(text, terminal));
-    }
-    if printout.differs {
+    let texts = printout.notes.shown(verbosity).iter().chain(printout.failures.iter());
+    let messages = texts.map(|text| fit(text, terminal)).collect();
+    let exit_code = if printout.differs {
         ExitCode::from(DIFFERENT)
-    } else if written.is_ok() && printout.failures.is_empty() {
+    } else if printout.failures.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
-    }
-}
-
-/// Runs the tool with this client, whatever the arguments say about the connection. It installs
-/// no signal handlers.
-pub async fn execute(admin: &MirrorAdmin, arguments: &Arguments) -> Result<ExitCode> {
-    Ok(match plan::plan(arguments) {
-        Ok(plan) => {
-            let printout = without_signals(Box::pin(perform(admin, arguments, &plan))).await?;
-            report(&printout, arguments.verbosity())
-        }
-        Err(refusal) => refuse(&refusal),
-    })
+    };
+    Transcript { output: printout.output, messages, exit_code }
 }
 
 async fn connect_and_perform(arguments: &Arguments, plan: &MirrorsPlan) -> Result<Printout> {
     let settings = cluster::read_settings(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(settings.client(&plan.bootstrap.join(",")));
-    perform(&admin, arguments, plan).await
+    perform(&admin, &ClientSettings::client, arguments, plan).await
 }
 
 async fn perform(
     admin: &MirrorAdmin,
+    connect_to_source: ConnectToSource<'_>,
     arguments: &Arguments,
     plan: &MirrorsPlan,
 ) -> Result<Printout> {
@@ -159,8 +177,8 @@ async fn perform(
             }
         }
         MirrorsAction::Verify { mirror, config, topics, rate_mb } => {
-            let complete = arguments.complete;
-            Box::pin(verify::run(admin, mirror, config, topics, *rate_mb, complete, verbosity))
+            let source = source::client(connect_to_source, config, "verify")?;
+            Box::pin(verify::run(admin, &source, mirror, config, topics, *rate_mb, arguments))
                 .await
         }
     }

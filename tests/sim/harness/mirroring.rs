@@ -5,6 +5,7 @@ pub mod any_topic;
 pub mod clients;
 pub mod connection;
 pub mod group_requests;
+pub mod kafka_tools;
 pub mod laptop;
 pub mod operator;
 pub mod pair;

@@ -58,6 +58,13 @@ impl Route {
         self.closed.lock().unwrap().cancel();
     }
 
+    /// Closes all connections. New ones are accepted, unless the route is cut.
+    pub fn close_connections(&self) {
+        std::mem::take(&mut *self.addresses.lock().unwrap())
+            .values()
+            .for_each(CancellationToken::cancel);
+    }
+
     /// Refuses new connections for good, but keeps the open ones, as a firewall does.
     pub fn refuse_new_connections(&self) {
         *self.refuses_new.lock().unwrap() = true;

@@ -19,7 +19,8 @@ use raft::consensus::MemoryStore;
 use storage::disk::{Disk, MemoryDisk};
 use tracing::Level;
 use tracing::level_filters::LevelFilter;
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::Registry;
+use tracing_subscriber::layer::{Identity, Layer, SubscriberExt};
 
 use crate::harness::network::Route;
 use crate::harness::panics::forbid_panics;
@@ -114,14 +115,24 @@ pub fn in_virtual_time<T>(
     level: Level,
     story: impl AsyncFnOnce(&Trace) -> T,
 ) -> (Trace, T) {
+    in_virtual_time_with(seed, level, Identity::new().with_filter(LevelFilter::OFF), story)
+}
+
+/// Like [`in_virtual_time`], with a further receiver of events, which has its own filter.
+pub fn in_virtual_time_with<T>(
+    seed: u64,
+    level: Level,
+    listener: impl Layer<Registry> + Send + Sync,
+    story: impl AsyncFnOnce(&Trace) -> T,
+) -> (Trace, T) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .unwrap();
     let trace = Trace::default();
-    let subscriber =
-        tracing_subscriber::registry().with(trace.clone()).with(LevelFilter::from(level));
+    let traced = trace.clone().with_filter(LevelFilter::from(level));
+    let subscriber = tracing_subscriber::registry().with(listener).with(traced);
     let on_panic = ShowOnPanic { seed, trace: trace.clone() };
     let outcome = tracing::subscriber::with_default(subscriber, || {
         forbid_panics(|| {
@@ -180,6 +191,17 @@ impl Simulation {
         settings: &[(&str, &str)],
         trace: &Trace,
     ) -> Simulation {
+        Box::pin(Simulation::start_unequal(seed, nodes, settings, BTreeMap::new(), trace)).await
+    }
+
+    /// Like [`Simulation::start`], with further settings for single nodes.
+    pub async fn start_unequal(
+        seed: u64,
+        nodes: usize,
+        settings: &[(&str, &str)],
+        node_overrides: BTreeMap<NodeId, config::Properties>,
+        trace: &Trace,
+    ) -> Simulation {
         let trace = trace.clone();
         let to_source = Arc::<Route>::default();
         let ids = || (1..=i32::try_from(nodes).unwrap()).map(NodeId);
@@ -203,7 +225,7 @@ impl Simulation {
             .chain(settings)
             .map(|&(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
-            node_overrides: Default::default(),
+            node_overrides,
             links: LinkMode::Local,
             world: World::Simulation {
                 seed,
@@ -404,6 +426,16 @@ impl Simulation {
             .wait_until_ready(WAIT_TIMEOUT)
             .await
             .expect("the healed cluster becomes ready");
+    }
+
+    /// Waits until all replicas of all topics are in sync.
+    pub async fn wait_for_full_isrs(&self) {
+        let is_full = |image: &raft::MetadataImage| {
+            let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+            partitions.all(|partition| partition.isr.len() == partition.replicas.len())
+        };
+        let host = Arc::clone(&self.running.lock().unwrap().values().next().unwrap().host);
+        assert!(host.wait_for_image(WAIT_TIMEOUT, is_full).await, "a replica stays out of sync");
     }
 
     /// All directed pairs of different nodes.

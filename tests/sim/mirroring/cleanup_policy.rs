@@ -7,11 +7,12 @@ use tokio::time::sleep;
 
 use super::tombstones;
 use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::operator::{Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Records, TOPIC, retry};
 use crate::harness::mirroring::tool::Tool;
-use crate::standby::remedies::desk::{self, Desk, OTHER_TOPIC, Setup, commands_in, values};
+use crate::standby::remedies::desk::{self, Desk, OTHER_TOPIC, Setup, values};
 
 const POLICY: &str = "cleanup.policy";
 const RETENTION: Duration = Duration::from_secs(20);

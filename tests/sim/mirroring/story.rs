@@ -297,7 +297,7 @@ impl Story {
             if site.brokers().len() < nodes.len() {
                 site.cluster.heal().await;
             } else if nodes.len() == 3 {
-                site.wait_for_full_isrs().await;
+                site.cluster.wait_for_full_isrs().await;
                 site.cluster.crash(&[nodes[victim]], Crash::Kill).await;
             }
         }
@@ -598,7 +598,7 @@ impl Story {
         if std::mem::replace(&mut self.phase, Phase::Mirroring) == Phase::Paused {
             copy.resume().await;
         }
-        copy.wait_for_full_isrs().await;
+        copy.cluster.wait_for_full_isrs().await;
         let mut ends = Vec::new();
         for Partition { index, model, rehearsed, .. } in &mut self.partitions {
             let offset = source.committed(*index).await;

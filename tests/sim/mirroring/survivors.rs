@@ -67,7 +67,7 @@ async fn fail_over(pair: &mut Pair, returns_empty: bool) {
     if !returns_empty {
         pair.standby.cluster.restart(last).await;
     }
-    pair.standby.wait_for_full_isrs().await;
+    pair.standby.cluster.wait_for_full_isrs().await;
     best.insert(Producer::default().write(&pair.standby, 0, &[1_000]).await, 1_000);
     retry("equal replicas", async || pair.standby_holds(&best)).await;
 }

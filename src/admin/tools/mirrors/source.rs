@@ -10,13 +10,16 @@ use operations::source::OtherCluster;
 
 use crate::properties::read_mirror_properties;
 
+/// Makes a client with these settings for the brokers at these comma-separated addresses.
+pub type ConnectToSource<'a> = &'a dyn Fn(&ClientSettings, &str) -> Client;
+
 /// Builds a client that connects to the source with the same settings as the mirror would.
-pub(super) fn source_client(config: &Path, action: &str) -> Result<Client> {
+pub(super) fn client(connect: ConnectToSource<'_>, config: &Path, action: &str) -> Result<Client> {
     let settings = MirrorConfig::from_settings(&read_mirror_properties(config)?)
         .with_context(|| config.display().to_string())?;
     let servers: Vec<_> = settings.bootstrap_servers.iter().map(ToString::to_string).collect();
     let client_id = format!("kafka-mirrors-{action}");
-    Ok(ClientSettings { client_id, security: settings.security }.client(&servers.join(",")))
+    Ok(connect(&ClientSettings { client_id, security: settings.security }, &servers.join(",")))
 }
 
 /// The error message for a `config` file that points to a cluster other than the mirror's source.

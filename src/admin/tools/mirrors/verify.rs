@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use client::text::plural;
 use mirror::MirroringState;
+use net::Client;
 use operations::admin::MirrorAdmin;
 use operations::count::Count;
 use operations::notice::Notice;
@@ -17,27 +18,26 @@ use operations::source;
 use operations::verify::{self, PartitionFindings, PartitionReport, Verifier};
 use serde_json::{Value, json};
 use wording::difference;
-use wording::importance::Verbosity;
 
+use super::arguments::Arguments;
 use super::printout::{Messages, Printout};
-use super::source::{other_cluster_text, source_client};
+use super::source::other_cluster_text;
 use crate::comparison::show_on;
 use crate::layout::{columns, paragraph};
 use crate::progress::{LINE_PERIOD, StepProgress};
 use crate::terminal_width;
 
-/// Compares the mirror's topics with the cluster that `config` describes.
+/// Compares the mirror's topics with `source`, the cluster that `config` describes.
 pub(super) async fn run(
     admin: &MirrorAdmin,
+    source: &Client,
     mirror: &str,
     config: &Path,
     topics: &TopicSelector,
     rate_mb: u32,
-    complete: bool,
-    verbosity: Verbosity,
+    arguments: &Arguments,
 ) -> Result<Printout> {
-    let source = &source_client(config, "verify")?;
-    let mut bar = StepProgress::on_stderr("compared", LINE_PERIOD, verbosity);
+    let mut bar = StepProgress::on_stderr("compared", LINE_PERIOD, arguments.verbosity());
     let result = {
         let verifier = Verifier { admin, source, rate_mb, on_progress: &show_on(&mut bar) };
         Box::pin(verifier.compare_mirror(mirror, topics)).await
@@ -49,7 +49,7 @@ pub(super) async fn run(
         Err(error @ source::Error::Unreachable(_)) => bail!("Nothing was compared: {error}"),
     };
     bar.finish();
-    if complete {
+    if arguments.complete {
         found.require_complete();
     }
     let failures = wording::outcome::failures(&found.failures, mirror);

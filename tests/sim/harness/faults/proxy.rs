@@ -67,19 +67,29 @@ impl Writes {
     }
 }
 
-/// Changes the response to a request.
-type Rewrite = Box<dyn FnMut(&Request, &mut Response) + Send>;
+/// Changes the messages that pass a proxy, so that a cluster behaves like another broker.
+pub trait Rewriter: Send + Sync {
+    /// Whether it has anything to do for this API now.
+    fn concerns(&self, _key: ApiKey) -> bool {
+        true
+    }
+
+    fn on_request(&self, _request: &mut Request) {}
+
+    /// Returns how much later the response arrives.
+    fn on_response(&self, request: &Request, response: &mut Response) -> Duration;
+}
 
 /// Chooses the faults on all connections of one client, and the moments at which it is killed.
 pub struct RequestFaults {
     pub holds: Holds,
+    rewriter: Option<Arc<dyn Rewriter>>,
     random: Entropy,
     trace: Trace,
     remaining: Mutex<u64>,
     writes: Mutex<Writes>,
     corrupts_fetches: Mutex<bool>,
     inserted_error: Mutex<Option<(ApiKey, ErrorCode)>>,
-    rewrite: Mutex<Option<Rewrite>>,
     late_apis: Mutex<Vec<ApiKey>>,
     response_sizes: Mutex<BTreeMap<ApiKey, Vec<usize>>>,
     /// Each late request holds a read lock until it has been served.
@@ -93,19 +103,23 @@ impl RequestFaults {
     pub fn new(random: Entropy, trace: &Trace) -> RequestFaults {
         RequestFaults {
             holds: Holds::default(),
+            rewriter: None,
             random,
             trace: trace.clone(),
             remaining: Mutex::default(),
             writes: Mutex::default(),
             corrupts_fetches: Mutex::default(),
             inserted_error: Mutex::default(),
-            rewrite: Mutex::default(),
             late_apis: Mutex::default(),
             response_sizes: Mutex::default(),
             late_requests: RwLock::default(),
             kill: Notify::new(),
             kill_plan: Mutex::default(),
         }
+    }
+
+    pub fn with_rewriter(self, rewriter: Arc<dyn Rewriter>) -> RequestFaults {
+        RequestFaults { rewriter: Some(rewriter), ..self }
     }
 
     /// Causes at most this many more faults.
@@ -134,11 +148,6 @@ impl RequestFaults {
     /// Puts an error into all responses of one API, or with `None` into no more.
     pub fn insert_error(&self, error: Option<(ApiKey, ErrorCode)>) {
         *self.inserted_error.lock().unwrap() = error;
-    }
-
-    /// Passes all later responses through `rewrite`.
-    pub fn rewrite(&self, rewrite: impl FnMut(&Request, &mut Response) + Send + 'static) {
-        *self.rewrite.lock().unwrap() = Some(Box::new(rewrite));
     }
 
     /// Makes each request with markers take this much longer.
@@ -226,10 +235,6 @@ impl RequestFaults {
             call.with_error(&frame, error)
         } else if *self.corrupts_fetches.lock().unwrap() {
             call.with_corrupt_records(frame)
-        } else if let Some(rewrite) = self.rewrite.lock().unwrap().as_mut() {
-            let mut response = call.decode_response(&frame);
-            rewrite(&call.request(), &mut response);
-            response_frame(&response, call.header.api_version, call.header.correlation_id).unwrap()
         } else {
             frame
         }
@@ -285,7 +290,10 @@ impl Proxy {
                 }
                 calls.push_back(call);
             }
-            let call = calls.pop_front()?;
+            let mut call = calls.pop_front()?;
+            if let Some(rewriter) = self.rewriter(call.key) {
+                call.rewrite(rewriter);
+            }
             let mut response_delay = latency;
             match self.faults.as_ref().and_then(|faults| faults.fault_for(&call, &calls)) {
                 None => {}
@@ -312,19 +320,32 @@ impl Proxy {
                 }
                 return None;
             }
-            let mut response = call.send(&mut server).await?;
+            let response = call.send(&mut server).await?;
             if let Some(holds) = self.active_holds() {
                 holds.pass(Message::Response(&call.decode_response(&response))).await.ok()?;
             }
-            if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
-                response = versions_of_kafka(&response, call.header.api_version);
-            }
-            if let Some(faults) = &self.faults {
-                response = faults.on_response(&call, response);
-            }
-            sleep(response_delay).await;
+            let (response, delay) = self.alter(&call, response);
+            sleep(response_delay + delay).await;
             client.write_all(&response).await.ok()?;
         }
+    }
+
+    /// The response as the client gets it, and how much later it arrives.
+    fn alter(&self, call: &Call, mut frame: Bytes) -> (Bytes, Duration) {
+        if self.poses_as_kafka && call.key == ApiKey::ApiVersions {
+            frame = versions_of_kafka(&frame, call.header.api_version);
+        }
+        if let Some(faults) = &self.faults {
+            frame = faults.on_response(call, frame);
+        }
+        let Some(rewriter) = self.rewriter(call.key) else { return (frame, Duration::ZERO) };
+        let mut response = call.decode_response(&frame);
+        let delay = rewriter.on_response(&call.request(), &mut response);
+        (call.frame_of(&response), delay)
+    }
+
+    fn rewriter(&self, key: ApiKey) -> Option<&dyn Rewriter> {
+        self.faults.as_ref()?.rewriter.as_deref().filter(|rewriter| rewriter.concerns(key))
     }
 
     fn active_holds(&self) -> Option<&Holds> {
@@ -361,6 +382,21 @@ impl Call {
         read_response(body, self.key, self.header.api_version, usize::MAX).unwrap().1
     }
 
+    fn frame_of(&self, response: &Response) -> Bytes {
+        response_frame(response, self.header.api_version, self.header.correlation_id).unwrap()
+    }
+
+    fn frame_with(&self, request: &Request) -> Bytes {
+        let RequestHeader { api_version, correlation_id, client_id, .. } = &self.header;
+        request_frame(request, *api_version, *correlation_id, client_id.as_deref()).unwrap()
+    }
+
+    fn rewrite(&mut self, rewriter: &dyn Rewriter) {
+        let mut request = self.request();
+        rewriter.on_request(&mut request);
+        self.frame = self.frame_with(&request);
+    }
+
     /// Flips a bit in the last batch of each partition, if the response is that of a fetch.
     fn with_corrupt_records(&self, frame: Bytes) -> Bytes {
         let Response::Fetch(mut body) = self.decode_response(&frame) else { return frame };
@@ -372,19 +408,17 @@ impl Call {
             }
             *records = bytes.into();
         }
-        let RequestHeader { api_version, correlation_id, .. } = self.header;
-        response_frame(&Response::Fetch(body), api_version, correlation_id).unwrap()
+        self.frame_of(&Response::Fetch(body))
     }
 
     fn with_error(&self, frame: &Bytes, error: ErrorCode) -> Bytes {
         let mut response = self.decode_response(frame);
         errors::insert(&mut response, error);
-        response_frame(&response, self.header.api_version, self.header.correlation_id).unwrap()
+        self.frame_of(&response)
     }
 
     fn refusal(&self) -> Bytes {
-        let response = self.request().refused_whole(ErrorCode::NotEnoughReplicas.code(), "");
-        response_frame(&response, self.header.api_version, self.header.correlation_id).unwrap()
+        self.frame_of(&self.request().refused_whole(ErrorCode::NotEnoughReplicas.code(), ""))
     }
 
     /// The frame without what Kafka would ignore, or `None` if Kafka would close the connection.
@@ -400,8 +434,7 @@ impl Call {
             Request::DescribeShareGroupOffsets(body) => body.include_origins = false,
             _ => return Some(self.frame.clone()),
         }
-        let client_id = self.header.client_id.as_deref();
-        Some(request_frame(&request, version, self.header.correlation_id, client_id).unwrap())
+        Some(self.frame_with(&request))
     }
 }
 

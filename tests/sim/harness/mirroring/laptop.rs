@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::{Arc, Mutex};
 
 use actors::runtime::clock::Clock;
@@ -12,12 +13,15 @@ use net::Client;
 use protocol::ids::TimestampMs;
 use serde_json::Value;
 use standby_cli::machine::Machine;
-use standby_cli::{create, drop, failback, failover, remove, restore, status, switchover};
+use standby_cli::{
+    arming, create, drop, export, failback, failover, remove, restore, status, switchover,
+};
 use tempfile::TempDir;
 use tools::interrupt::Interrupt;
 
 use super::pair::Pair;
 use super::tool::Tool;
+use crate::harness::trace::Trace;
 
 /// The value of `--on`. The nodes of both clusters advertise the same addresses, so the standby
 /// needs another name, and all other addresses lead to Kafka.
@@ -34,11 +38,18 @@ enum Command {
     Failback(failback::Arguments),
     Remove(remove::Arguments),
     Restore(restore::Arguments),
+    Export(export::Arguments),
+    Disarm(arming::Arguments),
+    Arm(arming::Arguments),
 }
+
+/// Makes a client with these settings for the brokers at these addresses.
+pub type Connect = Box<dyn Fn(&str, &ClientSettings) -> Client + Send + Sync>;
 
 /// It begins without files, and so knows nothing of earlier runs.
 pub struct Laptop {
-    tool: Arc<Tool>,
+    connect: Connect,
+    trace: Trace,
     clock: Clock,
     home: TempDir,
     standard_output: Mutex<String>,
@@ -47,9 +58,23 @@ pub struct Laptop {
 
 impl Laptop {
     pub fn new(pair: &Pair, tool: &Arc<Tool>) -> Arc<Laptop> {
+        let tool = Arc::clone(tool);
+        let connect = move |servers: &str, settings: &ClientSettings| match servers {
+            STANDBY => tool.standby().client().clone(),
+            _ if settings.security.has_login() => {
+                tool.source_with_login(servers, &settings.security)
+            }
+            _ => tool.source().client().clone(),
+        };
+        let clock = pair.standby.brokers()[0].host.clock.clone();
+        Laptop::with_network(Box::new(connect), clock, &pair.standby.cluster.trace)
+    }
+
+    pub fn with_network(connect: Connect, clock: Clock, trace: &Trace) -> Arc<Laptop> {
         Arc::new(Laptop {
-            tool: Arc::clone(tool),
-            clock: pair.standby.brokers()[0].host.clock.clone(),
+            connect,
+            trace: trace.clone(),
+            clock,
             home: TempDir::new().unwrap(),
             standard_output: Mutex::default(),
             standard_error: Mutex::default(),
@@ -58,9 +83,14 @@ impl Laptop {
 
     /// Runs a command with `--json`, and returns its result.
     pub async fn run(self: &Arc<Self>, line: &str) -> Value {
-        self.tool.note(&format!("$ heliograph standby {line}"));
+        self.note(&format!("$ heliograph standby {line}"));
+        Box::pin(self.execute(line)).await.1
+    }
+
+    /// Like [`Laptop::run`], with the exit code.
+    pub async fn execute(self: &Arc<Self>, line: &str) -> (ExitCode, Value) {
         let machine = Arc::clone(self);
-        let _exit_code =
+        let exit_code =
             match Command::try_parse_from(line.split_whitespace().chain(["--json"])).unwrap() {
                 Command::Create(arguments) => create::run(machine, &arguments).await,
                 Command::Status(arguments) => status::run(machine, &arguments).await,
@@ -70,9 +100,19 @@ impl Laptop {
                 Command::Drop(arguments) => drop::run(machine, &arguments).await,
                 Command::Failback(arguments) => failback::run(machine, &arguments).await,
                 Command::Remove(arguments) => remove::run(machine, &arguments).await,
+                Command::Export(arguments) => export::run(machine, &arguments).await,
+                Command::Disarm(arguments) => arming::disarm(machine, &arguments).await,
+                Command::Arm(arguments) => arming::arm(machine, &arguments).await,
             };
         let output = std::mem::take(&mut *self.standard_output.lock().unwrap());
-        serde_json::from_str(&output).unwrap()
+        (exit_code, serde_json::from_str(&output).unwrap())
+    }
+
+    /// Adds a line to the trace.
+    pub fn note(&self, text: &str) {
+        // The directory has a random name, which would make two runs of a seed differ.
+        let text = text.trim().replace(self.home.path().to_str().unwrap(), "~");
+        self.trace.note(&format!("tool: {text}"));
     }
 
     /// Whether a command has printed this phrase, wherever the lines were broken.
@@ -103,7 +143,8 @@ impl Laptop {
         for path in paths.filter(|path| path.extension() == Some("jsonl".as_ref())) {
             for line in std::fs::read_to_string(path).unwrap().lines() {
                 let record: Value = serde_json::from_str(line).unwrap();
-                let value = BASE64_STANDARD.decode(record["value"].as_str().unwrap()).unwrap();
+                let Some(value) = record["value"].as_str() else { continue };
+                let value = BASE64_STANDARD.decode(value).unwrap();
                 values.insert(u64::from_be_bytes(value.try_into().unwrap()));
             }
         }
@@ -113,13 +154,7 @@ impl Laptop {
 
 impl Machine for Laptop {
     fn client(&self, servers: &str, settings: &ClientSettings) -> Client {
-        match servers {
-            STANDBY => self.tool.standby().client().clone(),
-            _ if settings.security.has_login() => {
-                self.tool.source_with_login(servers, &settings.security)
-            }
-            _ => self.tool.source().client().clone(),
-        }
+        (self.connect)(servers, settings)
     }
 
     fn now(&self) -> TimestampMs {
@@ -135,8 +170,7 @@ impl Machine for Laptop {
     }
 
     fn eprint(&self, text: &str) {
-        // The directory has a random name, which would make two runs of a seed differ.
-        self.tool.note(&text.trim().replace(self.home.path().to_str().unwrap(), "~"));
+        self.note(text);
         self.standard_error.lock().unwrap().push_str(text);
     }
 

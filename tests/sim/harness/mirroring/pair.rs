@@ -167,7 +167,7 @@ impl Pair {
     /// Waits until the standby mirrors, and all its replicas have exactly the source's records.
     pub async fn converge(&self) -> Records {
         let expected = self.source.records(0).await;
-        self.standby.wait_for_full_isrs().await;
+        self.standby.cluster.wait_for_full_isrs().await;
         retry("the copy", async || self.standby_holds(&expected)).await;
         self.row("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
         expected

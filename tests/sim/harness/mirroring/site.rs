@@ -100,16 +100,6 @@ impl Site {
         .await
     }
 
-    /// Waits until all replicas of all topics are in sync.
-    pub async fn wait_for_full_isrs(&self) {
-        let is_full = |image: &raft::MetadataImage| {
-            let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
-            partitions.all(|partition| partition.isr.len() == partition.replicas.len())
-        };
-        let host = Arc::clone(&self.brokers()[0].host);
-        assert!(host.wait_for_image(WAIT_TIMEOUT, is_full).await, "a replica stays out of sync");
-    }
-
     /// The records that the leader of a partition holds.
     pub async fn records(&self, partition: i32) -> Records {
         records(&self.leader(partition).await.1)

@@ -18,7 +18,7 @@ use super::{
     FILLER, begin, change_unseen, newest_records, partition, table, wait_until_repaired, watch,
     write,
 };
-use crate::harness::faults::proxy::{Proxy, RequestFaults};
+use crate::harness::faults::proxy::{Proxy, RequestFaults, Rewriter};
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{TOPIC, batches};
@@ -97,6 +97,13 @@ impl Source {
     }
 }
 
+impl Rewriter for Mutex<Source> {
+    fn on_response(&self, request: &Request, response: &mut Response) -> Duration {
+        self.lock().unwrap().rewrite(request, response);
+        Duration::ZERO
+    }
+}
+
 /// A comparison that has begun, and is refused its first read of the source.
 struct Comparison(Arc<Mutex<Source>>);
 
@@ -110,9 +117,9 @@ impl Comparison {
         pair.source.set(TOPIC_RESOURCE, TOPIC, "delete.retention.ms", retention_ms).await;
 
         let comparison = Comparison(Arc::default());
-        let source = Arc::clone(&comparison.0);
+        let source = Arc::<Mutex<Source>>::clone(&comparison.0);
         let faults = RequestFaults::new(pair.random.clone(), &pair.standby.cluster.trace);
-        faults.rewrite(move |request, response| source.lock().unwrap().rewrite(request, response));
+        let faults = faults.with_rewriter(source);
         let proxy = Proxy { poses_as_kafka: false, faults: Some(Arc::new(faults)) };
         pair.standby.cluster.to_source.pass_through(proxy);
         pair.standby.cluster.to_source.heal();

@@ -134,7 +134,7 @@ impl Story {
     /// Starts the node that was down. All replicas must become equal, and no other log may remain.
     pub async fn check_disks(&mut self) {
         self.pair.standby.cluster.heal().await;
-        self.pair.standby.wait_for_full_isrs().await;
+        self.pair.standby.cluster.wait_for_full_isrs().await;
         for id in self.applications.partitions() {
             retry("equal replicas", async || self.compare_replicas(&id).await).await;
         }

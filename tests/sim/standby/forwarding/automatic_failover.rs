@@ -251,7 +251,7 @@ fn idle_standby_stays_through_its_own_faults_and_while_it_has_no_quorum() {
                 pair.standby.cluster.isolate(*node);
                 assert_no_failover_within(&pair.standby, 2 * AFTER).await;
                 pair.standby.cluster.heal().await;
-                pair.standby.wait_for_full_isrs().await;
+                pair.standby.cluster.wait_for_full_isrs().await;
             }
             await_state(&pair.standby, AutomaticFailoverState::Armed, None).await;
             nodes.iter().for_each(|node| pair.standby.cluster.isolate(*node));

@@ -9,8 +9,9 @@ use operations::notice::Notice;
 use operations::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use operations::stop;
 
-use super::desk::{Desk, MIRROR, OTHER_TOPIC, commands_in, values, write};
+use super::desk::{Desk, MIRROR, OTHER_TOPIC, values, write};
 use super::findings;
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::site::TOPIC;
 
 /// Runs the action of `kafka-mirrors` that the reason of a failed partition names.

@@ -7,8 +7,9 @@ use tokio::time::sleep;
 
 use serde_json::json;
 
-use super::desk::{self, Desk, Output, Setup, commands_in};
+use super::desk::{self, Desk, Output, Setup};
 use crate::harness::faults::holds::Message;
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::laptop::STANDBY;
 
 /// Pastes the grants that a first attempt prints, and expects the second to need no more.

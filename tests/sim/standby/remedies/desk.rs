@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Parser;
+use client::settings::ClientSettings;
 use mirror::MirroringState;
 use mirror::problem::{Clusters, Problem};
 use mirror::verdict::finding::Finding;
@@ -15,9 +15,9 @@ use protocol::batch::BatchBuilder;
 use protocol::ids::TopicPartition;
 use serde_json::Value;
 use standby_cli::machine::Machine;
-use tools::{acls, configs, features, leader_election, mirrors};
 
 use crate::harness::faults::proxy::Proxy;
+use crate::harness::mirroring::kafka_tools::{commands_in, execute, unwrapped};
 use crate::harness::mirroring::laptop::{Laptop, STANDBY};
 use crate::harness::mirroring::pair::{self, Pair, trace_level};
 use crate::harness::mirroring::site::{Site, TOPIC, retry};
@@ -69,21 +69,6 @@ pub enum Setup {
     ThreeNodes,
 }
 
-#[derive(Parser)]
-#[command(no_binary_name = true)]
-enum KafkaTool {
-    #[command(name = "kafka-acls")]
-    Acls(Box<acls::Arguments>),
-    #[command(name = "kafka-configs")]
-    Configs(Box<configs::Arguments>),
-    #[command(name = "kafka-features")]
-    Features(Box<features::Arguments>),
-    #[command(name = "kafka-leader-election")]
-    LeaderElection(Box<leader_election::Arguments>),
-    #[command(name = "kafka-mirrors")]
-    Mirrors(Box<mirrors::Arguments>),
-}
-
 pub struct Desk {
     pub pair: Pair,
     pub tool: Arc<Tool>,
@@ -125,17 +110,6 @@ pub fn run_case(name: &str, setup: Setup, cause: impl AsyncFn(&mut Desk)) {
         });
         choice += 1;
     }
-}
-
-/// The commands in a text, without the word `heliograph`.
-pub fn commands_in(text: &str) -> Vec<String> {
-    let text = text.replace("\\\n", "");
-    let indented = text.lines().filter_map(|line| line.strip_prefix("  "));
-    indented.filter_map(|line| Some(unwrapped(line.trim().strip_prefix("heliograph ")?))).collect()
-}
-
-fn unwrapped(text: &str) -> String {
-    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Writes one record.
@@ -252,13 +226,8 @@ impl Desk {
         } else {
             MirrorAdmin { admin: self.tool.source() }
         };
-        let tool = KafkaTool::try_parse_from(command.split_whitespace());
-        let tool = tool.unwrap_or_else(|error| panic!("{command}: {error}"));
-        let result = Box::pin(execute(&cluster, tool)).await;
-        assert!(
-            result.as_ref().is_ok_and(|code| *code == ExitCode::SUCCESS),
-            "{command}: {result:?}"
-        );
+        let transcript = Box::pin(execute(&cluster, &ClientSettings::client, &command)).await;
+        assert_eq!(transcript.exit_code, ExitCode::SUCCESS, "{command}: {}", transcript.messages);
     }
 
     pub async fn on_kafka(&self, command: &str) {
@@ -329,20 +298,4 @@ impl Desk {
         self.cured.push(code.to_owned());
         choices.len()
     }
-}
-
-async fn execute(cluster: &MirrorAdmin, tool: KafkaTool) -> anyhow::Result<ExitCode> {
-    let admin = &cluster.admin;
-    match tool {
-        KafkaTool::Acls(arguments) => acls::execute(admin, &arguments).await?,
-        KafkaTool::Configs(arguments) => configs::execute(admin, &arguments).await?,
-        KafkaTool::Features(arguments) => features::execute(admin, &arguments).await?,
-        KafkaTool::LeaderElection(arguments) => {
-            return leader_election::execute(admin, &arguments).await;
-        }
-        KafkaTool::Mirrors(arguments) => {
-            return Box::pin(mirrors::execute(cluster, &arguments)).await;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
 }

@@ -11,9 +11,10 @@ use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use standby::requests::binding;
 use tokio::time::sleep;
 
-use super::desk::{self, Desk, MIRROR, OTHER_TOPIC, Setup, commands_in, write};
+use super::desk::{self, Desk, MIRROR, OTHER_TOPIC, Setup, write};
 use super::permissions::allow_copying;
 use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::operator::{MIRROR_RESOURCE, TOPIC_RESOURCE};
 use crate::harness::mirroring::site::TOPIC;
 use crate::harness::simulation::{Crash, Snapshot};

@@ -7,7 +7,8 @@ use protocol::messages::create_acls_request::AclCreation;
 use protocol::messages::{AlterShareGroupOffsetsRequest, CreateAclsRequest};
 use raft::acl::{Operation, Permission, ResourceType};
 
-use super::desk::{Desk, commands_in, values, write};
+use super::desk::{Desk, values, write};
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::site::{TOPIC, accepted, retry};
 
 /// Grants what a standby needs unless it forwards writes.

@@ -8,11 +8,12 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::desk::{self, Desk, OTHER_TOPIC, Setup, commands_in, values, write};
+use super::desk::{self, Desk, OTHER_TOPIC, Setup, values, write};
 use super::findings::delete_on_kafka;
 use crate::harness::clients::transactional_producer::Member;
 use crate::harness::mirroring::clients::GROUP;
 use crate::harness::mirroring::connection::Connection;
+use crate::harness::mirroring::kafka_tools::commands_in;
 use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::site::TOPIC;
 

@@ -103,7 +103,7 @@ fn follower_that_has_caught_up_after_a_power_cut_shows_its_end_without_the_sourc
             standby.cluster.crash(&[follower], Crash::PowerCut).await;
             standby.cluster.heal().await;
             sleep(SETTLING * 4).await;
-            standby.wait_for_full_isrs().await;
+            standby.cluster.wait_for_full_isrs().await;
         }
         standby.cluster.to_source.cut();
         standby.cluster.stop(leader).await;
@@ -118,7 +118,7 @@ fn follower_hides_its_end_if_its_leader_has_lost_power_too() {
         standby.cluster.to_source.cut();
         restart(standby, Crash::PowerCut).await;
         sleep(SETTLING * 4).await;
-        standby.wait_for_full_isrs().await;
+        standby.cluster.wait_for_full_isrs().await;
         let (leader, _) = standby.leader(0).await;
         standby.cluster.stop(leader).await;
         assert_ne!(standby.leader(0).await.0, leader);

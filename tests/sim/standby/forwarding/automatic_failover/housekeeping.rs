@@ -104,7 +104,7 @@ async fn perform(pair: &mut Pair, producers: &Producers, chore: Chore) {
                 site.cluster.stop(node).await;
                 site.sleep_up_to(6_000).await;
                 site.cluster.heal().await;
-                site.wait_for_full_isrs().await;
+                site.cluster.wait_for_full_isrs().await;
             }
         }
     }
