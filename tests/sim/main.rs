@@ -21,6 +21,7 @@ mod broken_actors;
 mod clock_jumps;
 mod consumer_groups;
 mod disks;
+mod lifecycle;
 mod mirroring;
 mod quorum;
 mod replication;

@@ -5,13 +5,14 @@ use super::*;
 
 const GUIDES: &str = "src/guides/";
 const SUMMARY: &str = "src/guides/SUMMARY.md";
-const EMERGENCY_PAGE: &str = "src/guides/additions/standby/kafka-is-down.md";
+const ONE_SCREEN_PAGES: [&str; 2] =
+    ["src/guides/additions/standby/kafka-is-down.md", "src/guides/mirroring/promises.md"];
 const DECISIONS: &str = "actors/decisions/";
 const KIP_IN_THE_CODE: [&str; 2] = ["actors/MIRRORING.md", "actors/KIP_NAMES.md"];
 const README_COMMANDS: [&str; 2] = ["cargo run -- demo", "cargo test"];
 const README_WORDS_MAX: usize = 1_400;
 /// For all pages together, except the generated ones.
-const GUIDE_WORDS_MAX: usize = 42_000;
+const GUIDE_WORDS_MAX: usize = 42_300;
 const SCREEN_LINES: usize = 24;
 const SCREEN_COLUMNS: usize = 80;
 
@@ -240,7 +241,7 @@ fn readme_and_guides_stay_short() {
     let texts = texts(&files);
     let mut faults = check_readme(texts["README.md"]);
     faults.extend(check_words(&texts));
-    faults.extend(check_one_screen(EMERGENCY_PAGE, texts[EMERGENCY_PAGE]));
+    faults.extend(ONE_SCREEN_PAGES.iter().flat_map(|page| check_one_screen(page, texts[page])));
     assert_tidy(&faults);
 }
 

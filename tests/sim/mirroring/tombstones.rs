@@ -1,4 +1,5 @@
-//! A standby of three nodes misses tombstones, and repairs its copy while nodes and links fail.
+//! A standby misses tombstones, and is stopped before or during the repair of its copy. Repairs
+//! under faults are among the histories of `lifecycle`.
 
 mod live_keys;
 
@@ -18,7 +19,7 @@ use crate::harness::mirroring::operator::TOPIC_RESOURCE;
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
 use crate::harness::seeds::{check_seeds, seeds};
-use crate::harness::simulation::{Crash, WAIT_TIMEOUT};
+use crate::harness::simulation::WAIT_TIMEOUT;
 
 /// The key that keeps the source's segments rolling.
 const FILLER: u8 = u8::MAX;
@@ -135,36 +136,6 @@ async fn stop_follower(pair: &mut Pair) -> NodeId {
 /// Every third seed gives the standby three nodes.
 fn seeds_with_three_nodes() -> impl Iterator<Item = u64> {
     seeds(2).map(|seed| 3 * (seed + 1))
-}
-
-async fn repair_despite_faults(pair: &mut Pair) {
-    begin(pair).await;
-
-    for (keys, later) in [(&[1, 4][..], 2), (&[9], 3), (&[0, 5, 6], 7)] {
-        change_unseen(pair, keys, None).await;
-        pair.standby.cluster.to_source.heal();
-        let (_, log) = pair.standby.leader(0).await;
-        let end = log.log_end();
-        watch("the copy", || log.log_end() > end).await;
-
-        pair.standby.sleep_up_to(150).await;
-        match pair.below(3) {
-            0 => pair::restart_leader(&mut pair.standby).await,
-            1 => pair::restart(&mut pair.standby, Crash::Kill).await,
-            _ => {
-                change_unseen(pair, &[later], None).await;
-                pair.standby.cluster.to_source.heal();
-            }
-        }
-        wait_until_repaired(pair).await;
-        pair.standby.wait_for_full_isrs().await;
-    }
-    assert!(partition(&pair.standby).key_repair.number >= 3);
-}
-
-#[test]
-fn missed_tombstones_are_repaired_again_and_again_despite_faults() {
-    check_seeds(seeds_with_three_nodes(), |seed| pair::run(seed, repair_despite_faults));
 }
 
 async fn return_after_the_stop(pair: &mut Pair) {

@@ -1,0 +1,90 @@
+//! An operator's command, and what the manual says that its words mean.
+
+use std::convert::Infallible;
+use std::fmt;
+use std::str::FromStr;
+
+use regex::Regex;
+
+use super::names::Topic;
+
+/// The words after `heliograph`, without the options that name the mirror and connect to its
+/// cluster. `SOURCE` stands for the properties file of the mirror's source, `FILE` for a new file,
+/// and `SOURCE_ID` for the source's cluster id. `standby` commands are confirmed with `--yes`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandLine(String);
+
+impl CommandLine {
+    pub fn new(line: &str) -> CommandLine {
+        CommandLine(line.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    pub fn words(&self) -> impl Iterator<Item = &str> {
+        self.0.split(' ')
+    }
+
+    pub fn has(&self, option: &str) -> bool {
+        self.words().any(|word| word == option)
+    }
+
+    fn value(&self, option: &str) -> Option<&str> {
+        self.words().skip_while(|word| *word != option).nth(1)
+    }
+
+    /// The second word, such as `--stop` or `failback`.
+    pub fn action(&self) -> &str {
+        self.words().nth(1).unwrap_or_default()
+    }
+
+    /// Whether it is one of these actions, and not a dry run.
+    pub fn does(&self, actions: &[&str]) -> bool {
+        actions.contains(&self.action()) && !self.has("--dry-run")
+    }
+
+    /// Whether the manual says that it changes nothing.
+    pub fn only_reads(&self) -> bool {
+        self.has("--dry-run")
+            || self.does(&["--describe", "--list", "--verify", "status", "export"])
+    }
+
+    /// Whether it is a drain or a switchover.
+    pub fn drains(&self) -> bool {
+        self.does(&["switchover"]) || (self.does(&["--stop"]) && self.has("--drain"))
+    }
+
+    /// Whether it gives up records that only its cluster has.
+    pub fn discards(&self) -> bool {
+        self.does(&["drop"]) || (self.does(&["--start"]) && self.has("--discard-local-records"))
+    }
+
+    pub fn selects(&self, topic: Topic) -> bool {
+        let lists = |option| self.value(option).map(|patterns| matches(patterns, topic.name()));
+        let is_left_out = [lists("--exclude"), lists("--leave-behind")].contains(&Some(true));
+        lists("--topics").unwrap_or(true) && !is_left_out
+    }
+}
+
+/// Whether one of these comma-separated patterns matches the whole name.
+pub fn matches(patterns: &str, name: &str) -> bool {
+    config::schema::split_list(patterns).iter().any(|pattern| match pattern.as_str() {
+        // Compiling patterns would take much of a run.
+        ".*" => true,
+        "__.*" => name.starts_with("__"),
+        _ if pattern.chars().all(char::is_alphanumeric) => pattern == name,
+        _ => Regex::new(&format!("^(?:{pattern})$")).unwrap().is_match(name),
+    })
+}
+
+impl fmt::Display for CommandLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for CommandLine {
+    type Err = Infallible;
+
+    fn from_str(line: &str) -> Result<CommandLine, Infallible> {
+        Ok(CommandLine::new(line))
+    }
+}

@@ -1,0 +1,416 @@
+//! What several promises need to know of a history so far: which records were written, who has
+//! deleted or given up which, and what is broken. It follows from the steps and the observations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mirror::MirroringState;
+use mirror::protection::Verdict;
+use protocol::error_code::ErrorCode;
+
+use super::command_line::CommandLine;
+use super::names::{Cluster, Group, Partition, Topic};
+use super::observation::{
+    CommandResult, Consumption, Log, Observation, Outcome, RecordId, SentRecord,
+};
+use super::quirks::Quirk;
+use super::steps::{HistoryStep, Setup};
+
+type Ids = BTreeSet<RecordId>;
+
+/// One step of a history.
+#[derive(Clone, Copy)]
+pub struct Event<'a> {
+    pub step: &'a HistoryStep,
+    /// Whether the manual or a message has told the operator to take this step.
+    pub is_advised: bool,
+    pub outcome: &'a Outcome,
+    pub before: &'a Observation,
+    pub after: &'a Observation,
+}
+
+impl<'a> Event<'a> {
+    pub fn command(&self) -> Option<(Cluster, &'a CommandLine, &'a CommandResult)> {
+        let Outcome::Ran(result) = self.outcome else { return None };
+        self.step.command().map(|(cluster, command)| (cluster, command, result))
+    }
+
+    pub fn consumption(&self) -> Option<(Cluster, &'a Consumption)> {
+        let Outcome::Consumed(consumption) = self.outcome else { return None };
+        Some((self.step.cluster()?, consumption))
+    }
+
+    pub fn is_done(&self) -> bool {
+        matches!(self.outcome, Outcome::Done)
+    }
+
+    /// The cluster that has the last word on a commit that was sent to `cluster`.
+    pub fn keeper_of(&self, cluster: Cluster, consumption: &Consumption) -> Cluster {
+        let view = self.before.get(cluster, consumption.partition);
+        let is_forwarded = view.is_some_and(|view| view.is_copy())
+            && self.before.forwards(cluster)
+            && !self.before.excludes_group(cluster, consumption.group);
+        if is_forwarded { cluster.source() } else { cluster }
+    }
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    pub setup: Setup,
+    pub records: BTreeMap<RecordId, SentRecord>,
+    pub acknowledged: Ids,
+    /// An operator has deleted these on a cluster where their topic was writable.
+    pub deleted: Ids,
+    /// These have outlived the retention of a cluster where their topic was writable.
+    pub expired: Ids,
+    /// A damaged disk has taken these before another cluster had them.
+    pub destroyed: Ids,
+    /// Only one cluster had these when the operator allowed it to discard them.
+    pub given_up: Ids,
+    pub exported: Ids,
+    /// These are older than the position from which the operator has asked to copy.
+    pub left_out: Ids,
+    pub ever_held: BTreeMap<Cluster, Ids>,
+    /// The records that a `read_committed` consumer could have got on some cluster.
+    ever_readable: Ids,
+    /// The clusters whose source may have lost or dropped records since their last equal copy.
+    lossy_sources: BTreeSet<Cluster>,
+    /// The clusters that have had a writable topic since then.
+    writers: BTreeSet<Cluster>,
+    /// The clusters whose disks were damaged.
+    pub damaged: BTreeSet<Cluster>,
+    /// The partitions that have been writable on a cluster.
+    pub was_writable: BTreeSet<(Cluster, Partition)>,
+    /// The topics that were ever deleted on a cluster.
+    pub deleted_topics: BTreeSet<(Cluster, Topic)>,
+    /// Where a group's offset was last committed or deleted; `None` if that is unknown.
+    pub last_commit: BTreeMap<(Group, Partition), Option<Cluster>>,
+    /// The groups that have committed on a cluster while its topic was a copy.
+    pub moved_groups: BTreeSet<(Cluster, Group)>,
+    /// The clusters that have acknowledged a commit.
+    pub has_committed: BTreeSet<Cluster>,
+    /// The topics that members of `billing` may have subscribed to.
+    pub members: BTreeSet<(Cluster, Topic)>,
+    /// The clusters on which an operator has changed ACLs.
+    pub has_own_acls: BTreeSet<Cluster>,
+    pub has_skewed_clock: bool,
+    /// Whether the source has ever refused the mirror a permission.
+    pub was_denied: bool,
+    pub faults: Faults,
+}
+
+/// What is broken at the moment.
+#[derive(Default)]
+pub struct Faults {
+    cuts: BTreeSet<Cluster>,
+    outages: BTreeSet<Cluster>,
+    pub quirks: BTreeSet<Quirk>,
+    /// Clusters with a stopped node or a slow link.
+    degraded: BTreeSet<Cluster>,
+}
+
+impl Faults {
+    /// Whether the network lets the cluster's mirror and the tools reach its source.
+    pub fn reaches_source(&self, cluster: Cluster) -> bool {
+        !self.cuts.contains(&cluster) && !self.outages.contains(&cluster.source())
+    }
+
+    /// Whether nothing keeps the cluster's mirror from copying.
+    pub fn can_copy(&self, cluster: Cluster) -> bool {
+        let is_hindered = cluster == Cluster::B && self.quirks.iter().any(|one| one.is_obstacle());
+        self.reaches_source(cluster) && !is_hindered
+    }
+
+    /// Whether, besides, nothing slows the mirror or its operator down.
+    pub fn is_healthy(&self, cluster: Cluster) -> bool {
+        self.can_copy(cluster)
+            && self.degraded.is_empty()
+            && self.outages.is_empty()
+            && !self.is_slow()
+    }
+
+    pub fn is_slow(&self) -> bool {
+        self.quirks.iter().any(|quirk| quirk.is_slow())
+    }
+
+    fn update(&mut self, step: &HistoryStep) {
+        match *step {
+            HistoryStep::Cut(cluster) => _ = self.cuts.insert(cluster),
+            HistoryStep::Outage(cluster) => _ = self.outages.insert(cluster),
+            HistoryStep::Behave(quirk) => _ = self.quirks.insert(quirk),
+            HistoryStep::StopNode(cluster, _) | HistoryStep::SlowLink(cluster, ..) => {
+                self.degraded.insert(cluster);
+            }
+            HistoryStep::Reconnect => {
+                self.cuts.clear();
+                self.outages.clear();
+            }
+            HistoryStep::Mend => *self = Faults::default(),
+            _ => {}
+        }
+    }
+}
+
+impl Ledger {
+    pub fn new(setup: &Setup) -> Ledger {
+        Ledger { setup: setup.clone(), ..Ledger::default() }
+    }
+
+    /// Whether compaction may remove a record.
+    pub fn is_compactable(&self, id: RecordId) -> bool {
+        self.records[&id].is_tombstone
+            || self.successors(id).any(|next| self.ever_readable.contains(&next.id))
+    }
+
+    /// The records of the same key that were sent later.
+    pub fn successors(&self, id: RecordId) -> impl Iterator<Item = &SentRecord> {
+        let SentRecord { partition, key, .. } = self.records[&id];
+        let later = self.records.range(id + 1..).map(|(_, record)| record);
+        later.filter(move |record| record.partition == partition && record.key == key)
+    }
+
+    /// The records that were sent to the same partition earlier.
+    pub fn predecessors_in_log(&self, id: RecordId) -> impl Iterator<Item = RecordId> {
+        let partition = self.records[&id].partition;
+        let earlier = self.records.range(..id).map(|(_, record)| record);
+        earlier.filter(move |record| record.partition == partition).map(|record| record.id)
+    }
+
+    /// Whether a record's owner no longer wants it, or the operator has it in a file.
+    pub fn is_released(&self, id: RecordId) -> bool {
+        [&self.deleted, &self.expired, &self.exported].iter().any(|ids| ids.contains(&id))
+    }
+
+    /// The keys whose values differ between two logs, unless such a value may be missing.
+    pub fn differing_keys(&self, one: &Log, other: &Log) -> Vec<u64> {
+        let tables = [one.table(), other.table()];
+        let may_be_missing = |id: &RecordId| {
+            self.is_released(*id) || self.left_out.contains(id) || self.given_up.contains(id)
+        };
+        let differs = |key: &u64| {
+            let values = [tables[0].get(key), tables[1].get(key)];
+            values[0] != values[1] && !values.into_iter().flatten().any(may_be_missing)
+        };
+        let keys: BTreeSet<_> = tables.iter().flat_map(|table| table.keys().copied()).collect();
+        keys.into_iter().filter(differs).collect()
+    }
+
+    /// Whether the cluster may have records that its source lacks, other than deleted ones.
+    pub fn may_diverge(&self, cluster: Cluster) -> bool {
+        self.has_lossy_source(cluster) || self.writers.contains(&cluster)
+    }
+
+    pub fn has_lossy_source(&self, cluster: Cluster) -> bool {
+        self.lossy_sources.contains(&cluster)
+    }
+
+    fn note_loss(&mut self, cluster: Cluster) {
+        self.lossy_sources.extend(Cluster::ALL.iter().filter(|copy| copy.source() == cluster));
+    }
+
+    /// Once a READY mirror has exactly its source's logs, earlier losses excuse nothing.
+    fn note_equal_copies(&mut self, event: &Event<'_>) {
+        let Outcome::Checked(reports) = event.outcome else { return };
+        for (&cluster, report) in reports {
+            let is_equal = event.after.on(cluster).all(|(partition, copy)| {
+                let original = event.after.get(cluster.source(), partition);
+                copy.is(MirroringState::Mirroring)
+                    && original.is_some_and(|original| {
+                        original.log.end == copy.log.end
+                            && original.log.records == copy.log.records
+                    })
+            });
+            let was_halted =
+                event.before.on(cluster).any(|(_, copy)| !copy.is(MirroringState::Mirroring));
+            let is_ready = report.readiness.verdict == Verdict::Ready;
+            if is_equal && is_ready && !was_halted && self.faults.can_copy(cluster) {
+                self.lossy_sources.remove(&cluster);
+                self.writers.remove(&cluster);
+            }
+        }
+    }
+
+    pub fn update(&mut self, event: &Event<'_>) {
+        if event.is_done() {
+            self.faults.update(event.step);
+            self.note_deletions(event);
+            self.note_damage(event);
+            self.was_denied |= *event.step == HistoryStep::Behave(Quirk::HidesTopics);
+            self.has_skewed_clock |= matches!(event.step, HistoryStep::Skew(..));
+            if let HistoryStep::Grant(cluster, ..)
+            | HistoryStep::Deny(cluster, ..)
+            | HistoryStep::Revoke(cluster, ..) = event.step
+            {
+                self.has_own_acls.insert(*cluster);
+            }
+        }
+        if let Outcome::Wrote { sent, acknowledged } = event.outcome {
+            self.records.extend(sent.iter().map(|record| (record.id, *record)));
+            self.acknowledged.extend(acknowledged);
+        }
+        self.note_groups(event);
+        self.note_consent(event);
+        self.note_expiry(event.before);
+        self.note_expiry(event.after);
+        for (cluster, partition, view) in event.after.all() {
+            self.ever_held.entry(cluster).or_default().extend(view.log.held());
+            if view.is_writable() {
+                self.was_writable.insert((cluster, partition));
+                self.writers.insert(cluster);
+            }
+            self.ever_readable.extend(view.log.readable_ids());
+        }
+        self.note_equal_copies(event);
+    }
+
+    fn note_deletions(&mut self, event: &Event<'_>) {
+        match *event.step {
+            HistoryStep::DeleteRecords(cluster, partition, _) => {
+                let Some(view) = event.before.get(cluster, partition) else { return };
+                let start = event.after.get(cluster, partition).map_or(0, |view| view.log.start);
+                // That includes records that only a copy still has at those offsets.
+                let copy =
+                    event.before.get(cluster.source(), partition).filter(|view| view.is_copy());
+                let logs = [view].into_iter().chain(copy).map(|view| &view.log);
+                let below =
+                    logs.flat_map(|log| log.records.range(..start)).map(|(_, record)| record.id);
+                let deleted = self.with_predecessors(&below.collect());
+                self.deleted.extend(deleted);
+            }
+            HistoryStep::DeleteTopic(cluster, topic) => {
+                let held = self.ever_held.get(&cluster).cloned().unwrap_or_default();
+                let ids =
+                    held.into_iter().filter(|id| self.records[id].partition.topic() == topic);
+                let was_writable = topic.partitions().any(|partition| {
+                    event.before.get(cluster, partition).is_some_and(|view| view.is_writable())
+                });
+                if was_writable {
+                    self.deleted.extend(ids);
+                } else {
+                    let elsewhere = event.before.held(cluster.source());
+                    self.given_up.extend(ids.filter(|id| !elsewhere.contains(id)));
+                }
+                self.deleted_topics.insert((cluster, topic));
+                self.note_loss(cluster);
+            }
+            _ => {}
+        }
+    }
+
+    /// Adds the older records of the same keys, which compaction may have removed already.
+    fn with_predecessors(&self, ids: &Ids) -> Ids {
+        let is_replaced = |id: &RecordId| self.successors(*id).any(|next| ids.contains(&next.id));
+        self.records.keys().copied().filter(|id| ids.contains(id) || is_replaced(id)).collect()
+    }
+
+    fn note_damage(&mut self, event: &Event<'_>) {
+        let Some(cluster) = event.step.damaged_cluster() else { return };
+        let mut lost = event.before.held(cluster);
+        for survivor in [Cluster::A, Cluster::B] {
+            let is_own = survivor == cluster;
+            let kept =
+                if is_own { event.after.held(cluster) } else { event.before.held(survivor) };
+            lost.retain(|id| !kept.contains(id));
+        }
+        self.destroyed.extend(lost);
+        self.damaged.insert(cluster);
+        self.note_loss(cluster);
+        self.last_commit.values_mut().for_each(|cluster| *cluster = None);
+    }
+
+    fn note_groups(&mut self, event: &Event<'_>) {
+        match *event.step {
+            HistoryStep::Join(cluster, topic) => _ = self.members.insert((cluster, topic)),
+            HistoryStep::Trial(cluster, partition) => {
+                self.members.insert((cluster, partition.topic()));
+            }
+            HistoryStep::Consume(cluster, Group::Billing, partition, _)
+                if self.members.iter().any(|(other, _)| *other == cluster) =>
+            {
+                self.members.insert((cluster, partition.topic()));
+            }
+            HistoryStep::Leave(cluster) => self.members.retain(|(other, _)| *other != cluster),
+            HistoryStep::DeleteGroup(cluster, group) if event.is_done() => {
+                for (partition, view) in event.before.on(cluster) {
+                    let is_owner = view.is_writable() && view.offsets.contains_key(&group);
+                    self.last_commit.insert((group, partition), is_owner.then_some(cluster));
+                }
+            }
+            _ => {}
+        }
+
+        let Some((cluster, consumption)) = event.consumption() else { return };
+        let Consumption { group, partition, answer, .. } = *consumption;
+        let keeper = event.keeper_of(cluster, consumption);
+        if answer == ErrorCode::None {
+            self.last_commit.insert((group, partition), Some(keeper));
+            self.has_committed.insert(cluster);
+            if event.before.get(keeper, partition).is_some_and(|view| !view.is_writable()) {
+                self.moved_groups.insert((keeper, group));
+            }
+        } else if answer.is_retriable() {
+            self.last_commit.insert((group, partition), None);
+        }
+    }
+
+    fn note_consent(&mut self, event: &Event<'_>) {
+        for &cluster in self.setup.clusters() {
+            if event.before.setting(cluster, "mirror.follow.truncation") == "true" {
+                self.give_up_what_source_lacks(event, cluster);
+            }
+        }
+        self.exported.extend(&event.after.exported);
+        let Some((cluster, command, result)) = event.command() else { return };
+        if result.is_refusal() {
+            return;
+        }
+        if command.discards() && !command.has("--export") {
+            self.give_up(event.before, cluster, |topic| command.selects(topic));
+        }
+        // Each of these can truncate or replace the cluster's logs.
+        if command.does(&["--start", "create", "failback", "restore", "drop"])
+            && self.may_diverge(cluster)
+        {
+            self.note_loss(cluster);
+        }
+        if (command.does(&["--start"]) && command.has("--from")) || command.has("--since") {
+            let is_new = |record: &&SentRecord| {
+                command.selects(record.partition.topic())
+                    && event.before.get(cluster, record.partition).is_none()
+            };
+            self.left_out.extend(self.records.values().filter(is_new).map(|record| record.id));
+        }
+    }
+
+    fn give_up(&mut self, view: &Observation, cluster: Cluster, selects: impl Fn(Topic) -> bool) {
+        let elsewhere = view.held(cluster.source());
+        let own = view.held(cluster).into_iter().filter(|id| !elsewhere.contains(id));
+        self.given_up.extend(own.filter(|id| selects(self.records[id].partition.topic())));
+    }
+
+    /// A cluster that follows truncations can drop records within the step that loses them.
+    fn give_up_what_source_lacks(&mut self, event: &Event<'_>, cluster: Cluster) {
+        let elsewhere = event.after.held(cluster.source());
+        let copies = event.before.on(cluster).filter(|(partition, before)| {
+            before.is_copy()
+                || event.after.get(cluster, *partition).is_some_and(|view| view.is_copy())
+        });
+        let held = copies.flat_map(|(_, view)| view.log.held());
+        self.given_up.extend(held.filter(|id| !elsewhere.contains(id)));
+        if self.has_lossy_source(cluster) {
+            self.note_loss(cluster);
+        }
+    }
+
+    fn note_expiry(&mut self, observation: &Observation) {
+        for (cluster, partition, view) in observation.all() {
+            let retention: i64 = view.settings["retention.ms"].parse().unwrap();
+            if view.is_copy() || !view.policy_has("delete") || retention < 0 {
+                continue;
+            }
+            let limit = observation.clusters[&cluster].now - retention;
+            let records = self.records.values().filter(|record| record.partition == partition);
+            let expired = records.filter(|record| record.timestamp < limit);
+            self.expired.extend(expired.map(|record| record.id));
+        }
+    }
+}

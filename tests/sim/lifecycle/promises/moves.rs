@@ -1,0 +1,269 @@
+//! After a planned move in either direction, clients find what they left: records, log starts,
+//! keys, settings, permissions and offsets. Nothing remains that holds back compaction for ever.
+
+use std::collections::BTreeSet;
+
+use mirror::MirroringState::Mirroring;
+
+use super::{Promise, Violation};
+use crate::lifecycle::command_line::CommandLine;
+use crate::lifecycle::ledger::{Event, Ledger};
+use crate::lifecycle::names::{Cluster, Feature, Group, Partition};
+use crate::lifecycle::observation::{Observation, PartitionView, RecordId};
+use crate::lifecycle::steps::HistoryStep;
+
+#[derive(Default)]
+pub struct Moves {
+    /// If the last step was `compact`: where, and the tombstones that it should have removed.
+    overdue: Option<(Cluster, BTreeSet<RecordId>)>,
+    /// If the last steps were attempts at one command that have not succeeded: what came before.
+    unfinished: Option<(CommandLine, Observation)>,
+    /// The records that B has had or passed, unless a failback has only just brought them.
+    known_to_standby: BTreeSet<RecordId>,
+}
+
+/// One partition that a command has moved.
+struct Move<'a> {
+    command: &'a CommandLine,
+    partition: Partition,
+    from: Cluster,
+    to: Cluster,
+    left: &'a PartitionView,
+    found: &'a PartitionView,
+    before: &'a Observation,
+    ledger: &'a Ledger,
+    known_to_standby: &'a BTreeSet<RecordId>,
+}
+
+impl Promise for Moves {
+    fn after_step(&mut self, event: &Event<'_>, ledger: &Ledger) -> Vec<Violation> {
+        let command = event.command().map(|(_, command, _)| command);
+        let unfinished = if only_delays(event.step) {
+            None
+        } else {
+            self.unfinished.take().filter(|(earlier, _)| Some(earlier) == command)
+        };
+        let before = unfinished.as_ref().map_or(event.before, |(_, before)| before);
+        let whole = Event { before, ..*event };
+        let moves = moves(&whole, ledger, &self.known_to_standby);
+        let mut violations: Vec<_> = moves.iter().flat_map(Move::check).collect();
+        if command.is_none_or(|command| !command.does(&["failback"])) {
+            for (_, view) in event.after.on(Cluster::B) {
+                self.known_to_standby.extend(view.log.held());
+                // A record can be copied and compacted away between two observations.
+                let newest = view.log.held().max().filter(|_| view.is_copy());
+                let older = newest.into_iter().flat_map(|id| ledger.predecessors_in_log(id));
+                self.known_to_standby.extend(older);
+            }
+        }
+        if let Some((_, command, result)) = event.command()
+            && !result.has_succeeded()
+        {
+            self.unfinished = Some((command.clone(), before.clone()));
+        }
+
+        violations.extend(self.check_compaction(event, ledger));
+        violations
+    }
+}
+
+impl Moves {
+    /// Two `compact` steps in a row remove the tombstones of a topic that awaits no failback.
+    fn check_compaction(&mut self, event: &Event<'_>, ledger: &Ledger) -> Option<Violation> {
+        let overdue = self.overdue.take();
+        let HistoryStep::Compact(cluster) = *event.step else { return None };
+        let before = event.before.get(cluster, Partition::Table)?;
+        let after = event.after.get(cluster, Partition::Table)?;
+        let copy = event.after.get(cluster.source(), Partition::Table)?;
+        let compacts = after.is_writable()
+            && after.policy_has("compact")
+            && after.log.stable_end == after.log.end
+            && after.log.end > before.log.end
+            && !ledger.setup.has(Feature::LazyCleaners)
+            && !ledger.has_skewed_clock;
+        if !compacts || cluster == Cluster::C || !copy.is(Mirroring) || copy.lag != Some(0) {
+            return None;
+        }
+
+        let tombstones = |view: &PartitionView| -> BTreeSet<_> {
+            let records = view.log.records.values();
+            records.filter(|record| record.is_tombstone).map(|record| record.id).collect()
+        };
+        self.overdue = Some((cluster, tombstones(before)));
+        let (_, overdue) = overdue.filter(|(earlier, _)| *earlier == cluster)?;
+        let kept = tombstones(after).intersection(&overdue).count();
+        let details = format!("{cluster} keeps {kept} expired tombstones, and has a running copy");
+        (kept > 0).then(|| Violation::new("moves/tombstones-kept", details))
+    }
+}
+
+/// Whether a step changes nothing that a move has to take along.
+fn only_delays(step: &HistoryStep) -> bool {
+    use HistoryStep::{Check, Cut, Delay, Mend, Outage, Reconnect, Restart, Wait};
+    matches!(
+        step,
+        Check | Cut(_) | Delay(..) | Mend | Outage(_) | Reconnect | Restart(_) | Wait(_)
+    )
+}
+
+fn moves<'a>(
+    event: &Event<'a>,
+    ledger: &'a Ledger,
+    known_to_standby: &'a BTreeSet<RecordId>,
+) -> Vec<Move<'a>> {
+    let Some((cluster, command, result)) = event.command() else { return Vec::new() };
+    let is_failback = command.does(&["failback"]);
+    if !result.has_succeeded() || !(is_failback || command.drains()) {
+        return Vec::new();
+    }
+    let (from, to) =
+        if is_failback { (cluster, cluster.source()) } else { (cluster.source(), cluster) };
+    let moved = |(partition, before): (Partition, &PartitionView)| {
+        let after = event.after.get(cluster, partition)?;
+        let has_moved = if is_failback {
+            before.is_writable() && after.is_copy()
+        } else {
+            before.is_copy() && after.is_writable()
+        };
+        let left = event.before.get(from, partition).filter(|_| has_moved)?;
+        let found = event.after.get(to, partition)?;
+        Some(Move {
+            command,
+            partition,
+            from,
+            to,
+            left,
+            found,
+            before: event.before,
+            ledger,
+            known_to_standby,
+        })
+    };
+    event.before.on(cluster).filter_map(moved).collect()
+}
+
+impl Move<'_> {
+    fn check(&self) -> Vec<Violation> {
+        let Move { partition, from, to, .. } = self;
+        let direction = if self.is_failback() { "failback" } else { "drain" };
+        let mut differences = vec![self.compare_records(), self.compare_settings()];
+        differences.push(self.compare_keys());
+        differences.push(self.compare_readers());
+        differences.extend(Group::ALL.iter().map(|group| self.compare_offsets(*group)));
+
+        let violation = |(rule, details)| {
+            let details = format!("{partition} has moved from {from} to {to}, but {details}");
+            Violation::new(format!("moves/{rule}-after-{direction}"), details)
+        };
+        differences.into_iter().flatten().map(violation).collect()
+    }
+
+    fn is_failback(&self) -> bool {
+        self.command.does(&["failback"])
+    }
+
+    /// A failback deletes nothing on Kafka, so the records stay that the failover did not have.
+    fn was_left_behind(&self, id: RecordId) -> bool {
+        self.is_failback() && !self.known_to_standby.contains(&id)
+    }
+
+    fn compare_records(&self) -> Option<(&'static str, String)> {
+        let Move { ledger, .. } = self;
+        let left = self.left.log.readable_ids();
+        let found = self.found.log.readable_ids();
+        let may_differ = |id: &RecordId| {
+            ledger.is_compactable(*id)
+                || [&ledger.expired, &ledger.exported, &ledger.left_out, &ledger.given_up]
+                    .iter()
+                    .any(|ids| ids.contains(id))
+        };
+
+        let mut missing = left.difference(&found);
+        if let Some(id) = missing.find(|id| !may_differ(id) && !ledger.deleted.contains(id)) {
+            return Some(("record-missing", format!("record {id} is missing")));
+        }
+        let id =
+            found.difference(&left).find(|id| !may_differ(id) && !self.was_left_behind(**id))?;
+        let rule =
+            if ledger.deleted.contains(id) { "deleted-record-back" } else { "record-added" };
+        Some((rule, format!("it has record {id}")))
+    }
+
+    fn compare_keys(&self) -> Option<(&'static str, String)> {
+        if self.partition != Partition::Table {
+            return None;
+        }
+        let Move { ledger, left, found, .. } = self;
+        let table = left.log.table();
+        let is_overtaken = |key: &u64| {
+            let mut records = ledger.records.values().rev();
+            let newest = records.find(|record| {
+                record.partition == Partition::Table
+                    && record.key == *key
+                    && ledger.acknowledged.contains(&record.id)
+            });
+            newest.is_some_and(|record| self.was_left_behind(record.id))
+        };
+        let key = ledger
+            .differing_keys(&left.log, &found.log)
+            .into_iter()
+            .find(|key| !is_overtaken(key))?;
+        let is_live = table.contains_key(&key);
+        Some((
+            if is_live { "key-differs" } else { "deleted-key-back" },
+            format!("key {key} differs"),
+        ))
+    }
+
+    fn compare_settings(&self) -> Option<(&'static str, String)> {
+        let mut settings = self.left.settings.iter().zip(self.found.settings.values());
+        let ((key, left), found) = settings.find(|((_, left), found)| left != found)?;
+        let rule = if key == "cleanup.policy" { "policy-differs" } else { "setting-differs" };
+        Some((rule, format!("{key} is {found} instead of {left}")))
+    }
+
+    fn compare_readers(&self) -> Option<(&'static str, String)> {
+        let mirror = if self.is_failback() { self.from } else { self.to };
+        let Move { left, found, ledger, .. } = self;
+        let checks_acls = [self.from, self.to].iter().all(|one| ledger.setup.has_authorizer(*one));
+        // ACLs that an operator has added at the move's end are that cluster's own.
+        let has_own_acls = !self.is_failback() && ledger.has_own_acls.contains(&self.to);
+        if !checks_acls || !self.before.copies_acls(mirror) || has_own_acls {
+            return None;
+        }
+        let user = left.readers.symmetric_difference(&found.readers).next()?;
+        let rule = if found.readers.contains(user) { "reader-added" } else { "reader-missing" };
+        Some((rule, format!("the permission of {user} differs")))
+    }
+
+    /// The offsets may be others, so it compares the records that the group has yet to read.
+    fn compare_offsets(&self, group: Group) -> Option<(&'static str, String)> {
+        let Move { left, found, ledger, .. } = *self;
+        let mirror = if self.is_failback() { self.from } else { self.to };
+        let is_moved = ledger.last_commit.get(&(group, self.partition)) == Some(&Some(self.from))
+            && !self.before.excludes_group(mirror, group)
+            && !ledger.moved_groups.contains(&(mirror, group))
+            && !self.command.has("--offsets");
+        // A failback takes a group back to the records that a late start had let it skip.
+        let is_held_back =
+            self.is_failback() && found.log.held().any(|id| ledger.left_out.contains(&id));
+        if !is_moved || is_held_back {
+            return None;
+        }
+
+        let shared = &left.log.readable_ids() & &found.log.readable_ids();
+        let unread = |view: &PartitionView| -> Option<Vec<RecordId>> {
+            let position = view.position(group)?;
+            let records = view.log.readable().filter(|(offset, _)| *offset >= position);
+            Some(records.map(|(_, record)| record.id).filter(|id| shared.contains(id)).collect())
+        };
+        let rule = match (unread(left), unread(found)) {
+            (None, Some(_)) => "deleted-group-back",
+            (Some(_), None) => "offset-missing",
+            (left, found) if left != found => "offset-differs",
+            _ => return None,
+        };
+        let offsets = [found, left].map(|view| view.position(group));
+        Some((rule, format!("{group} is at {:?}, and was at {:?}", offsets[0], offsets[1])))
+    }
+}

@@ -1,0 +1,110 @@
+//! A copy is not readable by somebody whom its source denies, and an application that has moved
+//! stays allowed.
+
+use std::collections::BTreeSet;
+
+use mirror::MirroringState::{Mirroring, Stopped};
+
+use super::{Pairing, Promise, Rest, Violation, pairings};
+use crate::lifecycle::ledger::{Event, Ledger};
+use crate::lifecycle::names::{Cluster, Topic, User};
+use crate::lifecycle::steps::HistoryStep;
+
+type Acls = BTreeSet<(Cluster, User, Topic)>;
+
+/// The ACLs that operators have added on each cluster, and not removed there.
+#[derive(Default)]
+pub struct Permissions {
+    grants: Acls,
+    denials: Acls,
+}
+
+fn covers(acls: &Acls, cluster: Cluster, user: User, topic: Topic) -> bool {
+    [user, User::Everybody].iter().any(|user| acls.contains(&(cluster, *user, topic)))
+}
+
+impl Promise for Permissions {
+    fn after_step(&mut self, event: &Event<'_>, _: &Ledger) -> Vec<Violation> {
+        match *event.step {
+            _ if !event.is_done() => {}
+            HistoryStep::Grant(cluster, user, topic) => {
+                _ = self.grants.insert((cluster, user, topic))
+            }
+            HistoryStep::Deny(cluster, user, topic) => {
+                _ = self.denials.insert((cluster, user, topic))
+            }
+            HistoryStep::Revoke(cluster, user, topic) => {
+                self.grants.remove(&(cluster, user, topic));
+                self.denials.remove(&(cluster, user, topic));
+            }
+            HistoryStep::Rebuild(cluster) => {
+                self.grants.retain(|(other, ..)| *other != cluster);
+                self.denials.retain(|(other, ..)| *other != cluster);
+            }
+            _ => {}
+        }
+        self.check_lockouts(event)
+    }
+
+    fn at_rest(&self, rest: &Rest<'_>, ledger: &Ledger) -> Vec<Violation> {
+        let mut violations = Vec::new();
+        for Pairing { cluster, partition, copy, original } in pairings(rest.view) {
+            let is_current = ledger.faults.can_copy(cluster)
+                && (rest.is_ready(cluster) || !ledger.has_lossy_source(cluster));
+            if !copy.is(Mirroring) || !is_current {
+                continue;
+            }
+            let topic = partition.topic();
+            for &user in copy.readers.difference(&original.readers) {
+                let kind = if !ledger.setup.has_authorizer(cluster) {
+                    "permissions/copy-without-authorizer"
+                } else if covers(&self.denials, cluster.source(), user, topic) {
+                    "permissions/denial-not-applied"
+                } else if covers(&self.grants, cluster, user, topic) {
+                    continue;
+                } else {
+                    "permissions/revocation-not-applied"
+                };
+                let details =
+                    format!("{user} may read {topic} on {cluster}, but not on its source");
+                violations.push(Violation::new(kind, details));
+            }
+        }
+        violations
+    }
+}
+
+impl Permissions {
+    /// Only a cluster's own operator may lock out a user whom that operator has allowed, or a user
+    /// of a topic that has moved there. The source's denials apply to copies.
+    fn check_lockouts(&self, event: &Event<'_>) -> Vec<Violation> {
+        let mut violations = Vec::new();
+        let is_failback =
+            event.command().is_some_and(|(_, command, _)| command.does(&["failback", "restore"]));
+        let changes_acls = |cluster| match *event.step {
+            HistoryStep::Deny(target, ..) | HistoryStep::Revoke(target, ..) => target == cluster,
+            _ => event.step.damaged_cluster() == Some(cluster),
+        };
+        for (cluster, partition, before) in event.before.all() {
+            let Some(after) = event.after.get(cluster, partition) else { continue };
+            if changes_acls(cluster) {
+                continue;
+            }
+            let topic = partition.topic();
+            for &user in before.readers.difference(&after.readers) {
+                let has_moved = before.is(Stopped) && after.is(Stopped);
+                let is_denied =
+                    Cluster::ALL.iter().any(|any| covers(&self.denials, *any, user, topic));
+                let is_granted = covers(&self.grants, cluster, user, topic) && !is_denied;
+                let kind = match (has_moved, is_granted) {
+                    (true, _) if !is_failback => "permissions/moved-topic-locked",
+                    (false, true) => "permissions/own-grant-removed",
+                    _ => continue,
+                };
+                let details = format!("{user} may no longer read {topic} on {cluster}");
+                violations.push(Violation::new(kind, details));
+            }
+        }
+        violations
+    }
+}

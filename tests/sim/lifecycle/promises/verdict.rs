@@ -1,0 +1,174 @@
+//! The verdict is true both ways. At READY, the copy catches up and a drain succeeds. With a
+//! healthy source and nothing left to decide, the mirror becomes READY and claims no loss.
+
+use std::collections::BTreeSet;
+
+use mirror::MirroringState::{Mirroring, Paused, Pausing};
+
+use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
+use crate::lifecycle::command_line::CommandLine;
+use crate::lifecycle::ledger::{Event, Ledger};
+use crate::lifecycle::names::{Cluster, Partition};
+use crate::lifecycle::observation::{Observation, Outcome, codes_in};
+use crate::lifecycle::steps::HistoryStep;
+
+/// The problems that say that the source has lost something.
+const LOSSES: [&str; 6] = [
+    "diverged",
+    "groups-ahead",
+    "keys-lost-at-source",
+    "source-lost-tail",
+    "source-lost-topics",
+    "topics-deleted",
+];
+
+#[derive(Default)]
+pub struct TrueVerdict {
+    /// The mirrors that were READY in the last step.
+    ready: BTreeSet<Cluster>,
+    /// The clusters on which a group's offset may have been lowered.
+    rewound: BTreeSet<Cluster>,
+}
+
+impl Promise for TrueVerdict {
+    fn after_step(&mut self, event: &Event<'_>, ledger: &Ledger) -> Vec<Violation> {
+        if let HistoryStep::Reset(cluster, ..) | HistoryStep::DeleteGroup(cluster, _) = *event.step
+        {
+            self.rewound.extend([cluster, cluster.source()]);
+        }
+        let was_ready = std::mem::take(&mut self.ready);
+        let mut violations = Vec::new();
+        if let Outcome::Checked(reports) = event.outcome {
+            self.ready.extend(reports.keys().filter(|cluster| is_ready(reports, **cluster)));
+            for (&cluster, report) in reports {
+                violations.extend(self.check_claims(cluster, &report.codes, ledger));
+            }
+        }
+        if let Some((cluster, _, result)) = event.command() {
+            violations.extend(self.check_claims(cluster, &codes_in(&result.json), ledger));
+        }
+
+        if let Some((cluster, command, result)) = event.command()
+            && matches!(event.step, HistoryStep::Run(..))
+            && was_ready.contains(&cluster)
+            && can_drain(cluster, command, event.before, ledger)
+            && !result.has_succeeded()
+        {
+            let details = format!("`{command}` has failed at READY: {}", result.messages);
+            violations.push(Violation::new("verdict/drain-fails-at-ready", details));
+        }
+        violations
+    }
+
+    fn at_rest(&self, rest: &Rest<'_>, ledger: &Ledger) -> Vec<Violation> {
+        let mut violations = Vec::new();
+        for Pairing { cluster, partition, copy, original } in pairings(rest.view) {
+            let is_behind = copy.is(Mirroring) && copy.log.end < original.log.stable_end;
+            let details = || format!("{partition} on {cluster} stays at {}", copy.log.end);
+            if is_behind && copy.lag == Some(0) && ledger.faults.reaches_source(cluster) {
+                violations.push(Violation::new("verdict/no-lag-while-behind", details()));
+            } else if is_behind && rest.is_ready(cluster) && ledger.faults.can_copy(cluster) {
+                let waits = original.log.stable_end < original.log.end || ledger.faults.is_slow();
+                violations.extend(
+                    (!waits).then(|| Violation::new("verdict/ready-while-stuck", details())),
+                );
+            }
+        }
+
+        for (&cluster, report) in rest.reports {
+            violations.extend(check_topics(cluster, rest, ledger));
+            let is_decided = (rest.is_decided && cluster == Cluster::B)
+                || has_nothing_to_decide(cluster, rest.view, ledger);
+            if is_decided && ledger.faults.is_healthy(cluster) && !rest.is_ready(cluster) {
+                let readiness = &report.readiness;
+                let blocker = readiness.blockers().next();
+                let cause = blocker.map_or(readiness.verdict.name(), |found| found.problem.code());
+                let details = format!("the mirror on {cluster} stays {readiness:?}");
+                let details = blocker.map_or(details, |found| format!("on {cluster}: {found}"));
+                violations.push(Violation::new(format!("verdict/not-ready:{cause}"), details));
+            }
+        }
+        violations
+    }
+}
+
+impl TrueVerdict {
+    fn check_claims(
+        &self,
+        cluster: Cluster,
+        codes: &BTreeSet<String>,
+        ledger: &Ledger,
+    ) -> Option<Violation> {
+        let may_be_ahead = self.rewound.contains(&cluster.source())
+            || ledger.damaged.contains(&cluster.source())
+            || ledger.has_committed.contains(&cluster);
+        let claim = LOSSES.into_iter().find(|code| {
+            codes.contains(*code)
+                && !ledger.may_diverge(cluster)
+                && (*code != "groups-ahead" || !may_be_ahead)
+        })?;
+        let details = format!("{cluster} reports {claim}, but its source has lost nothing");
+        Some(Violation::new(format!("verdict/false-loss:{claim}"), details))
+    }
+}
+
+/// READY must not leave out a topic that the mirror's patterns select.
+fn check_topics(cluster: Cluster, rest: &Rest<'_>, ledger: &Ledger) -> Option<Violation> {
+    let (missing, _) = rest.view.on(cluster.source()).find(|(partition, _)| {
+        // An operator who deletes a copy has chosen to do without it.
+        let is_dropped = ledger.deleted_topics.contains(&(cluster, partition.topic()));
+        rest.view.selects_topic(cluster, *partition)
+            && rest.view.get(cluster, *partition).is_none()
+            && !is_dropped
+    })?;
+    let details = format!("{cluster} is READY without {missing}");
+    (rest.is_ready(cluster) && ledger.faults.reaches_source(cluster))
+        .then(|| Violation::new("verdict/ready-without-topic", details))
+}
+
+/// Whether the command drains all topics, and no application is in its way.
+fn can_drain(
+    cluster: Cluster,
+    command: &CommandLine,
+    view: &Observation,
+    ledger: &Ledger,
+) -> bool {
+    let source = cluster.source();
+    command.drains()
+        && Partition::ALL.iter().all(|partition| command.selects(partition.topic()))
+        && ledger.faults.is_healthy(cluster)
+        && ledger.members.is_empty()
+        && view.on(source).all(|(_, view)| view.log.stable_end == view.log.end)
+}
+
+/// Whether the cluster has a running copy of every topic that it should have, and the history has
+/// given it no cause to ask its operator.
+fn has_nothing_to_decide(cluster: Cluster, view: &Observation, ledger: &Ledger) -> bool {
+    let source = cluster.source();
+    let is_copied = |partition: &Partition| {
+        let was_deleted =
+            ledger.deleted_topics.iter().any(|(_, topic)| *topic == partition.topic());
+        match (view.get(source, *partition), view.get(cluster, *partition)) {
+            (_, Some(own)) if own.is_writable() => view.excludes_topic(cluster, *partition),
+            (Some(original), Some(copy)) => {
+                let has_own_history = ledger.was_writable.contains(&(cluster, *partition));
+                let is_paused = copy.is(Paused) || copy.is(Pausing);
+                !is_paused && !has_own_history && !was_deleted && original.readers == copy.readers
+            }
+            (Some(_), None) => view.excludes_topic(cluster, *partition),
+            (None, copy) => copy.is_none(),
+        }
+    };
+    let has_other_acls = ledger.setup.has_authorizer(source)
+        != ledger.setup.has_authorizer(cluster)
+        || (!ledger.has_own_acls.is_empty() && !view.copies_acls(cluster))
+        || ledger.has_own_acls.contains(&cluster);
+    // Only B's own source is sure to change nothing but what the history shows.
+    let source_is_intact = !ledger.damaged.contains(&source)
+        && (cluster == Cluster::B || !ledger.has_lossy_source(cluster));
+    view.on(cluster).any(|(_, view)| view.is_copy())
+        && Partition::ALL.iter().all(is_copied)
+        && source_is_intact
+        && !has_other_acls
+        && !ledger.moved_groups.iter().any(|(other, _)| *other == cluster)
+}
