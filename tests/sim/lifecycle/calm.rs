@@ -15,7 +15,7 @@ use crate::harness::mirroring::laptop::STANDBY;
 use Cluster::{A, B};
 
 /// How often the operator reads the verdict, and acts on it.
-const ROUNDS_MAX: usize = 6;
+const ROUNDS_MAX: usize = 8;
 
 const DRAIN: &str = "--drain --quiet-period 1s --timeout 20s";
 const GIVE_UP: &str = "--discard-local-records --export FILE";
@@ -159,8 +159,16 @@ fn decide(runner: &Runner<'_>, report: &Report) -> Decision {
         for topic in named_topics(runner, report, &lost) {
             let start = format!("kafka-mirrors --start --topics {topic}");
             let is_at_source = topic.partitions().all(|one| runner.view.get(A, one).is_some());
-            steps.push(HistoryStep::DeleteTopic(B, topic));
-            steps.extend(is_at_source.then(|| command(B, &start)));
+            let was_deleted = runner.ledger.deleted_topics.contains(&(A, topic));
+            let is_copy = topic
+                .partitions()
+                .any(|one| runner.view.get(B, one).is_some_and(PartitionView::is_copy));
+            if can_restore && was_deleted && is_copy {
+                steps.push(command(B, &format!("standby drop --topics {topic}")));
+            } else {
+                steps.push(HistoryStep::DeleteTopic(B, topic));
+                steps.extend(is_at_source.then(|| command(B, &start)));
+            }
         }
     }
     if steps.is_empty() && has(&["diverged", "copy-outdated", "start-would-remove-records"]) {

@@ -222,7 +222,14 @@ impl Ledger {
             let was_halted =
                 event.before.on(cluster).any(|(_, copy)| !copy.is(MirroringState::Mirroring));
             let is_ready = report.readiness.verdict == Verdict::Ready;
-            if is_equal && is_ready && !was_halted && self.faults.can_copy(cluster) {
+            // B may have yet to carry out a truncation, which C then sees as a loss.
+            let is_source_settled = cluster != Cluster::C || !self.may_diverge(Cluster::B);
+            if is_equal
+                && is_ready
+                && is_source_settled
+                && !was_halted
+                && self.faults.can_copy(cluster)
+            {
                 self.lossy_sources.remove(&cluster);
                 self.writers.remove(&cluster);
             }

@@ -80,10 +80,16 @@ impl Records {
                 && event.step.damaged_cluster() != Some(cluster);
             let kept = after.log.held().collect::<BTreeSet<_>>();
             let mut readable = before.log.readable().filter(|_| is_protected);
-            let (offset, _) = readable.find(|(_, record)| {
+            let (offset, _) = readable.find(|(offset, record)| {
                 let at_source = self.last_seen.get(&(cluster.source(), record.id));
                 let is_recent = at_source.is_some_and(|time| now - time < delay);
-                is_recent && !kept.contains(&record.id) && !ledger.is_compactable(record.id)
+                // A failback can put an older record of a key behind a newer one.
+                let mut later = after.log.records.range(offset..);
+                let is_replaced = later.any(|(_, other)| other.key == record.key);
+                is_recent
+                    && !is_replaced
+                    && !kept.contains(&record.id)
+                    && !ledger.is_compactable(record.id)
             })?;
             let details = format!("{partition} on {cluster} has lost offset {offset}");
             Some(Violation::new("records/deleted-within-delay", details))
