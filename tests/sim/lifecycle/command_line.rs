@@ -7,6 +7,7 @@ use std::str::FromStr;
 use regex::Regex;
 
 use super::names::Topic;
+use crate::harness::mirroring::kafka_tools::unwrapped;
 
 /// The words after `heliograph`, without the options that name the mirror and connect to its
 /// cluster. `SOURCE` stands for the properties file of the mirror's source, `FILE` for a new file,
@@ -16,7 +17,7 @@ pub struct CommandLine(String);
 
 impl CommandLine {
     pub fn new(line: &str) -> CommandLine {
-        CommandLine(line.split_whitespace().collect::<Vec<_>>().join(" "))
+        CommandLine(unwrapped(line))
     }
 
     pub fn words(&self) -> impl Iterator<Item = &str> {

@@ -1,5 +1,6 @@
 //! Makes a history from a seed. Each seed turns on only some of the ingredients, so that rare
-//! combinations get long runs ("swarm testing"). No ingredient is aimed at a known fault.
+//! combinations get long runs ("swarm testing"). No ingredient replays a known fault, but the
+//! ingredients and their weights were chosen with those faults in mind.
 
 mod applications;
 mod choices;

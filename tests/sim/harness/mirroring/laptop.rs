@@ -19,6 +19,7 @@ use standby_cli::{
 use tempfile::TempDir;
 use tools::interrupt::Interrupt;
 
+use super::kafka_tools::unwrapped;
 use super::pair::Pair;
 use super::tool::Tool;
 use crate::harness::trace::Trace;
@@ -117,8 +118,7 @@ impl Laptop {
 
     /// Whether a command has printed this phrase, wherever the lines were broken.
     pub fn has_shown(&self, phrase: &str) -> bool {
-        let text = self.standard_error.lock().unwrap();
-        text.split_whitespace().collect::<Vec<_>>().join(" ").contains(phrase)
+        unwrapped(&self.standard_error.lock().unwrap()).contains(phrase)
     }
 
     /// Returns the text that the commands have printed, and forgets it.
