@@ -6,6 +6,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 use mirror::MirroringState;
+use mirror::problem::Problem;
 use mirror::verdict::Readiness;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
@@ -44,8 +45,9 @@ pub struct PartitionView {
     /// Who may read the topic. It is empty without logins.
     pub readers: BTreeSet<User>,
     pub offsets: BTreeMap<Group, i64>,
-    /// The state and the lag that the mirror describes; `None` if it lacks the partition.
+    /// What the mirror describes; `None` if it lacks the partition.
     pub state: Option<MirroringState>,
+    pub reason: Option<Problem>,
     pub lag: Option<i64>,
     /// The end, if ListOffsets has answered it. A new leader may not know it yet.
     pub listed_end: Option<i64>,

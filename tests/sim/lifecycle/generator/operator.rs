@@ -137,6 +137,7 @@ pub fn fail_back(choices: &Choices<'_>) -> Vec<HistoryStep> {
             option(choices, 10, &format!("--leave-behind {}", choices.topic())),
             option(choices, 10, "--take-along refunds"),
             option(choices, 8, "--force"),
+            option(choices, 8, "--until copied"),
         ];
         let line = format!("standby failback {FAILBACK_OPTIONS} {}", options.join(" "));
         steps.extend(attempt(choices, B, &line));

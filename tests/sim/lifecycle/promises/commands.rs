@@ -56,6 +56,7 @@ impl Promise for Commands {
             self.last_success = Some(event.step.clone());
             broken
                 .extend(run.selected().filter_map(|(partition, view)| run.check(partition, view)));
+            broken.extend(run.check_drain());
             broken.extend(run.check_failover());
             broken.extend(run.check_restore());
             broken.extend(run.check_removal());
@@ -188,6 +189,20 @@ impl<'a> Run<'a> {
         let is_left = self.command.does(&["--delete", "remove"])
             && self.event.after.has_mirror(self.cluster);
         is_left.then(|| "deleted-mirror-remains".to_owned())
+    }
+
+    /// A drain waits for the source's open transactions.
+    fn check_drain(&self) -> Option<String> {
+        let Run { event, cluster, command, .. } = *self;
+        let is_cut_off = |(partition, original): (Partition, &PartitionView)| {
+            let later = event.after.get(cluster.source(), partition)?;
+            let is_open = original.log.stable_end < original.log.end
+                && later.log.stable_end == original.log.stable_end;
+            let has_moved = event.before.get(cluster, partition)?.is_copy()
+                && event.after.get(cluster, partition)?.is_writable();
+            (is_open && has_moved).then(|| "drain-ends-amid-transaction".to_owned())
+        };
+        self.selected().filter(|_| command.drains()).find_map(is_cut_off)
     }
 
     /// Leaving a Kafka that works needs `--force`.

@@ -2,11 +2,14 @@
 //! acknowledged is overwritten by the other cluster. A member gets only partitions in which it can
 //! commit, and offsets wait for nothing but records and open transactions.
 
+mod outputs;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState::{Mirroring, Paused};
 use protocol::error_code::ErrorCode;
 
+use self::outputs::Outputs;
 use super::{Pairing, Promise, Rest, Violation, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
@@ -22,6 +25,7 @@ pub struct Positions {
     finished: BTreeMap<Group, BTreeSet<RecordId>>,
     /// The commits that must stay until their groups commit again, or are handed over.
     claims: BTreeMap<(Cluster, Group, Partition), Claim>,
+    outputs: Outputs,
 }
 
 struct Claim {
@@ -55,6 +59,7 @@ impl Promise for Positions {
 
         violations.extend(self.check_claims(event.after));
         violations.extend(self.check_skips(event.after, ledger));
+        violations.extend(self.outputs.check(event, ledger));
         violations
     }
 

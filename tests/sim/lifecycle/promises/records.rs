@@ -1,6 +1,8 @@
 //! No acknowledged record vanishes from both clusters. A running copy has its source's records at
 //! their offsets, and its end never goes back without consent.
 
+mod losses;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState::{Mirroring, Paused};
@@ -39,6 +41,7 @@ impl Promise for Records {
         violations.extend(check_presence(event, ledger));
         violations.extend(check_duplicates(event, ledger));
         violations.extend(check_contents(event, ledger));
+        violations.extend(losses::check(event, ledger));
 
         if matches!(event.outcome, Outcome::Checked(_)) {
             for Pairing { cluster, partition, copy, original } in pairings(event.after) {

@@ -81,7 +81,9 @@ async fn break_nodes(venue: &mut Venue, step: &HistoryStep) -> Result<(), &'stat
     let has_spare_node = nodes.len() == 3 && venue.brokers().len() == 3;
     match *step {
         HistoryStep::Restart(_) => restart(venue, Crash::Kill).await,
-        HistoryStep::PowerCut(_) if nodes.len() == 1 => restart(venue, Crash::PowerCut).await,
+        HistoryStep::PowerCut(_) if has_spare_node || nodes.len() == 1 => {
+            restart(venue, Crash::PowerCut).await;
+        }
         HistoryStep::Elect(_, partition) if has_spare_node || nodes.len() == 1 => {
             let leader = leader_of(venue, partition).await.ok_or("there is no leader")?;
             venue.simulation.stop(leader).await;

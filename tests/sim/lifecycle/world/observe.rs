@@ -84,6 +84,7 @@ async fn try_cluster(venue: &Venue) -> anyhow::Result<ClusterView> {
             readers: readers.map(|(user, _)| *user).collect(),
             offsets: offsets.collect(),
             state: row.map(state),
+            reason: row.and_then(|row| row.reason.clone()),
             lag: row.and_then(|row| row.lag),
             listed_end: ends.get(&id).copied(),
             log,
