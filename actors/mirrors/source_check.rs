@@ -3,6 +3,7 @@
 //! Offsets and groups are never taken from an earlier response.
 
 mod groups;
+mod log_ends;
 pub(super) mod min_isr;
 mod pending_offsets;
 mod standby;
@@ -10,6 +11,7 @@ mod standby;
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use mirror::SourceError;
 use mirror::patterns::PatternSet;
 use mirror::problem::{Item, List, Problem};
 use net::Client;
@@ -22,6 +24,7 @@ use protocol::messages::check_mirror_source_response::{
 };
 use protocol::messages::{ListOffsetsRequest, MetadataResponse};
 use protocol::queries::{EARLIEST, LATEST};
+use raft::MetadataImage;
 use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
@@ -43,9 +46,6 @@ struct Reader {
 /// Consumers see a log up to its high watermark, or up to its last stable offset.
 const READ_UNCOMMITTED: Reader = Reader { replica_id: -1, isolation_level: 0 };
 const READ_COMMITTED: Reader = Reader { replica_id: -1, isolation_level: 1 };
-
-/// Kafka shows tools that inspect a replica the log end, and requires no other permission.
-const INSPECTOR: Reader = Reader { replica_id: -2, isolation_level: 0 };
 
 /// The topics to check, with their ids here.
 type Topics = BTreeMap<TopicName, TopicId>;
@@ -103,7 +103,9 @@ impl SourceChecker<'_> {
         if let Err(error) = scan.check_complete(is_needed) {
             status.errors.push(error.problem().encode());
         }
-        status.unmirrored_topics = self.unmirrored(&scan.listing(), &patterns);
+        let listing = scan.listing();
+        status.errors.extend(first_denial(&listing, &image).as_ref().map(Problem::encode));
+        status.unmirrored_topics = self.unmirrored(&listing, &patterns);
         if check.except_mirrored_back {
             let names = topics.keys().map(ToString::to_string).collect();
             let query = loops::mirrored_back(self.host, &self.client, &names);
@@ -189,8 +191,9 @@ impl SourceChecker<'_> {
                 }
             }
         }
+        let leaders = by_leader.range_mut(0..);
         let queries: Vec<_> =
-            by_leader.range_mut(0..).map(|(leader, led)| self.query_ends(*leader, led)).collect();
+            leaders.map(|(leader, led)| self.query_ends(*leader, led, metadata)).collect();
         let errors = join_all(queries).await.into_iter().filter_map(Result::err);
         status.errors.extend(errors.map(|error| error.problem().encode()));
         status.partitions = by_leader.into_values().flatten().collect();
@@ -203,26 +206,23 @@ impl SourceChecker<'_> {
         &self,
         leader: i32,
         led: &mut [SourcePartitionStatus],
+        metadata: &MetadataResponse,
     ) -> Result<(), Error> {
         let high_watermarks = self.list_offsets(leader, led, LATEST, READ_UNCOMMITTED).await?;
         let (stable_offsets, log_ends, starts) = tokio::try_join!(
             self.list_offsets(leader, led, LATEST, READ_COMMITTED),
-            self.list_offsets(leader, led, LATEST, INSPECTOR),
+            self.log_ends(leader, led, &high_watermarks, metadata),
             self.list_offsets(leader, led, EARLIEST, READ_UNCOMMITTED)
         )?;
         for partition in led {
             let key = (partition.topic_name.clone(), partition.partition_index);
             let offset_in = |offsets: &ListedOffsets| offsets.get(&key)?.ok();
             partition.log_start_offset = offset_in(&starts).unwrap_or(-1);
-            partition.log_end_offset = offset_in(&log_ends).unwrap_or(-1);
+            partition.log_end_offset = log_ends.get(&key).copied().unwrap_or(-1);
             // Without the log end, the high watermark would pass for it.
-            let is_end_pending = matches!(
-                log_ends.get(&key),
-                Some(Err(code)) if temporary::is_temporary(code.code())
-            );
             if let (Some(Ok(end)), Some(Ok(stable))) =
                 (high_watermarks.get(&key), stable_offsets.get(&key))
-                && !is_end_pending
+                && partition.log_end_offset >= 0
             {
                 partition.high_watermark = *end;
                 partition.last_stable_offset = *stable;
@@ -258,6 +258,18 @@ impl SourceChecker<'_> {
         let time_left = self.until.saturating_duration_since(Instant::now());
         Ok(self.client.ask_any(request, time_left).await?)
     }
+}
+
+/// A source leaves the topics that it hides out of its list, but denies them if they are named. A
+/// stopped topic needs no permission there.
+fn first_denial(listing: &TopicListing, image: &MetadataImage) -> Option<Problem> {
+    let is_running =
+        |name: &str| image.topics.by_name(name).is_some_and(|topic| topic.is_running());
+    let mut refused = listing.refused.iter();
+    let (_, error) = refused.find(|(name, error)| {
+        matches!(error, SourceError::NotAuthorized { .. }) && is_running(name.as_str())
+    })?;
+    Some(error.problem())
 }
 
 /// Why offsets in these topics were not copied. The mirror's other topics do not matter.

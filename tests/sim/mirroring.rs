@@ -11,6 +11,7 @@ mod distance;
 pub mod drain;
 mod gaps;
 mod group_offsets;
+mod hidden_log_end;
 mod idle_load;
 mod late_offsets;
 mod late_start;
