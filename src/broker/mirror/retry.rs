@@ -5,11 +5,10 @@ use protocol::backoff::Backoff;
 /// How long a source may be unreachable before its partitions are FAILED, in milliseconds.
 pub const UNREACHABLE_LIMIT_MS: i64 = 30_000;
 
-/// The interval between retries while a permission is missing or the login is refused, in
-/// milliseconds.
+/// The interval between retries while a permission is missing, in milliseconds.
 pub const AUTHORIZATION_RETRY_MS: i64 = 60_000;
 
-/// For probes of an unreachable source.
+/// For probes of a source that is unreachable, refuses the login, or lacks the topic.
 pub const PROBE_BACKOFF: Backoff = Backoff::new(1_000, 60_000);
 
 /// For calls inside the cluster: coordinator, controller, own log.

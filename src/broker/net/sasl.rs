@@ -4,6 +4,7 @@
 mod aws;
 mod endpoint;
 mod oauth;
+mod pace;
 pub(crate) mod scram;
 pub(crate) mod server;
 
@@ -28,6 +29,7 @@ use crate::stream::Connector;
 use crate::task;
 use aws::AwsSigner;
 use oauth::TokenSource;
+use pace::LoginPace;
 use scram::Scram;
 
 /// How much of a session's lifetime passes before the next login. A cached token is renewed
@@ -48,6 +50,8 @@ pub struct Sasl {
     connector: Arc<dyn Connector>,
     /// Kept with its cached token until a file that the settings name changes.
     latest: Mutex<Option<Arc<Identity>>>,
+    /// Slows down after a refusal, and from the start with IAM, whose brokers all have a limit.
+    pace: LoginPace,
 }
 
 /// The login state that is reused while the secrets stay the same.
@@ -77,7 +81,11 @@ impl Sasl {
         connector: Arc<dyn Connector>,
         access: SecretAccess,
     ) -> Sasl {
-        Sasl { config, access, connector, latest: Mutex::new(None) }
+        let pace = LoginPace::default();
+        if matches!(config, SaslConfig::Aws(_)) {
+            pace.slow_down();
+        }
+        Sasl { config, access, connector, latest: Mutex::new(None), pace }
     }
 
     /// The user of the latest login, if that had a password.
@@ -164,8 +172,17 @@ pub(crate) async fn log_in(
     options: &ConnectionOptions,
 ) -> Result<(), Error> {
     let timeout = options.connect_timeout;
+    // Our own nodes have no limit, and refuse a link only until they know its user.
+    if options.link_to.is_none() {
+        sasl.pace.wait_for_turn(connection.peer()).await;
+    }
     let (exchange, ready) = Exchange::begin(connection, sasl, timeout).await?;
-    let Some(lifetime) = exchange.run(ready).await? else { return Ok(()) };
+    let result = exchange.run(ready).await;
+    if matches!(result, Err(Error::NotAuthenticated { .. })) {
+        sasl.pace.slow_down();
+    }
+
+    let Some(lifetime) = result? else { return Ok(()) };
     if options.link_to.is_some() {
         connection.expire_after(lifetime.mul_f64(SESSION_SHARE));
     } else {

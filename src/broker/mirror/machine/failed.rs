@@ -23,9 +23,12 @@ pub enum PartitionFailure {
     },
     /// A permission is missing. Retried every 60 s without limit; stored as attempt 0.
     NotAuthorized,
-    /// The source refuses the login, or cannot be trusted. Probed every 60 s without limit, so
-    /// that all partitions share an attempt; stored as attempt 0.
-    NotAuthenticated,
+    /// The source refuses the login, or cannot be trusted. Probed without limit, and soon at first,
+    /// because it may only have limited the rate of logins. Stored as attempt 0.
+    NotAuthenticated {
+        /// Probes so far, in memory only.
+        probes: u32,
+    },
     /// Retried with growing delays; the row counts the attempts.
     Retrying,
     /// The topic is missing at the source, or has another id. Not retried, but probed without
@@ -74,7 +77,9 @@ pub(super) fn on_source_error(
             return wait(context, retry_at);
         }
         SourceError::NotAuthorized { .. } => (PartitionFailure::NotAuthorized, 0),
-        SourceError::NotAuthenticated { .. } => (PartitionFailure::NotAuthenticated, 0),
+        SourceError::NotAuthenticated { .. } => {
+            (PartitionFailure::NotAuthenticated { probes: 0 }, 0)
+        }
         SourceError::TopicDeleted | SourceError::TopicRecreated { .. } => {
             (PartitionFailure::TopicMissing { probes: 0 }, TOPIC_MISSING)
         }
@@ -150,12 +155,12 @@ pub(super) fn enter(
 ) -> TransitionOutcome {
     let seed = context.lead.jitter_seed;
     let delay = match failure {
-        PartitionFailure::Unreachable { probes } | PartitionFailure::TopicMissing { probes } => {
+        PartitionFailure::Unreachable { probes }
+        | PartitionFailure::NotAuthenticated { probes }
+        | PartitionFailure::TopicMissing { probes } => {
             Some(PROBE_BACKOFF.delay_ms(probes.saturating_add(1), seed))
         }
-        PartitionFailure::NotAuthorized | PartitionFailure::NotAuthenticated => {
-            Some(AUTHORIZATION_RETRY_MS)
-        }
+        PartitionFailure::NotAuthorized => Some(AUTHORIZATION_RETRY_MS),
         PartitionFailure::Retrying => {
             let attempt = u32::try_from(context.row.attempt).unwrap_or(1);
             Some(context.lead.retries.backoff.delay_ms(attempt, seed))
@@ -183,7 +188,8 @@ pub(super) fn on_timer_fired(
             let failure = PartitionFailure::TopicMissing { probes: probes.saturating_add(1) };
             probe(MirrorEffect::QuerySource, context, failure, now)
         }
-        PartitionFailure::NotAuthenticated => {
+        PartitionFailure::NotAuthenticated { probes } => {
+            let failure = PartitionFailure::NotAuthenticated { probes: probes.saturating_add(1) };
             probe(MirrorEffect::ProbeSource, context, failure, now)
         }
         PartitionFailure::NotAuthorized | PartitionFailure::Retrying => retry(context),
@@ -216,7 +222,7 @@ pub(super) fn on_source(
         (
             PartitionFailure::Unreachable { .. }
             | PartitionFailure::NotAuthorized
-            | PartitionFailure::NotAuthenticated,
+            | PartitionFailure::NotAuthenticated { .. },
             SourceEvent::Reached,
         ) => retry(context),
         (PartitionFailure::TopicMissing { .. }, SourceEvent::Facts(facts))
@@ -229,11 +235,11 @@ pub(super) fn on_source(
             SourceEvent::Failed(SourceError::Unreachable { .. }),
         ) => keep(PartitionMirror::Failed { context, failure }),
         (
-            PartitionFailure::NotAuthenticated,
+            PartitionFailure::NotAuthenticated { .. },
             SourceEvent::Failed(SourceError::NotAuthenticated { .. }),
         ) => keep(PartitionMirror::Failed { context, failure }),
         (
-            PartitionFailure::Unreachable { .. } | PartitionFailure::NotAuthenticated,
+            PartitionFailure::Unreachable { .. } | PartitionFailure::NotAuthenticated { .. },
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
@@ -244,7 +250,7 @@ pub(super) fn on_source(
         (
             PartitionFailure::Unreachable { .. }
             | PartitionFailure::NotAuthorized
-            | PartitionFailure::NotAuthenticated
+            | PartitionFailure::NotAuthenticated { .. }
             | PartitionFailure::Retrying
             | PartitionFailure::TopicMissing { .. }
             | PartitionFailure::Permanent,
