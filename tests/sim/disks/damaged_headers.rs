@@ -526,6 +526,32 @@ fn eligible_follower_takes_over_from_a_leader_whose_last_mirrored_batch_is_damag
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
+fn follower_that_was_down_repairs_the_last_mirrored_batch() {
+    run(2, Kind::FormerlyMirrored, async |story| {
+        story.write_some().await;
+        // With this minimum, no follower stays eligible.
+        story.site.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "1").await;
+        let (link, leader, followers) = story.intercept().await;
+        let last = story.stored_batches(leader).pop().unwrap();
+        link.block(&followers);
+        for follower in followers {
+            story.site.cluster.crash(&[follower], Crash::Kill).await;
+            sleep(2 * OUT_OF_SYNC).await;
+            story.site.cluster.heal().await;
+            sleep(OUT_OF_SYNC).await;
+        }
+
+        story.site.stop().await;
+        story.site.wait_for("the stop", |row| row.state == "STOPPED").await;
+        story.source.take().unwrap().cluster.end().await;
+        story.flip(leader, &last, HeaderBit { byte: 18, mask: 4 });
+        link.block(&[]);
+        Box::pin(story.recover(Some(leader), &[])).await;
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
 fn lowered_offset_and_a_crash_of_the_leader_lose_no_committed_record() {
     check_seeds(seeds(20), |seed| {
         run(seed, Kind::Ordinary, async |story| {

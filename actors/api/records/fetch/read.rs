@@ -392,9 +392,9 @@ async fn read_start(
     Ok(last.await?.unwrap_or(spec.offset))
 }
 
-/// Whether the metadata shows that a follower of a formerly mirrored partition has this log's
-/// records: its newest epoch began after the stop, so no other cluster has written in it, or it is
-/// eligible to lead and has only committed records.
+/// Whether a follower is taken to have this damaged log's records. Its newest epoch began after the
+/// stop, so no other cluster has written in it. Or it has only committed records and has missed no
+/// truncation, and is eligible to lead or may have the last copy of the damaged ones.
 fn is_known_to_agree(
     image: &MetadataImage,
     id: TopicIdPartition,
@@ -403,15 +403,16 @@ fn is_known_to_agree(
     view: &ReadView,
 ) -> bool {
     let Some(partition) = image.logs().partition(id) else { return false };
-    let StopState::Stopped(stop) = &partition.stop else { return false };
 
     // A swap brings in epochs that the stop knows nothing of.
     let has_local_epoch = !partition.history.is_swapped
-        && spec.last_fetched_epoch > stop.leader_epoch.max(stop.last_mirror_epoch);
-    let has_only_committed = partition.eligibility.elr.contains(&follower)
-        && partition.truncation_cause(follower).is_none()
-        && spec.offset <= view.high_watermark();
-    has_local_epoch || has_only_committed
+        && matches!(&partition.stop, StopState::Stopped(stop)
+            if spec.last_fetched_epoch > stop.leader_epoch.max(stop.last_mirror_epoch));
+    let has_only_committed =
+        partition.truncation_cause(follower).is_none() && spec.offset <= view.high_watermark();
+    let is_needed = partition.eligibility.elr.contains(&follower)
+        || view.repair_start().is_some_and(|damaged| damaged < spec.offset);
+    has_local_epoch || (has_only_committed && is_needed)
 }
 
 /// Whether a fetcher may have other records than this log in an epoch of the same number: only if
