@@ -161,18 +161,26 @@ impl Standby {
     pub async fn assess(&self, admin: &MirrorAdmin, is_in_a_hurry: bool) -> Assessment {
         let request = self.stop_request();
         let topics = self.topics();
+        // Only by their names can hidden topics be told from deleted ones.
+        let names = TopicSelector::names(topics.iter().map(ToString::to_string).collect());
+        let query = TopicRequest::new(&self.mirror, &names);
         let (preview, observed) = tokio::join!(
             Box::pin(preview_in_time(admin, &request)),
-            Box::pin(source::observe(admin, &request, &topics, Duration::ZERO))
+            Box::pin(source::observe(admin, &query, &topics, Duration::ZERO))
         );
         let ends = source::ends(&observed.status);
         let has_responded = observed.status.heard_ms >= 0 && observed.status.errors.is_empty();
+        // A source that turns the mirror away may well serve its applications.
+        let is_refused = observed.status.errors.iter().map(Problem::decode).any(|error| {
+            matches!(error, Problem::NotAuthorized { .. } | Problem::NotAuthenticated { .. })
+        });
         let mut deleted = Vec::new();
         let mut working = Vec::new();
         let mut unavailable = Vec::new();
         for row in self.changed_by_stop() {
             match ends.get(&(row.topic.as_str(), row.partition)) {
                 Some(0..) => working.push(row),
+                None if is_refused => working.push(row),
                 None if has_responded => deleted.push(row),
                 Some(_) | None => unavailable.push(row),
             }
