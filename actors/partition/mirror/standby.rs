@@ -30,7 +30,7 @@ pub(super) fn report(partition: &PartitionState) -> PartitionStandbyReport {
 /// Publishes what follows from the machine's new state, before its effects are carried out.
 pub(super) fn after_transition(runner: &MirrorRunner, machine: &PartitionMirror) {
     publish_copy_end(runner, machine);
-    give_up_lost_tail(runner);
+    give_up_lost_tail(runner, machine);
 }
 
 /// Spawns a task that waits a moment for the coordinators to finish, and reports how far they are.
@@ -90,8 +90,8 @@ fn publish_copy_end(runner: &MirrorRunner, machine: &PartitionMirror) {
 
 /// Ends the wait for a lost tail if only an operator can make the partition copy again. The tools
 /// with which the operator does that need the log's end.
-fn give_up_lost_tail(runner: &MirrorRunner) {
-    if runner.desired != DesiredState::Active || runner.failure.is_some() {
+fn give_up_lost_tail(runner: &MirrorRunner, machine: &PartitionMirror) {
+    if runner.desired != DesiredState::Active || machine.row().is_some_and(|row| row.attempt < 0) {
         runner.shared.standby.lost_tail.limit_to(Offset::ZERO);
     }
 }
