@@ -232,11 +232,13 @@ async fn preview_partition(
         if topic.is_active_in(mirror) { copies::blockage(broker, id).await } else { None };
     // A start compares an active topic only if that has not happened yet. From a log that follows
     // its source, it removes only the older records that the source never had.
-    if topic.is_active_in(mirror)
-        && blockage.is_none()
-        && (topic.mirror.as_ref().is_some_and(|membership| !membership.keeps_local_records)
-            || copies::is_copy(broker, id).await)
-    {
+    let follows_source = async || {
+        topic.is_active_in(mirror)
+            && blockage.is_none()
+            && (topic.mirror.as_ref().is_some_and(|membership| !membership.keeps_local_records)
+                || copies::is_copy(broker, id).await)
+    };
+    if follows_source().await {
         return (index, preview_older_records(broker, id).await);
     }
     let Some(view) = broker.partitions.get(&id).and_then(|found| found.shared().view()) else {
@@ -250,7 +252,12 @@ async fn preview_partition(
         view,
         blockage,
     };
-    (index, preview(&services, &broker.host, previewed).await)
+    let result = preview(&services, &broker.host, previewed).await;
+    // An earlier start may have begun to copy meanwhile, and its records would count as local.
+    if follows_source().await {
+        return (index, preview_older_records(broker, id).await);
+    }
+    (index, result)
 }
 
 async fn preview_older_records(
