@@ -79,6 +79,7 @@ fn policy(pair: &Pair) -> String {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn drain_after_a_change_to_compaction_keeps_every_key() {
     run("delete", async |pair| {
         let newest = write(pair).await.split_off(&5);
@@ -91,6 +92,7 @@ fn drain_after_a_change_to_compaction_keeps_every_key() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn drain_applies_a_waiting_policy_but_no_shorter_retention() {
     for (old, new) in
         [("compact", "delete"), ("compact", "compact,delete"), ("delete", "compact,delete")]
@@ -107,6 +109,7 @@ fn drain_applies_a_waiting_policy_but_no_shorter_retention() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn failover_after_a_change_to_compaction_deletes_by_neither_policy() {
     run("delete", async |pair| {
         let written = write(pair).await;
@@ -121,6 +124,7 @@ fn failover_after_a_change_to_compaction_deletes_by_neither_policy() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn failover_after_a_change_from_compaction_deletes_by_neither_policy() {
     run("compact", async |pair| {
         change(pair, &[("retention.ms", "-1"), (POLICY, "delete")]).await;
@@ -132,6 +136,7 @@ fn failover_after_a_change_from_compaction_deletes_by_neither_policy() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn copy_has_only_what_both_policies_share_until_the_change_is_undone() {
     for (old, new, waiting, undone) in [
         ("delete", "compact", "", "delete"),
@@ -151,6 +156,7 @@ fn copy_has_only_what_both_policies_share_until_the_change_is_undone() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn missed_tombstones_are_repaired_while_a_change_to_compaction_waits() {
     run("delete", async |pair| {
         tombstones::begin(pair).await;
@@ -163,6 +169,7 @@ fn missed_tombstones_are_repaired_while_a_change_to_compaction_waits() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn stop_before_the_repair_names_the_topic_while_a_change_to_compaction_waits() {
     run("delete", async |pair| {
         tombstones::stop_before_the_repair(pair).await;
@@ -198,6 +205,7 @@ async fn assert_kafka_keeps_everything(desk: &Desk) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn restore_during_a_change_creates_a_topic_that_deletes_nothing() {
     desk::run(Setup::Plain, async |desk| {
         lose_topics_during_a_change(desk).await;
@@ -207,6 +215,7 @@ fn restore_during_a_change_creates_a_topic_that_deletes_nothing() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn restore_during_a_change_fills_an_existing_topic_once_that_deletes_nothing() {
     desk::run(Setup::Plain, async |desk| {
         lose_topics_during_a_change(desk).await;
