@@ -2,6 +2,7 @@
 //! scope, and whether it is built), and the parser for a single value.
 
 use crate::error::ConfigFault;
+use crate::security::redaction::has_swallowed_secret;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 
 /// Kafka's type of a setting.
@@ -169,6 +170,12 @@ impl SettingKey {
     /// Parses a value and checks it against the type and the valid values.
     pub fn parse(&self, raw: &str) -> Result<Value, ConfigFault> {
         let raw = raw.trim();
+        // Any message may quote a value that is not secret.
+        if !self.is_sensitive() && has_swallowed_secret(raw) {
+            let reason = "it has another setting in it: remove the backslash before that";
+            return Err(self.invalid(raw, reason.to_owned()));
+        }
+
         let value = self.parse_kind(raw).map_err(|reason| self.invalid(raw, reason))?;
         self.check(&value).map_err(|reason| self.invalid(raw, reason))?;
         Ok(value)

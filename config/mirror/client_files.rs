@@ -278,7 +278,8 @@ mod tests {
             "export security.protocol=SSL\nexport client.id=me",
             "ENV KAFKA_SECURITY_PROTOCOL=SSL",
             "client.id=me security.protocol=SSL",
-            "acks=all\\\nssl.key.password=hunter2",
+            "acks=all\\\nsecurity.protocol=SSL",
+            "acks=all ssl.key.password=hunter2",
         ] {
             assert!(!check(text).unwrap_err().to_string().contains("hunter2"), "{text}");
         }

@@ -31,15 +31,35 @@ pub fn shown_name(text: &str) -> String {
 /// An invalid value for a message. If it has swallowed the next setting, as after a stray
 /// backslash, it ends before that setting's secret.
 pub fn shown_value(value: &str) -> String {
-    let separator = secret_name_ends(value).into_iter().find_map(|end| {
-        let rest = value[end..].trim_start();
-        // A colon also follows ordinary words, and the paths in placeholders.
-        let word = value[..end].rsplit([' ', '/']).next().unwrap_or_default();
-        let is_separated = rest.starts_with('=') || (rest.starts_with(':') && word.contains('.'));
-        is_separated.then_some(value.len() - rest.len())
-    });
-
+    // A colon also follows ordinary words, and the paths in placeholders.
+    let is_separator = |word: &str, next| next == '=' || (next == ':' && word.contains('.'));
+    let separator = find_separator(value, is_separator);
     separator.map_or_else(|| value.to_owned(), |at| format!("{}[hidden]", &value[..=at]))
+}
+
+/// Whether a value has a whole setting with a secret in it. The word alone, as in a URL's
+/// `password=`, is not the name of a setting.
+pub(crate) fn has_swallowed_secret(value: &str) -> bool {
+    let is_separator = |word: &str, next| {
+        let name = word.rsplit(['?', '&']).next().unwrap_or_default();
+        next == '=' && (name.contains('.') || name.contains("KAFKA_"))
+    };
+    find_separator(value, is_separator).is_some()
+}
+
+/// The position of the first separator after the name of a secret. `is_separator` gets the word
+/// that ends in that name, and the next character.
+fn find_separator(value: &str, is_separator: impl Fn(&str, char) -> bool) -> Option<usize> {
+    secret_name_ends(value).into_iter().find_map(|end| {
+        let rest = value[end..].trim_start();
+        let word = value[..end].rsplit([' ', '/']).next().unwrap_or_default();
+        is_separator(word, rest.chars().next()?).then_some(value.len() - rest.len())
+    })
+}
+
+/// Whether the setting with this name has a secret as its value.
+pub(crate) fn is_name_of_secret(name: &str) -> bool {
+    secret_name_ends(name).last() == Some(&name.len())
 }
 
 /// Whether the text names a secret, so that what follows it may be one.
@@ -88,6 +108,16 @@ mod tests {
 
         for harmless in ["secret.*", "${file:/run/secret:path}", "a=b"] {
             assert_eq!(shown_value(harmless), harmless);
+        }
+    }
+
+    #[test]
+    fn only_the_name_of_a_setting_counts_as_swallowed() {
+        for value in ["/a.jksssl.key.password=x", "SSL KAFKA_SSL_KEY_PASSWORD = x"] {
+            assert!(has_swallowed_secret(value), "{value}");
+        }
+        for value in ["https://a.b/c.d?client_secret=x", "vault.secret:9092", "RULE:secret=a/b/"] {
+            assert!(!has_swallowed_secret(value), "{value}");
         }
     }
 }

@@ -2,12 +2,14 @@
 //! comments, continuation lines and escapes.
 //!
 //! It reads what `java.util.Properties` reads, but refuses the pieces of a secret that has spilled
-//! into further lines. The crate `java-properties` cannot replace it: that refuses a comment with
-//! `C:\users` and an escaped surrogate pair, and drops a last line that ends in a backslash.
+//! into further lines, and a secret that a stray backslash joins with another value. The crate
+//! `java-properties` cannot replace it: that refuses a comment with `C:\users` and an escaped
+//! surrogate pair, and drops a last line that ends in a backslash.
 
 use std::collections::BTreeMap;
 
 use crate::error::{ConfigFault, Error};
+use crate::security::redaction::is_name_of_secret;
 use crate::syntax::text::{NotText, Text, numbered_lines};
 
 /// Raw settings by name.
@@ -18,6 +20,9 @@ const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 const INVALID_ESCAPE: &str =
     "\\u must begin the code of a character, such as \\u00e4. Write a backslash as \\\\";
+
+const JOINED_SECRET: &str =
+    "its secret would join another value: remove the backslash that ends the line before it";
 
 /// Parses a properties text. As in Java, a value keeps the spaces at its end, and the last value
 /// of a key wins: scripts change a setting by appending a line.
@@ -71,6 +76,10 @@ fn parse(text: &Text<'_>) -> Result<Properties, Error> {
             faults.push(line.fault(INVALID_ESCAPE));
             continue;
         };
+
+        if let Some(line) = line.joined_secret.filter(|_| !is_name_of_secret(&key)) {
+            faults.push(ConfigFault::Syntax { line, reason: JOINED_SECRET.to_owned() });
+        }
 
         let spilled = spilled_secret(entries.last(), &line.text);
         faults.extend(spilled.map(|reason| line.fault(&reason)));
@@ -137,6 +146,8 @@ struct LogicalLine {
     text: String,
     /// The first of its lines that is not text.
     damage: Option<NotText>,
+    /// The first of its further lines that would set a secret if it stood alone.
+    joined_secret: Option<usize>,
 }
 
 impl LogicalLine {
@@ -160,6 +171,8 @@ fn logical_lines(text: &Text<'_>) -> Vec<LogicalLine> {
                 continue;
             }
             joined.number = line;
+        } else if sets_secret(content) {
+            joined.joined_secret.get_or_insert(line);
         }
         if !text.is_intact(content) {
             joined.damage.get_or_insert(NotText { line });
@@ -177,6 +190,13 @@ fn logical_lines(text: &Text<'_>) -> Vec<LogicalLine> {
         lines.push(joined);
     }
     lines
+}
+
+/// A comment counts too: after a backslash it is none, and may have an old password.
+fn sets_secret(line: &str) -> bool {
+    let (key, value) = split_entry(line.trim_start_matches(['#', '!']).trim_start());
+    let is_lone_word = value.trim_end_matches('\\').is_empty() && !line.contains(['=', ':']);
+    is_name_of_secret(key) && !is_lone_word
 }
 
 fn ends_in_escape(text: &str) -> bool {
@@ -331,6 +351,29 @@ mod tests {
                 let read = parse_properties(&format!("{first}\n{second}"));
                 assert_eq!(read.map(|properties| properties.len()), Ok(2), "{first} {second}");
             }
+        }
+    }
+
+    #[test]
+    fn secret_after_a_stray_backslash_is_refused_without_being_quoted() {
+        for second in [
+            "ssl.key.password=hunter2",
+            "  ssl.key.password: hunter2",
+            "listener.name.a.ssl.key.password hunter2",
+            "# ssl.key.password=hunter2",
+            "password=hunter2",
+            "sasl.jaas.config=\\\n  a.B required token=hunter2;",
+        ] {
+            let text = format!("ssl.keystore.location=/a.jks\\\n{second}");
+            let error = parse_properties(&text).unwrap_err().to_string();
+            assert_eq!(error, format!("Line 2: {JOINED_SECRET}."), "{second}");
+        }
+
+        for text in [
+            "sasl.jaas.config=a.B required \\\n password=\"a\" \\\n oauth.client.secret=\"b\";",
+            "topics=a,\\\n  top.secret",
+        ] {
+            assert_eq!(parse_properties(text).map(|read| read.len()), Ok(1), "{text}");
         }
     }
 }

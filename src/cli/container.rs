@@ -243,13 +243,15 @@ fn setting_name(name: &str, variables: &Variables) -> Option<String> {
 /// Other images paste values into a properties file, so backslashes have their meaning there.
 /// Unlike there, a value may have several lines, as PEM text does.
 fn setting_value(name: &str, value: &str) -> Result<String> {
-    let mut text = "value=".to_owned();
+    // The key says whether the value is secret.
+    let key = name.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+    let mut text = format!("{key}=");
     for line in value.trim().lines() {
         let backslashes = line.len() - line.trim_end_matches('\\').len();
         text.extend([line, if backslashes % 2 == 1 { "\n" } else { "\\n" }]);
     }
     let mut parsed = config::parse_properties(&text).with_context(|| name.to_owned())?;
-    Ok(parsed.remove("value").unwrap_or_default().trim_end_matches('\n').to_owned())
+    Ok(parsed.remove(&key).unwrap_or_default().trim_end_matches('\n').to_owned())
 }
 
 fn resolve_secrets(settings: &mut Properties, directory: &Path) -> Result<()> {
