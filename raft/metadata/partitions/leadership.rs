@@ -164,13 +164,17 @@ impl MetadataImage {
     }
 
     /// Whether a topic allows leaders that may lack committed records. A replacement does:
-    /// nobody reads it, and its logs are verified before they are swapped.
+    /// nobody reads it, and its logs are verified before they are swapped. An internal topic does
+    /// not inherit that from the brokers, because it would undo its coordinators' decisions.
     pub(super) fn is_unclean_allowed(&self, topic: &TopicImage) -> bool {
-        let configs = &self.configs;
-        let own = configs.get(ResourceKind::Topic, &topic.name, UNCLEAN_ELECTION);
-        let set = own.or_else(|| configs.get(ResourceKind::Broker, "", UNCLEAN_ELECTION));
-        let is_allowed = set.map(|value| value.trim().eq_ignore_ascii_case("true"));
-        topic.policy.replaces.is_some() || is_allowed.unwrap_or(self.allows_unclean_by_default)
+        let get = |kind, name: &str| {
+            let value = self.configs.get(kind, name, UNCLEAN_ELECTION)?;
+            Some(value.trim().eq_ignore_ascii_case("true"))
+        };
+        let default = get(ResourceKind::Broker, "").unwrap_or(self.allows_unclean_by_default);
+        let inherited = default && !crate::is_internal(&topic.name);
+        topic.policy.replaces.is_some()
+            || get(ResourceKind::Topic, &topic.name).unwrap_or(inherited)
     }
 }
 

@@ -117,6 +117,17 @@ def test_unclean_elections_follow_the_startup_setting_unless_a_topic_has_its_own
         assert leaders(cluster, "safe") == {-1}
 
 
+def test_internal_topic_does_not_inherit_unclean_elections():
+    offsets = "__consumer_offsets"
+    with harness.Heliograph(nodes=5, overrides={UNCLEAN: "true"}) as cluster:
+        harness.create_topic(cluster, "available", 1, [[5, 4]])
+        harness.create_topic(cluster, offsets, 1, [[5, 4]])
+        assert f"{UNCLEAN}=false" in must(cluster, "--topic", offsets, "--describe")
+        leave_only_a_stale_replica(cluster, offsets)
+        harness.eventually(lambda: leaders(cluster, "available") == {4}, what="the election")
+        assert leaders(cluster, offsets) == {-1}
+
+
 @pytest.mark.long
 def test_new_controller_that_allows_unclean_elections_holds_them_after_their_interval():
     settings = {"unclean.leader.election.interval.ms": 100,
