@@ -94,6 +94,7 @@ pub use security::scram::{
 pub use security::secret::Secret;
 pub use security::unsigned_token::UnsignedToken;
 pub use syntax::host_port::HostPort;
+pub use syntax::java_regex;
 pub use syntax::properties::{
     Properties, decode_properties, decode_provided_value, decode_settings, format_properties,
     parse_properties,

@@ -4,6 +4,7 @@
 use regex::Regex;
 
 use crate::error::ConfigFault;
+use crate::syntax::java_regex;
 
 /// Rules of which the first that matches a whole subject applies.
 #[derive(Debug, Clone)]
@@ -81,7 +82,8 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         "U" => str::to_uppercase,
         _ => return Err(SYNTAX.into()),
     };
-    let pattern = Regex::new(pattern).map_err(|error| error.to_string())?;
+    let pattern = java_regex::for_regex_crate(pattern)?;
+    let pattern = Regex::new(&pattern).map_err(|error| error.to_string())?;
     let whole = Regex::new(&format!("^(?:{pattern})$")).map_err(|error| error.to_string())?;
     let replacement = translate(replacement, pattern.captures_len());
     Ok((Rule::Replace { whole, pattern, replacement, case }, rest))
@@ -148,6 +150,24 @@ mod tests {
     fn malformed_rules_are_refused() {
         for rules in ["default", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", "RULE:a)|(b/c/"] {
             assert!(PrincipalRules::parse(rules).is_err(), "{rules}");
+        }
+    }
+
+    #[test]
+    fn patterns_mean_what_they_mean_in_java() {
+        for (pattern, subject, user) in [
+            (r"CN=(\p{Alnum}+),.*", "CN=a1,O=b", Some("a1")),
+            (r"CN=([\w-.]+)", "CN=a-b.c", Some("a-b.c")),
+            (r"\QCN=\E([]+]++)", "CN=]+", Some("]+")),
+            (r"CN=(\w+)", "CN=Müller", None),
+            (r"(?U)CN=(\w+).*", "CN=Müller,O=b", Some("Müller")),
+            (r"(?i)cn=(kafka)", "CN=KAFKA", Some("KAFKA")),
+            (r"(?i)cn=(kafka)", "CN=\u{212a}afka", None),
+            (r"(?iu)cn=(ä)", "CN=Ä", Some("Ä")),
+            (r"(?d)CN\075(\ä)\R?\V\cI?\e?", "CN=äb", Some("ä")),
+        ] {
+            let rules = PrincipalRules::parse(&format!("RULE:{pattern}/$1/")).unwrap();
+            assert_eq!(rules.user(subject).as_deref(), user, "{pattern}");
         }
     }
 }

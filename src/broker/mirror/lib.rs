@@ -144,7 +144,6 @@ pub mod deletion;
 pub mod describe;
 pub mod empty_fetch;
 pub mod epochs;
-pub mod java_regex;
 pub mod keys;
 pub mod loss;
 pub mod machine;

@@ -6,11 +6,11 @@ pub(crate) mod examples;
 mod memo;
 mod mistakes;
 mod plain;
-mod simplify;
 
 use std::cell::Cell;
 use std::sync::Arc;
 
+use config::java_regex;
 use protocol::reader::STRING_BYTES_MAX;
 use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::WhichCaptures;
@@ -18,7 +18,7 @@ use regex_syntax::ast::{self, ErrorKind};
 use regex_syntax::hir::translate::TranslatorBuilder;
 use regex_syntax::hir::{Hir, Look};
 
-use crate::{java_regex, names};
+use crate::names;
 use cache::PatternCache;
 pub use memo::Memo;
 pub use mistakes::{ImpossiblePattern, check_possible, unmatched};
@@ -288,7 +288,7 @@ fn parse(pattern: &str, class_cost: &mut usize) -> Result<Hir, Error> {
         invalid(kind.to_string())
     })?;
     let mut ignores_case = false;
-    *class_cost += simplify::simplify(&mut ast, &mut ignores_case);
+    *class_cost += java_regex::simplify(&mut ast, &mut ignores_case);
     if *class_cost > CLASS_COST_MAX {
         let reason = "the character classes exceed the size limit".to_owned();
         return Err(Error::TooComplex { reason });

@@ -1,6 +1,7 @@
 //! Reads standard input on a thread of its own, and splits each line into headers, key and value.
 
 use std::io::{ErrorKind, IsTerminal, Read};
+use std::mem;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bytes::{Bytes, BytesMut};
@@ -57,7 +58,9 @@ impl LineFormat {
         }
 
         let headers_delimiter = take_flag(&mut properties, "parse.headers").then_some(delimiter);
-        let headers_separator = Regex::new(&mirror::java_regex::translate(&between))
+        let headers_separator = config::java_regex::for_regex_crate(&between)
+            .map_err(anyhow::Error::msg)
+            .and_then(|pattern| Ok(Regex::new(&pattern)?))
             .context("headers.separator is not a valid regular expression")?;
         ensure!(
             headers_delimiter.is_none() || !headers_separator.is_match(b""),
@@ -148,7 +151,7 @@ fn split_off(rest: &mut Bytes, separator: &str) -> Option<Bytes> {
 pub fn read_stdin(format: LineFormat, line_bytes_max: usize) -> Result<mpsc::Receiver<Input>> {
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-    let reader = LineReader { format, line_bytes_max, rest: BytesMut::new(), number: 0 };
+    let reader = LineReader::new(format, line_bytes_max);
     let work = move || send_lines(reader, &sender, is_interactive);
     std::thread::Builder::new().name("stdin".to_owned()).spawn(work)?;
     Ok(receiver)
@@ -185,12 +188,21 @@ struct LineReader {
     rest: BytesMut,
     /// The number of the last whole line, from 1.
     number: u64,
+    /// Whether the last line has ended in `\r`, so that a `\n` belongs to that end.
+    is_after_return: bool,
 }
 
 impl LineReader {
-    /// Appends the lines that `piece` completes. An empty piece is the end of the input.
+    fn new(format: LineFormat, line_bytes_max: usize) -> LineReader {
+        let rest = BytesMut::new();
+        LineReader { format, line_bytes_max, rest, number: 0, is_after_return: false }
+    }
+
+    /// Appends the lines that `piece` completes. An empty piece is the end of the input. As in
+    /// Java, a line ends with `\n`, `\r` or both.
     fn read(&mut self, piece: &[u8], lines: &mut Vec<ProducerRecord>) -> Result<()> {
-        let whole = match piece.iter().rposition(|byte| *byte == b'\n') {
+        let is_end = |byte: &u8| matches!(byte, b'\n' | b'\r');
+        let whole = match piece.iter().rposition(is_end) {
             Some(index) => self.rest.len() + index + 1,
             None if piece.is_empty() => self.rest.len(),
             None => 0,
@@ -198,9 +210,13 @@ impl LineReader {
         self.rest.extend_from_slice(piece);
         let text = self.rest.split_to(whole).freeze();
         let now = crate::now();
-        for line in text.split_inclusive(|byte| *byte == b'\n') {
-            let line = line.strip_suffix(b"\n").unwrap_or(line);
-            let line = line.strip_suffix(b"\r").unwrap_or(line);
+        for line in text.split_inclusive(is_end) {
+            let is_after_return = mem::replace(&mut self.is_after_return, line.ends_with(b"\r"));
+            if is_after_return && line == b"\n" {
+                continue;
+            }
+
+            let line = line.strip_suffix(b"\n").or(line.strip_suffix(b"\r")).unwrap_or(line);
             self.check_length(line.len())?;
             self.number += 1;
             let parsed = self.format.parse(text.slice_ref(line), now);
@@ -233,8 +249,7 @@ mod tests {
     /// Each record as `headers|key|value`, with `~` for null, and then the error if there is one.
     fn read(properties: &[&str], pieces: &[&str]) -> Vec<String> {
         let format = LineFormat::new(Properties::of(properties)).unwrap();
-        let mut reader =
-            LineReader { format, line_bytes_max: 20, rest: BytesMut::new(), number: 0 };
+        let mut reader = LineReader::new(format, 20);
         let mut lines = Vec::new();
         let mut pieces = pieces.iter().chain(&[""]);
         let outcome = pieces.try_for_each(|piece| reader.read(piece.as_bytes(), &mut lines));
@@ -253,6 +268,12 @@ mod tests {
     #[test]
     fn lines_may_span_chunks_be_empty_or_lack_a_final_newline() {
         assert_eq!(read(&[], &["a", "b\r", "\n\nc\td"]), ["|~|ab", "|~|", "|~|c\td"]);
+    }
+
+    #[test]
+    fn carriage_return_ends_a_line_too() {
+        let lines = read(&[], &["a\rb\r", "\r\nc", "\n"]);
+        assert_eq!(lines, ["|~|a", "|~|b", "|~|", "|~|c"]);
     }
 
     #[test]

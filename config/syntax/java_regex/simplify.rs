@@ -16,7 +16,7 @@ const UNICODE_CLASS_COST: usize = 128;
 
 /// Rewrites a pattern without `(?i)`, and returns the cost of its character classes. The parser's
 /// nesting limit bounds the recursion.
-pub(super) fn simplify(ast: &mut Ast, ignores_case: &mut bool) -> usize {
+pub fn simplify(ast: &mut Ast, ignores_case: &mut bool) -> usize {
     match ast {
         Ast::Concat(concat) => {
             concat.asts.iter_mut().map(|child| simplify(child, ignores_case)).sum()
