@@ -26,7 +26,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::compression::{self, Compression, DECOMPRESSED_BYTES_MAX, Unpacker};
+use crate::compression::{self, Compression, DECOMPRESSED_BYTES_MAX, Origin, Unpacker};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::record::{self, RecordShape, Records};
 
@@ -504,13 +504,13 @@ impl RecordBatch {
     }
 
     /// The records' bytes as a stream; `None` if they are not compressed.
-    fn unpacker(&self) -> Result<Option<Unpacker>, Error> {
+    fn unpacker(&self, origin: Origin) -> Result<Option<Unpacker>, Error> {
         let compression = self.header.compression()?;
         if compression == Compression::None {
             return Ok(None);
         }
 
-        let unpacker = Unpacker::new(compression, self.payload());
+        let unpacker = Unpacker::new(compression, self.payload(), origin);
         unpacker.map(Some).map_err(|source| self.header.compression_error(source))
     }
 }

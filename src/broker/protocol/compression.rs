@@ -7,8 +7,11 @@
 //! | 0 | none | as is | as is |
 //! | 1 | gzip | one member | any number of members |
 //! | 2 | snappy | snappy-java's: a header, blocks of 32 KiB | the same; one raw block |
-//! | 3 | lz4 | frame with independent blocks of 64 KiB | frames |
+//! | 3 | lz4 | frame with independent blocks of 64 KiB | one frame |
 //! | 4 | zstd | one frame | frames |
+//!
+//! Kafka's Java classes decide what a producer may send, not the formats' standards: they refuse
+//! some valid data, and overlook some damage. Each codec's file has the details.
 //!
 //! The contexts that are expensive to set up are reused: see `compression/pool.rs`. Those of lz4
 //! and snappy are one small table, which each block clears anyway.
@@ -18,13 +21,17 @@ use std::io::{self, BufRead, Cursor, Read, Write};
 use std::str::FromStr;
 
 use bytes::Bytes;
+use lz4_flex::frame::FrameDecoder;
 use serde::{Deserialize, Serialize};
 
+use self::gzip::GzipReader;
+use self::lz4::{FrameHeader, Lz4Reader};
 use self::snappy::SnappyReader;
 pub(crate) use self::unpacker::Unpacker;
 use self::zstandard::ZstdReader;
 
 mod gzip;
+mod lz4;
 mod pool;
 mod snappy;
 mod unpacker;
@@ -49,6 +56,15 @@ pub enum Compression {
     Lz4,
     /// Zstandard (KIP-110); clients may produce it from Produce v7 on.
     Zstd,
+}
+
+/// Where the records of a batch come from, which decides how strictly they are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// They are valid only if Kafka would accept them.
+    Producer,
+    /// They are read if Kafka or an earlier build may have stored them.
+    Log,
 }
 
 /// Why bytes could not be decompressed.
@@ -130,7 +146,7 @@ impl Compression {
             Compression::None => Ok(plain.to_vec()),
             Compression::Gzip => gzip::compress(plain, levels.gzip),
             Compression::Snappy => Ok(snappy::compress(plain)),
-            Compression::Lz4 => lz4(plain),
+            Compression::Lz4 => lz4::compress(plain),
             Compression::Zstd => zstandard::compress(plain, levels.zstd),
         };
         written.expect("compressing into memory cannot fail")
@@ -154,11 +170,7 @@ impl Compression {
             }
             Compression::Gzip => gzip::compress_stream(plain, levels.gzip, &mut out),
             Compression::Snappy => snappy::compress_stream(plain, &mut out),
-            Compression::Lz4 => {
-                let mut encoder = lz4_encoder(&mut out);
-                io::copy(&mut plain, &mut encoder)
-                    .and_then(|_| encoder.finish().map(drop).map_err(io::Error::other))
-            }
+            Compression::Lz4 => lz4::compress_stream(plain, &mut out),
             Compression::Zstd => {
                 zstandard::compress_stream(plain, plain_bytes, levels.zstd, &mut out)
             }
@@ -172,7 +184,7 @@ impl Compression {
         match self {
             Compression::None | Compression::Gzip => 0,
             Compression::Snappy => snappy::block_bytes(compressed),
-            Compression::Lz4 => lz4_block_bytes(compressed),
+            Compression::Lz4 => lz4::block_bytes(compressed),
             Compression::Zstd => zstandard::BLOCK_BYTES,
         }
     }
@@ -213,15 +225,20 @@ impl Compression {
 
     /// Decompresses `compressed` as a stream; only the decoder's window is in memory.
     pub fn reader<B: AsRef<[u8]>>(self, compressed: B) -> io::Result<Reader<B>> {
-        let input = Cursor::new(compressed);
+        self.reader_from(Origin::Log, compressed)
+    }
+
+    fn reader_from<B: AsRef<[u8]>>(self, origin: Origin, compressed: B) -> io::Result<Reader<B>> {
         Ok(match self {
-            Compression::None => Reader::Plain(input),
-            Compression::Gzip => {
-                Reader::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(input)))
-            }
-            Compression::Snappy => Reader::Snappy(SnappyReader::new(input.into_inner())),
-            Compression::Lz4 => Reader::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(input))),
-            Compression::Zstd => Reader::Zstd(ZstdReader::new(input)?),
+            Compression::None => Reader::Plain(Cursor::new(compressed)),
+            Compression::Gzip => Reader::Gzip(Box::new(GzipReader::new(compressed)?)),
+            Compression::Snappy => Reader::Snappy(SnappyReader::new(compressed, origin)),
+            Compression::Lz4 => match FrameHeader::parse(compressed.as_ref()) {
+                Ok(header) => Reader::Lz4(Lz4Reader::new(compressed, header, origin)),
+                Err(error) if origin == Origin::Producer => return Err(error),
+                Err(_) => Reader::OtherLz4(Box::new(FrameDecoder::new(Cursor::new(compressed)))),
+            },
+            Compression::Zstd => Reader::Zstd(ZstdReader::new(compressed, origin)?),
         })
     }
 }
@@ -248,13 +265,15 @@ pub enum Reader<B: AsRef<[u8]>> {
     /// Not compressed.
     Plain(Cursor<B>),
     /// See [`Compression::Gzip`].
-    Gzip(Box<flate2::bufread::MultiGzDecoder<Cursor<B>>>),
+    Gzip(Box<GzipReader<B>>),
     /// See [`Compression::Snappy`].
     Snappy(SnappyReader<B>),
     /// See [`Compression::Lz4`].
-    Lz4(Box<lz4_flex::frame::FrameDecoder<Cursor<B>>>),
+    Lz4(Lz4Reader<B>),
+    /// Linked blocks or the legacy format, which Kafka refuses and earlier builds have stored.
+    OtherLz4(Box<FrameDecoder<Cursor<B>>>),
     /// See [`Compression::Zstd`].
-    Zstd(ZstdReader<Cursor<B>>),
+    Zstd(ZstdReader<B>),
 }
 
 impl<B: AsRef<[u8]>> Read for Reader<B> {
@@ -264,6 +283,7 @@ impl<B: AsRef<[u8]>> Read for Reader<B> {
             Reader::Gzip(reader) => reader.read(buffer),
             Reader::Snappy(reader) => reader.read(buffer),
             Reader::Lz4(reader) => reader.read(buffer),
+            Reader::OtherLz4(reader) => reader.read(buffer),
             Reader::Zstd(reader) => reader.read(buffer),
         }
     }
@@ -306,30 +326,8 @@ impl Write for BoundedOutput {
     }
 }
 
-fn lz4(plain: &[u8]) -> io::Result<Vec<u8>> {
-    let mut encoder = lz4_encoder(Vec::new());
-    encoder.write_all(plain)?;
-    encoder.finish().map_err(io::Error::other)
-}
-
-fn lz4_encoder<W: Write>(out: W) -> lz4_flex::frame::FrameEncoder<W> {
-    // Kafka's own reader refuses blocks that depend on the previous one.
-    let frame = lz4_flex::frame::FrameInfo::new()
-        .block_mode(lz4_flex::frame::BlockMode::Independent)
-        .block_size(lz4_flex::frame::BlockSize::Max64KB);
-    lz4_flex::frame::FrameEncoder::with_frame_info(frame, out)
-}
-
-/// The block size that the first frame declares. An [`Unpacker`] ends with that frame.
-fn lz4_block_bytes(compressed: &[u8]) -> usize {
-    match compressed {
-        // The sizes 4 to 7 stand for 64 KiB to 4 MiB.
-        [0x04, 0x22, 0x4d, 0x18, _flags, sizes, ..] => 256 << (2 * ((sizes >> 4) & 0b111)),
-        // The legacy format.
-        [0x02, 0x21, 0x4c, 0x18, ..] => 8 << 20,
-        // The decoder refuses anything else before it reads a block.
-        _ => 0,
-    }
+fn corrupt(what: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
 #[cfg(test)]
@@ -361,13 +359,12 @@ mod tests {
     }
 
     #[test]
-    fn zstd_frames_are_read_as_one_and_must_be_complete() {
+    fn zstd_frames_are_read_as_one_and_the_first_must_be_complete() {
         let frame = Compression::Zstd.compress(b"one frame ");
         let read = |bytes: &[u8]| Compression::Zstd.decompress(&bytes.to_vec().into(), 100);
-        let both = frame.repeat(2);
-        assert_eq!(read(&both).unwrap(), "one frame one frame ");
-        for end in (0..both.len()).filter(|end| *end != frame.len()) {
-            assert!(read(&both[..end]).is_err(), "{end}");
+        assert_eq!(read(&frame.repeat(2)).unwrap(), "one frame one frame ");
+        for end in 0..frame.len() {
+            assert!(read(&frame[..end]).is_err(), "{end}");
         }
     }
 

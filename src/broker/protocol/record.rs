@@ -11,12 +11,15 @@
 //! varint   number of headers; each: varint key length, key, varint value length (−1 null), value
 //! ```
 //!
-//! All varints are zigzag, as in protocol buffers.
+//! All varints are zigzag, as in protocol buffers. As in Kafka, any negative length means null.
+//! Only a producer's records must have the right length of their own: Kafka does not check that of
+//! a compressed record before it stores it.
 
 use std::io::{self, BufRead};
 
 use bytes::Bytes;
 
+use crate::compression::Origin;
 use crate::ids::{Offset, TimestampMs};
 
 /// The key and value of a header.
@@ -137,8 +140,9 @@ impl Records {
     fn read_next(&mut self) -> Result<Record, Error> {
         let mut cursor = Cursor { bytes: &self.rest, position: 0 };
         let fault = |fault: ParseFault| fault.at(self.index, self.count);
-        let announced = i64::from(cursor.varint("length").map_err(fault)?);
-        let start = cursor.position;
+        if cursor.varint("length").map_err(fault)? < 0 {
+            return Err(fault(ParseFault::Impossible("length")));
+        }
         cursor.take(1).map_err(fault)?;
         let timestamp_delta = cursor.varlong("timestamp").map_err(fault)?;
         let offset_delta = cursor.varint("offset").map_err(fault)?;
@@ -146,10 +150,6 @@ impl Records {
         let key = cursor.nullable("key length").map_err(fault)?.map(slice);
         let value = cursor.nullable("value length").map_err(fault)?.map(slice);
         let headers = read_headers(&mut cursor, &self.rest).map_err(fault)?;
-        let actual = i64::try_from(cursor.position - start).unwrap_or(i64::MAX);
-        if actual != announced {
-            return Err(Error::WrongLength { index: self.index, announced, actual });
-        }
         let timestamp = self
             .append_time
             .unwrap_or(TimestampMs(self.base_timestamp.0.wrapping_add(timestamp_delta)));
@@ -243,18 +243,15 @@ impl Cursor<'_> {
         &mut self,
         what: &'static str,
     ) -> Result<Option<std::ops::Range<usize>>, ParseFault> {
-        match self.varint(what)? {
-            -1 => Ok(None),
-            length => {
-                let length = usize::try_from(length).map_err(|_| ParseFault::Impossible(what))?;
-                self.take(length).map(Some)
-            }
-        }
+        let length = usize::try_from(self.varint(what)?).ok();
+        length.map(|length| self.take(length)).transpose()
     }
 }
 
 /// A source of record bytes: memory or a decompressor.
 trait Source {
+    fn origin(&self) -> Origin;
+
     fn byte(&mut self) -> Result<u8, ParseFault>;
 
     // Validation reads six of these per record, and the calls cost as much as the reading.
@@ -271,13 +268,28 @@ trait Source {
         Err(ParseFault::Impossible(what))
     }
 
+    /// As in Java, the bits beyond 32 in the fifth byte are lost.
     #[inline(always)]
     fn varint(&mut self, what: &'static str) -> Result<i32, ParseFault> {
-        i32::try_from(self.varlong(what)?).map_err(|_| ParseFault::Impossible(what))
+        // Earlier builds accepted as many bytes as in a varlong.
+        let bits_max = if self.origin() == Origin::Producer { 35 } else { 70 };
+        let mut bits = 0u32;
+        for shift in (0..bits_max).step_by(7) {
+            let byte = self.byte()?;
+            bits |= u32::from(byte & 0x7f).unbounded_shl(shift);
+            if byte & 0x80 == 0 {
+                return Ok((bits >> 1).cast_signed() ^ -(bits & 1).cast_signed());
+            }
+        }
+        Err(ParseFault::Impossible(what))
     }
 }
 
 impl Source for Cursor<'_> {
+    fn origin(&self) -> Origin {
+        Origin::Log
+    }
+
     fn byte(&mut self) -> Result<u8, ParseFault> {
         let byte = *self.bytes.get(self.position).ok_or(ParseFault::Truncated)?;
         self.position += 1;
@@ -288,6 +300,7 @@ impl Source for Cursor<'_> {
 /// Scans records without keeping them, for validation in constant memory.
 pub(crate) struct RecordScan<R> {
     input: R,
+    origin: Origin,
     consumed: i64,
     index: i32,
     count: i32,
@@ -296,8 +309,8 @@ pub(crate) struct RecordScan<R> {
 
 impl<R: BufRead> RecordScan<R> {
     /// Scans the `count` records in `input`.
-    pub(crate) fn new(input: R, count: i32) -> RecordScan<R> {
-        RecordScan { input, consumed: 0, index: 0, count, record_bytes_max: i64::MAX }
+    pub(crate) fn new(input: R, count: i32, origin: Origin) -> RecordScan<R> {
+        RecordScan { input, origin, consumed: 0, index: 0, count, record_bytes_max: i64::MAX }
     }
 
     /// Fails at a record that announces more bytes than this, before decompressing it.
@@ -308,7 +321,7 @@ impl<R: BufRead> RecordScan<R> {
     /// The next record; `None` after the last one, if no bytes follow it.
     #[inline]
     pub(crate) fn next_shape(&mut self) -> Result<Option<RecordShape>, Error> {
-        let RecordScan { consumed, index, count, record_bytes_max, .. } = *self;
+        let RecordScan { origin, consumed, index, count, record_bytes_max, .. } = *self;
         let buffered = self.input.fill_buf()?;
         if index >= count {
             return if buffered.is_empty() { Ok(None) } else { Err(Error::Trailing { count }) };
@@ -317,7 +330,7 @@ impl<R: BufRead> RecordScan<R> {
         // Most records lie within the buffer. A scan of that slice stays in registers, which is
         // several times as fast as asking a decompressor for each byte.
         let mut in_buffer =
-            RecordScan { input: buffered, consumed, index, count, record_bytes_max };
+            RecordScan { input: buffered, origin, consumed, index, count, record_bytes_max };
         let shape = if let Ok(shape) = in_buffer.read_record() {
             let record_bytes = buffered.len() - in_buffer.input.len();
             self.consumed = in_buffer.consumed;
@@ -350,7 +363,7 @@ impl<R: BufRead> RecordScan<R> {
         let start = self.consumed;
         let shape = self.read_shape(announced).map_err(|fault| fault.at(index, count))?;
         let actual = self.consumed - start;
-        if actual != announced {
+        if actual != announced && self.origin == Origin::Producer {
             return Err(Error::WrongLength { index, announced, actual });
         }
         Ok(shape)
@@ -361,14 +374,17 @@ impl<R: BufRead> RecordScan<R> {
         if announced < 0 {
             return Err(ParseFault::Impossible("length"));
         }
-        let end = self.consumed + announced;
+        let (end, headers_max) = match self.origin {
+            Origin::Producer => (self.consumed + announced, HEADERS_MAX),
+            Origin::Log => (i64::MAX, usize::MAX),
+        };
         self.byte()?;
         let timestamp_delta = self.varlong("timestamp")?;
         let offset_delta = self.varint("offset")?;
         let has_key = self.skip_nullable("key length", end)?;
         self.skip_nullable("value length", end)?;
         let headers = self.varint("header count")?;
-        let is_possible = usize::try_from(headers).is_ok_and(|count| count <= HEADERS_MAX)
+        let is_possible = usize::try_from(headers).is_ok_and(|count| count <= headers_max)
             && i64::from(headers) <= (end - self.consumed) / 2;
         if !is_possible {
             return Err(ParseFault::Impossible("header count"));
@@ -387,13 +403,10 @@ impl<R: BufRead> RecordScan<R> {
     #[inline(always)]
     fn skip_nullable(&mut self, what: &'static str, end: i64) -> Result<bool, ParseFault> {
         let length = self.varint(what)?;
-        if length == -1 {
-            return Ok(false);
-        }
-        if length < 0 || i64::from(length) > end - self.consumed {
+        let Ok(mut left) = usize::try_from(length) else { return Ok(false) };
+        if i64::from(length) > end - self.consumed {
             return Err(ParseFault::Impossible(what));
         }
-        let mut left = usize::try_from(length).map_err(|_| ParseFault::Impossible(what))?;
         while left > 0 {
             let available = self.input.fill_buf().map_err(ParseFault::Read)?.len();
             if available == 0 {
@@ -409,6 +422,11 @@ impl<R: BufRead> RecordScan<R> {
 }
 
 impl<R: BufRead> Source for RecordScan<R> {
+    #[inline(always)]
+    fn origin(&self) -> Origin {
+        self.origin
+    }
+
     #[inline(always)]
     fn byte(&mut self) -> Result<u8, ParseFault> {
         let byte = *self
@@ -517,13 +535,13 @@ mod tests {
         let error = records.next().unwrap().unwrap_err();
         assert!(matches!(error, Error::Impossible { what: "header count", .. }), "{error}");
         assert!(records.next().is_none());
-        assert!(RecordScan::new(&bytes[..], 1).next_shape().is_err());
+        assert!(RecordScan::new(&bytes[..], 1, Origin::Producer).next_shape().is_err());
     }
 
     #[test]
     fn scan_has_the_same_result_wherever_the_buffer_ends() {
         fn scan(input: impl BufRead) -> Result<Vec<RecordShape>, String> {
-            let mut scan = RecordScan::new(input, 3);
+            let mut scan = RecordScan::new(input, 3, Origin::Producer);
             let shapes = std::iter::from_fn(|| scan.next_shape().transpose());
             shapes.collect::<Result<_, _>>().map_err(|error| error.to_string())
         }
@@ -562,7 +580,7 @@ mod tests {
                 &mut out, offset_delta, timestamp_delta, key.as_deref(), value.as_deref(),
                 &headers,
             );
-            let mut scan = RecordScan::new(&out[..], 1);
+            let mut scan = RecordScan::new(&out[..], 1, Origin::Producer);
             let shape = scan.next_shape().unwrap().unwrap();
             prop_assert_eq!(
                 shape, RecordShape { timestamp_delta, offset_delta, has_key: key.is_some() }
@@ -586,7 +604,7 @@ mod tests {
             let all: Result<Vec<_>, _> =
                 Records::new(bytes.clone().into(), count, Offset(0), TimestampMs(0), None)
                     .collect();
-            let mut scan = RecordScan::new(&bytes[..], count);
+            let mut scan = RecordScan::new(&bytes[..], count, Origin::Log);
             let scanned = loop {
                 match scan.next_shape() {
                     Ok(Some(_)) => {}

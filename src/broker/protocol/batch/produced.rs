@@ -11,12 +11,15 @@
 //! 5. size again, if the topic's `compression.type` made the leader recompress.
 //!
 //! Kafka rebuilds a compressed batch whose inner offsets have gaps, which clients before 0.11
-//! sent; here such a batch is refused.
+//! sent; here such a batch is refused. So is a compressed record with a wrong length: Kafka's
+//! broker overlooks that, and its consumers then stop at it.
 
 use bytes::Bytes;
 
 use super::{BatchHeader, Error, HEADER_BYTES, MAGIC, RecordBatch, Split, TimestampType, split};
-use crate::compression::{self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Unpacker};
+use crate::compression::{
+    self, Compression, CompressionLevels, DECOMPRESSED_BYTES_MAX, Origin, Unpacker,
+};
 use crate::error_code::ErrorCode;
 use crate::ids::{Offset, TimestampMs};
 use crate::record::{RecordScan, RecordShape};
@@ -293,7 +296,7 @@ impl UnfinishedValidation {
     /// Decompresses within `effort_left`. Returns whether that also covers the rest of the work.
     fn prepare(&mut self, effort_left: &mut usize) -> Result<bool, Error> {
         let mut plain_bytes = self.batch.bytes.len() - HEADER_BYTES;
-        self.unpacker = self.batch.unpacker()?;
+        self.unpacker = self.batch.unpacker(Origin::Producer)?;
         if let Some(unpacker) = &mut self.unpacker {
             if unpacker.effort() > *effort_left {
                 return Ok(false);
@@ -325,21 +328,23 @@ impl UnfinishedValidation {
         let new_compression = self.new_compression();
         let UnfinishedValidation { batch, rules, unpacker } = self;
         let header = &batch.header;
-        let unpacker = if unpacker.is_some() { unpacker } else { batch.unpacker()? };
+        let unpacker =
+            if unpacker.is_some() { unpacker } else { batch.unpacker(Origin::Producer)? };
         let mut unpacker = unpacker.map(|unpacker| unpacker.with_limit(limit));
 
         let scanned = if let Some(unpacker) = &mut unpacker {
             if new_compression.is_some() {
                 unpacker.keep_if_small();
             }
-            let scan = RecordScan::new(&mut *unpacker, header.record_count)
+            let scan = RecordScan::new(&mut *unpacker, header.record_count, Origin::Producer)
                 .with_record_bytes_max(rules.decompressed_record_bytes_max);
             let scanned = scan_records(header, scan, &rules);
             unpacker.check_limit().map_err(|source| header.compression_error(source))?;
             scanned?
         } else {
             let plain = &batch.bytes[HEADER_BYTES..];
-            scan_records(header, RecordScan::new(plain, header.record_count), &rules)?
+            let scan = RecordScan::new(plain, header.record_count, Origin::Producer);
+            scan_records(header, scan, &rules)?
         };
 
         let batch = if let Some(new) = new_compression {
@@ -379,11 +384,12 @@ fn recompressed(
     let header = &batch.header;
     let compression = header.compression()?;
     let max = rules.max_message_bytes;
-    let payload = Unpacker::new(compression, batch.payload()).and_then(|plain| {
-        let plain = plain.with_limit(plain_bytes);
-        new.compress_stream(levels, plain, plain_bytes, max.saturating_sub(HEADER_BYTES))
-            .map_err(|source| compression::Error::Corrupt { compression, source })
-    });
+    let payload =
+        Unpacker::new(compression, batch.payload(), Origin::Producer).and_then(|plain| {
+            let plain = plain.with_limit(plain_bytes);
+            new.compress_stream(levels, plain, plain_bytes, max.saturating_sub(HEADER_BYTES))
+                .map_err(|source| compression::Error::Corrupt { compression, source })
+        });
     payload
         .map_err(|source| header.compression_error(source))?
         .ok_or(RefusedBatch::TooLargeRecompressed { max })

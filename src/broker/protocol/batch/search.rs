@@ -3,7 +3,7 @@
 use std::io::BufRead;
 
 use super::{BatchHeader, Error, HEADER_BYTES, RecordBatch};
-use crate::compression::Unpacker;
+use crate::compression::{Origin, Unpacker};
 use crate::ids::{Offset, TimestampMs};
 use crate::record::RecordScan;
 
@@ -21,7 +21,7 @@ impl RecordBatch {
         limit: usize,
     ) -> Result<Option<(TimestampMs, Offset)>, Error> {
         let header = &self.header;
-        let Some(unpacker) = self.unpacker()? else {
+        let Some(unpacker) = self.unpacker(Origin::Log)? else {
             return search(header, &self.bytes[HEADER_BYTES..], timestamp, from);
         };
 
@@ -42,7 +42,8 @@ impl RecordBatch {
         from: Offset,
         effort_left: &mut usize,
     ) -> Option<(TimestampMs, Offset)> {
-        let unpacker = Unpacker::new(self.header.compression().ok()?, self.payload()).ok()?;
+        let compression = self.header.compression().ok()?;
+        let unpacker = Unpacker::new(compression, self.payload(), Origin::Log).ok()?;
         if unpacker.effort() > *effort_left {
             return None;
         }
@@ -61,7 +62,7 @@ fn search(
     from: Offset,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
     let base_offset = header.base_offset;
-    let mut scan = RecordScan::new(plain, header.record_count);
+    let mut scan = RecordScan::new(plain, header.record_count, Origin::Log);
     while let Some(shape) =
         scan.next_shape().map_err(|source| Error::Record { base_offset, source })?
     {

@@ -7,8 +7,14 @@
 //! int32    lowest compatible version 1
 //! blocks:  int32 length, then that many bytes of raw snappy
 //! ```
+//!
+//! Streams may be concatenated, each with its own header. Java checks the version of all but the
+//! first. It ends without an error where fewer bytes than a length are left, and skips a further
+//! header whose magic is only half right.
 
 use std::io::{self, Read, Write};
+
+use super::{Origin, corrupt};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const VERSION_LEN: usize = 4;
@@ -53,7 +59,7 @@ pub(super) fn compress_stream(mut plain: impl Read, out: &mut impl Write) -> io:
 pub(super) fn block_bytes(compressed: &[u8]) -> usize {
     let mut largest = 0;
     let mut consumed = 0;
-    while let Ok(Some(block)) = take_block(compressed, &mut consumed) {
+    while let Ok(Some(block)) = take_block(compressed, &mut consumed, Origin::Log) {
         let Ok(plain_len) = snap::raw::decompress_len(block) else { break };
         largest = largest.max(plain_len);
     }
@@ -63,6 +69,7 @@ pub(super) fn block_bytes(compressed: &[u8]) -> usize {
 /// Decompresses snappy data, with one block in memory at a time.
 pub struct SnappyReader<B> {
     compressed: B,
+    origin: Origin,
     /// How many of the compressed bytes have been read.
     consumed: usize,
     block: Vec<u8>,
@@ -70,14 +77,13 @@ pub struct SnappyReader<B> {
 }
 
 impl<B: AsRef<[u8]>> SnappyReader<B> {
-    pub(super) fn new(compressed: B) -> SnappyReader<B> {
-        SnappyReader { compressed, consumed: 0, block: Vec::new(), position: 0 }
+    pub(super) fn new(compressed: B, origin: Origin) -> SnappyReader<B> {
+        SnappyReader { compressed, origin, consumed: 0, block: Vec::new(), position: 0 }
     }
 
     fn next_block(&mut self) -> io::Result<bool> {
-        let Some(compressed) = take_block(self.compressed.as_ref(), &mut self.consumed)? else {
-            return Ok(false);
-        };
+        let block = take_block(self.compressed.as_ref(), &mut self.consumed, self.origin)?;
+        let Some(compressed) = block else { return Ok(false) };
 
         let plain_len = snap::raw::decompress_len(compressed)?;
         if plain_len > compressed.len().saturating_mul(EXPANSION_MAX) {
@@ -92,30 +98,33 @@ impl<B: AsRef<[u8]>> SnappyReader<B> {
 }
 
 /// The raw snappy of the block that follows the `consumed` bytes, which then include it.
-fn take_block<'a>(all: &'a [u8], consumed: &mut usize) -> io::Result<Option<&'a [u8]>> {
-    let framed = all.starts_with(&MAGIC);
+fn take_block<'a>(
+    all: &'a [u8],
+    consumed: &mut usize,
+    origin: Origin,
+) -> io::Result<Option<&'a [u8]>> {
     let mut rest = &all[*consumed..];
-    // Streams may be concatenated, each with its own header.
-    while framed && rest.starts_with(&MAGIC) {
-        rest = rest.get(HEADER_LEN..).ok_or_else(|| corrupt("header cut off"))?;
-    }
-    if rest.is_empty() {
-        return Ok(None);
+    if !all.starts_with(&MAGIC) {
+        *consumed = all.len();
+        return Ok(Some(rest).filter(|raw| !raw.is_empty()));
     }
 
-    let (block, rest) = if framed { split_block(rest)? } else { (rest, &[][..]) };
-    *consumed = all.len() - rest.len();
-    Ok(Some(block))
-}
+    while rest.starts_with(&MAGIC[..BLOCK_LENGTH_LEN]) {
+        let is_first = rest.len() == all.len();
+        let header = rest.split_off(..HEADER_LEN).ok_or_else(|| corrupt("header cut off"))?;
+        let version = header.strip_prefix(&MAGIC).and_then(<[u8]>::first_chunk);
+        let is_too_old = version.is_some_and(|version| i32::from_be_bytes(*version) < 1);
+        if origin == Origin::Producer && !is_first && is_too_old {
+            return Err(corrupt("the version of a header is below 1"));
+        }
+    }
 
-/// The raw snappy of the first block, and the bytes after it.
-fn split_block(bytes: &[u8]) -> io::Result<(&[u8], &[u8])> {
-    let (length, rest) = bytes
-        .split_first_chunk::<BLOCK_LENGTH_LEN>()
-        .ok_or_else(|| corrupt("block length cut off"))?;
+    let Some((length, rest)) = rest.split_first_chunk() else { return Ok(None) };
     let length = usize::try_from(i32::from_be_bytes(*length))
         .map_err(|_| corrupt("negative block length"))?;
-    rest.split_at_checked(length).ok_or_else(|| corrupt("block cut off"))
+    let (block, rest) = rest.split_at_checked(length).ok_or_else(|| corrupt("block cut off"))?;
+    *consumed = all.len() - rest.len();
+    Ok(Some(block))
 }
 
 impl<B: AsRef<[u8]>> Read for SnappyReader<B> {
@@ -133,17 +142,13 @@ impl<B: AsRef<[u8]>> Read for SnappyReader<B> {
     }
 }
 
-fn corrupt(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn read(compressed: &[u8]) -> io::Result<Vec<u8>> {
         let mut plain = Vec::new();
-        SnappyReader::new(compressed).read_to_end(&mut plain)?;
+        SnappyReader::new(compressed, Origin::Producer).read_to_end(&mut plain)?;
         Ok(plain)
     }
 
@@ -161,6 +166,13 @@ mod tests {
     }
 
     #[test]
+    fn bytes_after_a_header_with_half_a_magic_must_be_blocks() {
+        let with_tail = |zeros| [&compress(b"one")[..], &MAGIC[..4], &vec![0; zeros][..]].concat();
+        assert_eq!(read(&with_tail(12)).unwrap(), b"one");
+        assert!(read(&with_tail(20)).is_err());
+    }
+
+    #[test]
     fn oversized_block_is_refused_before_allocation() {
         // A raw block whose length says 4 GiB - 1.
         let error = read(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]).unwrap_err();
@@ -171,7 +183,7 @@ mod tests {
     fn truncated_frames_are_errors() {
         let whole = compress(b"some bytes that will be truncated");
         for end in MAGIC.len() + 1..whole.len() {
-            if end != HEADER_LEN {
+            if !(HEADER_LEN..HEADER_LEN + BLOCK_LENGTH_LEN).contains(&end) {
                 assert!(read(&whole[..end]).is_err(), "{end}");
             }
         }

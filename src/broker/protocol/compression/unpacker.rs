@@ -6,7 +6,7 @@ use std::io::{self, BufRead, Read};
 use bytes::Bytes;
 
 use super::pool::{Pool, Pooled};
-use super::{Compression, DECOMPRESSED_BYTES_MAX, Error, Reader};
+use super::{Compression, DECOMPRESSED_BYTES_MAX, Error, Origin, Reader};
 
 /// The bytes that one step decompresses at most. They fit into the processor's nearest caches.
 const STEP_BYTES: usize = 32 * 1024;
@@ -43,12 +43,16 @@ pub(crate) struct Unpacker {
 }
 
 impl Unpacker {
-    pub(crate) fn new(compression: Compression, compressed: Bytes) -> Result<Unpacker, Error> {
+    pub(crate) fn new(
+        compression: Compression,
+        compressed: Bytes,
+        origin: Origin,
+    ) -> Result<Unpacker, Error> {
         let block_bytes = compression.block_bytes(&compressed);
         let large_block = if block_bytes > ORDINARY_BLOCK_BYTES { block_bytes } else { 0 };
         let effort_min = large_block.max(compressed.len());
 
-        let reader = compression.reader(compressed);
+        let reader = compression.reader_from(origin, compressed);
         Ok(Unpacker {
             compression,
             reader: reader.map_err(|source| Error::Corrupt { compression, source })?,
@@ -169,7 +173,8 @@ mod tests {
     #[test]
     fn keeping_a_large_batch_takes_bounded_memory() {
         let compressed = Compression::Lz4.compress(&vec![0; 9 << 20]);
-        let mut unpacker = Unpacker::new(Compression::Lz4, compressed.into()).unwrap();
+        let mut unpacker =
+            Unpacker::new(Compression::Lz4, compressed.into(), Origin::Log).unwrap();
         unpacker.keep_if_small();
         assert_eq!(io::copy(&mut unpacker, &mut io::sink()).unwrap(), 9 << 20);
         assert!(unpacker.buffer.capacity() <= KEPT_BYTES_MAX);

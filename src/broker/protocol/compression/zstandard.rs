@@ -2,14 +2,25 @@
 
 use std::io::{self, BufRead, Read, Write};
 
-use zstd_safe::{CCtx, CParameter, DCtx, InBuffer, OutBuffer, ResetDirective};
+use zstd_safe::{CCtx, CParameter, DCtx, DParameter, InBuffer, OutBuffer, ResetDirective};
 
 use super::pool::{Pool, Pooled};
+use super::{Origin, corrupt};
 
 /// A window of 1 MiB covers an ordinary batch.
 const WINDOW_LOG: u32 = 20;
 /// The format's largest block.
 pub(super) const BLOCK_BYTES: usize = 128 * 1024;
+
+/// Java passes its input to the library in pieces of this size. It overlooks that the last frame
+/// is cut off if another frame ends in the last piece.
+const JAVA_INPUT_BYTES: usize = BLOCK_BYTES + 3;
+/// The library refuses a larger window, unless the frame declares a size that fits into the
+/// caller's buffer.
+const READ_WINDOW_LOG: u32 = 27;
+/// A frame that fits into the buffer of a validation, here or in Kafka, may declare any window.
+const SMALL_FRAME_BYTES: u64 = 32 * 1024;
+const ANY_WINDOW_LOG: u32 = 31;
 
 static ENCODERS: Pool<CCtx<'static>> = Pool::new(CCtx::sizeof);
 static DECODERS: Pool<DCtx<'static>> = Pool::new(DCtx::sizeof);
@@ -64,42 +75,65 @@ fn encoder(level: i32) -> io::Result<Pooled<CCtx<'static>>> {
 }
 
 /// Decompresses one or more frames.
-pub struct ZstdReader<R> {
-    input: R,
+pub struct ZstdReader<B> {
+    compressed: B,
+    origin: Origin,
     context: Pooled<DCtx<'static>>,
-    is_after_frame: bool,
+    /// How many of the compressed bytes have been read.
+    consumed: usize,
+    /// Where the last complete frame ends, or 0.
+    frame_end: usize,
 }
 
-impl<R> ZstdReader<R> {
-    pub(super) fn new(input: R) -> io::Result<ZstdReader<R>> {
+impl<B: AsRef<[u8]>> ZstdReader<B> {
+    pub(super) fn new(compressed: B, origin: Origin) -> io::Result<ZstdReader<B>> {
         let mut context = DECODERS.take(DCtx::create);
         context.reset(ResetDirective::SessionOnly).map_err(error_of)?;
-        Ok(ZstdReader { input, context, is_after_frame: false })
+        Ok(ZstdReader { compressed, origin, context, consumed: 0, frame_end: 0 })
+    }
+
+    /// Whether the data may end where it does.
+    fn may_end(&self) -> bool {
+        let last_piece = self.consumed.saturating_sub(1) / JAVA_INPUT_BYTES * JAVA_INPUT_BYTES;
+        match self.origin {
+            Origin::Producer => self.frame_end > last_piece,
+            Origin::Log => self.frame_end > 0,
+        }
     }
 }
 
-impl<R: BufRead> Read for ZstdReader<R> {
+impl<B: AsRef<[u8]>> Read for ZstdReader<B> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut output = OutBuffer::around(buffer);
         while output.pos() == 0 && output.capacity() > 0 {
-            let rest = self.input.fill_buf()?;
-            let is_at_end = rest.is_empty();
-            if is_at_end && self.is_after_frame {
-                break;
+            let rest = &self.compressed.as_ref()[self.consumed..];
+            let is_between_frames = self.consumed == self.frame_end;
+            if is_between_frames && !rest.is_empty() {
+                let window = DParameter::WindowLogMax(window_log_max(rest));
+                self.context.set_parameter(window).map_err(error_of)?;
             }
 
-            let mut input = InBuffer::around(rest);
-            let wanted = self.context.decompress_stream(&mut output, &mut input);
-            self.is_after_frame = wanted.map_err(error_of)? == 0;
-            let read = input.pos();
-            self.input.consume(read);
-
-            if is_at_end && output.pos() == 0 && !self.is_after_frame {
-                return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "incomplete frame"));
+            if !is_between_frames || !rest.is_empty() {
+                let mut input = InBuffer::around(rest);
+                let wanted = self.context.decompress_stream(&mut output, &mut input);
+                self.consumed += input.pos();
+                if wanted.map_err(error_of)? == 0 {
+                    self.frame_end = self.consumed;
+                }
+            }
+            if rest.is_empty() && output.pos() == 0 {
+                return if self.may_end() { Ok(0) } else { Err(corrupt("incomplete frame")) };
             }
         }
         Ok(output.pos())
     }
+}
+
+/// The window never takes more memory than the size that a frame declares.
+fn window_log_max(frame: &[u8]) -> u32 {
+    let size = zstd_safe::get_frame_content_size(frame).ok().flatten();
+    let is_small = size.is_some_and(|bytes| bytes <= SMALL_FRAME_BYTES);
+    if is_small { ANY_WINDOW_LOG } else { READ_WINDOW_LOG }
 }
 
 fn error_of(code: zstd_safe::ErrorCode) -> io::Error {
