@@ -30,6 +30,11 @@ const IDS_FROM: i16 = 12;
 /// First version with LISTENER_NOT_FOUND.
 const LISTENER_CODE_FROM: i16 = 6;
 
+/// In this version, the response already describes the topics that it has created. A group of
+/// kafka-go asks once to assign partitions, and again to watch for new ones. It never reads a
+/// topic that appears between the two, as ours always would; Kafka's usually takes longer.
+const DESCRIBES_CREATED: i16 = 6;
+
 /// How long the response waits for topics it created.
 const CREATION_WAIT: Duration = Duration::from_secs(1);
 
@@ -81,6 +86,9 @@ pub async fn metadata(context: &RequestContext, request: MetadataRequest) -> Met
         }
     }
 
+    let describes_created = creates && context.version == DESCRIBES_CREATED;
+    let image = if describes_created { context.broker.host.image() } else { Arc::clone(&image) };
+    let view = ListenerView::new(&image, &context.listener_name);
     let describe = |topic: &TopicImage| topic_response(context, view, topic);
     let mut topics: Vec<MetadataResponseTopic> = match selection {
         Selection::All => image

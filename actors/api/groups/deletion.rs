@@ -1,6 +1,8 @@
 //! DeleteGroups (versions 0 to 3) and OffsetDelete (version 0). The group's coordinator decides
 //! what may be deleted; missing topics and partitions are refused here.
 
+use std::collections::BTreeMap;
+
 use coordinator::{GroupCommand, GroupResponse};
 use mirror::offset_ownership::Ruling;
 use protocol::error_code::ErrorCode;
@@ -91,7 +93,10 @@ pub async fn delete_offsets(
         // The group may not have been copied yet, and the coordinator would then not find it.
         Ok(owned) if request.topics.is_empty() && !owned.is_empty() => {
             refused.extend(owned);
-            return OffsetDeleteResponse { topics: refused, ..OffsetDeleteResponse::default() };
+            return OffsetDeleteResponse {
+                topics: merged(refused),
+                ..OffsetDeleteResponse::default()
+            };
         }
         Ok(owned) => refused.extend(owned),
         Err(code) => {
@@ -103,7 +108,8 @@ pub async fn delete_offsets(
     let code = match call(context, &group_id, GroupCommand::DeleteOffsets(request)).await {
         Ok(GroupResponse::DeleteOffsets(mut response)) => {
             if response.error_code == 0 {
-                response.topics.extend(refused);
+                refused.append(&mut response.topics);
+                response.topics = merged(refused);
             }
             return response;
         }
@@ -111,6 +117,20 @@ pub async fn delete_offsets(
         Err(code) => code,
     };
     OffsetDeleteResponse { error_code: code.code(), ..OffsetDeleteResponse::default() }
+}
+
+/// Each topic once, at its first place: Java's client looks only at one entry for a name.
+fn merged(parts: Vec<OffsetDeleteResponseTopic>) -> Vec<OffsetDeleteResponseTopic> {
+    let mut topics: Vec<OffsetDeleteResponseTopic> = Vec::new();
+    let mut places = BTreeMap::new();
+    for part in parts {
+        let place = *places.entry(part.name.clone()).or_insert(topics.len());
+        match topics.get_mut(place) {
+            Some(topic) => topic.partitions.extend(part.partitions),
+            None => topics.push(part),
+        }
+    }
+    topics
 }
 
 /// Takes the offsets that a mirror's source owns out of the request, and returns their part of

@@ -83,7 +83,9 @@ impl Groups {
             }
             // A consumer that assigns its own partitions needs no group.
             None if committer.generation < 0 => Ok(()),
-            None if cx.offsets.has_group(committer.group_id) => Err(ErrorCode::UnknownMemberId),
+            None if cx.knows(self, committer.group_id, &cx.pending_places(committer.group_id)) => {
+                Err(ErrorCode::UnknownMemberId)
+            }
             None if self.has_evicted => Err(ErrorCode::UnknownMemberId),
             None if committer.api_version >= GROUP_NOT_FOUND_VERSION => {
                 Err(ErrorCode::GroupIdNotFound)
