@@ -41,6 +41,8 @@ pub(super) struct KeySet {
 #[derive(Debug)]
 struct Cache {
     keys: Vec<PublicKey>,
+    /// The keys that the last load has skipped, each with its reason.
+    skipped: Vec<String>,
     /// Counts finished loads, so that logins that wait together share one.
     loads: u64,
     next_load: Instant,
@@ -53,6 +55,7 @@ impl KeySet {
     pub(super) fn new(location: JwksLocation, refresh: Duration) -> KeySet {
         let cache = Cache {
             keys: Vec::new(),
+            skipped: Vec::new(),
             loads: 0,
             next_load: Instant::now(),
             fresh_until: None,
@@ -101,7 +104,15 @@ impl KeySet {
             if loaded.is_ok() { self.refresh } else { RETRY_INTERVAL.min(self.refresh) };
         cache.fresh_until = Instant::now().checked_add(fresh_for);
         match loaded {
-            Ok(keys) => (cache.keys, cache.failure) = (keys, None),
+            Ok((keys, skipped)) => {
+                if skipped != cache.skipped && !skipped.is_empty() {
+                    let list = skipped.join("; ");
+                    tracing::warn!("these keys of the token issuer are skipped: {list}");
+                }
+                cache.keys = keys;
+                cache.skipped = skipped;
+                cache.failure = None;
+            }
             Err(error) => {
                 if cache.failure.replace(error.to_string()).is_none() {
                     tracing::warn!("{}", LoginError::KeysUnavailable(error.to_string()));
@@ -139,9 +150,34 @@ async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Skips keys of unknown types, as the RFC recommends.
-fn parse(bytes: &[u8]) -> io::Result<Vec<PublicKey>> {
+/// The usable keys, and a note on each other one. The RFC recommends skipping those.
+fn parse(bytes: &[u8]) -> io::Result<(Vec<PublicKey>, Vec<String>)> {
     let set: Value = serde_json::from_str(&config::decode_text(bytes)?).unwrap_or_default();
-    let keys = set["keys"].as_array().ok_or_else(|| io::Error::other("it is not a JWK set"))?;
-    Ok(keys.iter().filter_map(PublicKey::from_jwk).flatten().collect())
+    let all = set["keys"].as_array().ok_or_else(|| io::Error::other("it is not a JWK set"))?;
+
+    let mut keys = Vec::new();
+    let mut skipped = Vec::new();
+    for (number, jwk) in (1..).zip(all) {
+        match (PublicKey::from_jwk(jwk), jwk["kid"].as_str()) {
+            (Ok(usable), _) => keys.extend(usable),
+            (Err(why), Some(id)) => skipped.push(format!("{id:?}, because {why}")),
+            (Err(why), None) => skipped.push(format!("number {number}, because {why}")),
+        }
+    }
+    Ok((keys, skipped))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipped_key_is_named_with_the_reason() {
+        let text = r#"{"keys": [{"kid": "a", "use": "enc"}, {"kty": "RSA"}]}"#;
+        let (keys, skipped) = parse(text.as_bytes()).unwrap();
+
+        assert!(keys.is_empty());
+        assert_eq!(skipped[0], "\"a\", because its 'use' is not 'sig'");
+        assert_eq!(skipped[1], "number 2, because its 'n' is missing, or is not base64");
+    }
 }
