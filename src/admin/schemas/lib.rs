@@ -126,7 +126,7 @@ impl Schema {
         match &self.0 {
             Parsed::Avro(schema) => schema.check_new(),
             Parsed::Json(schema) => schema.check_new(),
-            Parsed::Protobuf(_) => Ok(()),
+            Parsed::Protobuf(schema) => schema.check_new(),
         }
     }
 

@@ -64,6 +64,11 @@ impl ProtobufSchema {
         Ok(ProtobufSchema { file, text, identity })
     }
 
+    /// Refuses an import that is unknown, although only options need it.
+    pub(crate) fn check_new(&self) -> Result<(), Error> {
+        self.file.unknown_import.clone().map_or(Ok(()), Err)
+    }
+
     /// The text as it was given, or the text of the descriptor that was given.
     pub(crate) fn text(&self) -> &str {
         &self.text

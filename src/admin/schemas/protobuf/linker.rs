@@ -35,6 +35,8 @@ pub(super) struct LinkedFile {
     pub header: FileDescriptorProto,
     pub undeclared_options: UndeclaredOptions,
     pub wording: Wording,
+    /// The first import that was not found, here or in another file. No field needs it.
+    pub unknown_import: Option<Error>,
 }
 
 impl LinkedFile {
@@ -76,8 +78,14 @@ pub(super) fn link(schema: &str, dependencies: &[Dependency]) -> Result<LinkedFi
             .map(|dependency| (dependency.name.as_str(), dependency.text.as_str()))
             .collect(),
         exports: BTreeMap::new(),
+        unknown_import: None,
     };
-    linker.add(ROOT_NAME, Source::parse(schema)?, 0)
+    let linked = linker.add(ROOT_NAME, Source::parse(schema)?, 0);
+    match linked {
+        Ok(file) => Ok(LinkedFile { unknown_import: linker.unknown_import, ..file }),
+        // The missing file is the likely cause of any other fault.
+        Err(error) => Err(linker.unknown_import.unwrap_or(error)),
+    }
 }
 
 struct Linker<'a> {
@@ -87,6 +95,8 @@ struct Linker<'a> {
     /// The files that become visible by importing a file. The library's own search follows public
     /// imports for one step only, and never ends if they form a cycle.
     exports: BTreeMap<String, BTreeSet<String>>,
+    /// Confluent's registry stores a schema without the files that only its options need.
+    unknown_import: Option<Error>,
 }
 
 impl Linker<'_> {
@@ -111,7 +121,7 @@ impl Linker<'_> {
         let (undeclared_options, wording) = outcome.map_err(|fault| locate(fault, &locations))?;
         let descriptor = self.pool.get_file_by_name(name).expect("the file was just added");
         declarations::check_maps(&descriptor).map_err(|error| locate(error, &locations))?;
-        Ok(LinkedFile { descriptor, header, undeclared_options, wording })
+        Ok(LinkedFile { descriptor, header, undeclared_options, wording, unknown_import: None })
     }
 
     /// Adds a file whose imports are in the pool. A failure leaves the pool as it was.
@@ -174,7 +184,10 @@ impl Linker<'_> {
             // Karapace stores references whose names differ from the imports that they stand for.
             let Some(unused) = self.references.keys().next().copied() else {
                 let advice = "register that file, and add a reference with this name";
-                return Err(error(index, format!("the import \"{name}\" is unknown: {advice}")));
+                let fault = error(index, format!("the import \"{name}\" is unknown: {advice}"));
+                let fault = if depth == 0 { fault } else { in_file(header.name(), &fault) };
+                self.unknown_import.get_or_insert(fault);
+                continue;
             };
             visible.extend(self.import(unused, depth)?.unwrap_or_default());
         }
@@ -191,7 +204,7 @@ impl Linker<'_> {
             let Some(source) = self.take_source(name) else { return Ok(None) };
             source
                 .and_then(|source| self.add(name, source, depth + 1))
-                .map_err(|error| Error::schema(format!("in \"{name}\": {error}")))?;
+                .map_err(|error| in_file(name, &error))?;
         }
         Ok(self.exports.get(name).cloned())
     }
@@ -204,6 +217,10 @@ impl Linker<'_> {
         }
         reference.map(Source::parse).or_else(|| Some(Source::parse(&built_in::text(name)?)))
     }
+}
+
+fn in_file(name: &str, error: &Error) -> Error {
+    Error::schema(format!("in \"{name}\": {error}"))
 }
 
 /// A file whose names are not resolved yet.

@@ -38,7 +38,8 @@ fn proto3(body: &str) -> String {
 fn with_files(body: &str, files: &[(&str, &str)]) -> Result<ProtobufSchema, Error> {
     let files =
         files.iter().map(|file| Dependency { name: file.0.to_owned(), text: proto3(file.1) });
-    ProtobufSchema::parse(&proto3(body), &files.collect::<Vec<_>>())
+    let schema = ProtobufSchema::parse(&proto3(body), &files.collect::<Vec<_>>())?;
+    schema.check_new().map(|()| schema)
 }
 
 fn schema(body: &str) -> ProtobufSchema {
@@ -373,4 +374,17 @@ fn invalid_import_path_is_explained() {
     assert_refused(with_files("import './c.proto';", &[]), "the path of an import");
     let group = "syntax = 'proto2'; message M { optional group lower = 1 {} }";
     assert_refused(with_files(group, &[]), "invalid group name");
+}
+
+#[test]
+fn stored_schema_is_usable_without_a_file_that_only_its_options_need() {
+    let text = proto3("import 'v.proto'; message M { string a = 1 [(v.rules).min = 1]; }");
+    let stored = ProtobufSchema::parse(&text, &[]).unwrap();
+
+    assert_eq!(descriptor(&stored).dependency, ["v.proto"]);
+    assert_eq!(stored.encode(None, &serde_json::json!({"a": "x"})).unwrap(), b"\0\x0a\x01x");
+    assert!(stored.check_new().unwrap_err().to_string().contains("\"v.proto\" is unknown"));
+
+    let needs_type = proto3("import 'v.proto'; message M { v.T a = 1; }");
+    assert_refused(ProtobufSchema::parse(&needs_type, &[]), "\"v.proto\" is unknown");
 }
