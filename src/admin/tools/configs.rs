@@ -84,6 +84,9 @@ pub struct Arguments {
     /// Short for --entity-type groups --entity-name ID
     #[arg(long, value_name = "ID")]
     group: Option<String>,
+    /// Short for --entity-type mirrors --entity-name NAME
+    #[arg(long, value_name = "NAME")]
+    cluster_mirror: Option<String>,
     /// Short for --entity-type users --entity-name NAME
     #[arg(long, value_name = "NAME")]
     user: Option<String>,

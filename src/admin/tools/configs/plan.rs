@@ -64,6 +64,7 @@ pub enum EntityType {
     BrokerLoggers,
     ClientMetrics,
     Groups,
+    #[value(alias = "cluster-mirrors")]
     Mirrors,
 }
 
@@ -155,6 +156,7 @@ fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> 
         ("brokers", &arguments.broker, arguments.broker_defaults),
         ("broker-loggers", &arguments.broker_logger, false),
         ("groups", &arguments.group, false),
+        ("cluster-mirrors", &arguments.cluster_mirror, false),
         ("clients", &arguments.client, arguments.client_defaults),
         ("users", &arguments.user, arguments.user_defaults),
         ("ips", &arguments.ip, arguments.ip_defaults),
@@ -242,10 +244,10 @@ fn changes(arguments: &Arguments) -> Result<(BTreeMap<String, String>, Vec<Strin
 /// Parses `k1=v1,k2=[v1,v2]`. The first equals sign ends a key. Brackets around a value keep its
 /// commas together and are dropped; those inside it stay, because patterns need them. Quotes keep
 /// their text together too, as in a login with a password. Errors name keys only: values may be
-/// secret.
+/// secret. As in Java, commas at the end do not count.
 fn parse_settings(text: &str) -> Result<BTreeMap<String, String>> {
     let mut settings = BTreeMap::new();
-    for (number, entry) in (1..).zip(split_at_commas(text)?) {
+    for (number, entry) in (1..).zip(split_at_commas(text.trim_end_matches(','))?) {
         let Some((key, value)) = entry.split_once('=').filter(|(key, _)| is_key(key)) else {
             bail!(
                 "Setting {number} of --add-config is not key=value; a value with commas needs \
@@ -370,6 +372,8 @@ mod tests {
         };
         let named = |name: &str| Some(name.to_owned());
         assert_eq!(describe("--entity-type mirrors"), ("mirrors", None));
+        assert_eq!(describe("--entity-type cluster-mirrors"), ("mirrors", None));
+        assert_eq!(describe("--cluster-mirror a"), ("mirrors", named("a")));
         assert_eq!(describe("--entity-type topics --entity-name t"), ("topics", named("t")));
         assert_eq!(describe("--entity-type brokers --entity-default"), ("brokers", named("")));
         assert_eq!(describe("--topic t"), ("topics", named("t")));
@@ -397,5 +401,11 @@ mod tests {
             let message = parse(line).unwrap_err().to_string();
             assert!(message.contains(expected), "{line}: {message}");
         }
+    }
+
+    #[test]
+    fn commas_after_the_last_setting_do_not_count() {
+        assert_eq!(parse_settings("a=1,b=[2,],,").unwrap(), parse_settings("a=1,b=[2,]").unwrap());
+        assert!(parse_settings("a=1,,b=2").is_err());
     }
 }
