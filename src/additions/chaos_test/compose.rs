@@ -90,6 +90,7 @@ impl Project {
             std::fs::set_permissions(&path, Permissions::from_mode(0o700))?;
         }
         let team_file = std::path::absolute(plan.compose.first().context("it has no file")?)?;
+        share_variables(&team_file, directory.path())?;
         let replaced = point_at_project(&mut model, plan)?;
         let mut removal = Command::new("/bin/sh");
         removal.args(["-c", REMOVAL, "sh"]).arg(logs.join("services.log")).arg(directory.path());
@@ -185,6 +186,16 @@ impl Project {
 fn environment(name: &str, directory: &Path) -> [(String, String); 2] {
     let file = directory.join("compose.json").display().to_string();
     [("COMPOSE_FILE".to_owned(), file), ("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned())]
+}
+
+/// Compose reads the `.env` beside its first file. It resolves the `environment` of a secret or a
+/// config only when it creates a container, so our copy of that file needs the same variables.
+fn share_variables(team_file: &Path, directory: &Path) -> Result<()> {
+    let variables = team_file.with_file_name(".env");
+    if variables.is_file() {
+        std::os::unix::fs::symlink(variables, directory.join(".env"))?;
+    }
+    Ok(())
 }
 
 /// Without `--file`, Compose would read an override file by itself.
