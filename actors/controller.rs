@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use chaos_api::ActorKind;
+use parking_lot::Mutex;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
@@ -55,6 +56,7 @@ use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
 use membership::Membership;
 use metadata_publisher::{MetadataPublisher, MetadataPublisherArgs};
+use sessions::Silences;
 use voter_changes::VoterChanges;
 
 /// How long a request may wait for the leader's commit.
@@ -71,6 +73,7 @@ const PUBLISHER: &str = ActorKind::MetadataPublisher.name();
 pub struct ControllerHandle {
     host: Arc<Host>,
     leader: Arc<ArcSwapOption<ControllerLeaderHandle>>,
+    silences: Arc<Mutex<Option<Silences>>>,
     /// Changes the voters while this node leads.
     pub voters: VoterChanges,
 }
@@ -82,6 +85,7 @@ impl ControllerHandle {
             voters: VoterChanges::new(Arc::clone(&host)),
             host,
             leader: Arc::default(),
+            silences: Arc::default(),
         }
     }
 
@@ -400,6 +404,7 @@ impl ControllerState {
             host: Arc::clone(&self.host),
             consensus: self.consensus.clone(),
             term,
+            silences: Arc::clone(&self.handle.silences),
         };
         let actor = ControllerLeader::default();
         let name = ActorKind::ControllerLeader.name();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net::running_time::Instant;
+use parking_lot::Mutex;
 use protocol::api::{Request, Response};
 use protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
@@ -22,7 +23,7 @@ use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
 use super::pattern_work::PatternWork;
 use super::periodic_elections::PeriodicElections;
-use super::sessions::Sessions;
+use super::sessions::{Sessions, Silences};
 use super::standby::ControllerStandby;
 use super::survivors::Survivors;
 use crate::error::{ActorRefusal, Error};
@@ -89,6 +90,8 @@ pub struct ControllerLeaderArgs {
     pub consensus: Consensus,
     /// The term it leads in.
     pub term: u64,
+    /// Passed from each of this node's terms to the next.
+    pub silences: Arc<Mutex<Option<Silences>>>,
 }
 
 /// The actor; everything mutable is in [`ControllerLeaderState`].
@@ -141,6 +144,7 @@ pub struct ControllerLeaderState {
     proposed: u64,
     committed: u64,
     sessions: Sessions,
+    silences: Arc<Mutex<Option<Silences>>>,
     callers: Callers,
     survivors: Survivors,
     standby: ControllerStandby,
@@ -175,6 +179,23 @@ async fn send_ticks(host: Arc<Host>, leader: ActorRef<ControllerLeaderMsg>) {
     }
 }
 
+/// The sessions at the start of a term.
+fn first_sessions(
+    host: &Host,
+    image: &raft::MetadataImage,
+    earlier: Option<&Silences>,
+) -> Sessions {
+    let timing = &host.config.timing;
+    let now = Instant::now();
+    let brokers = image.cluster.brokers.values().map(|broker| (broker.id, broker.epoch));
+    let mut sessions = Sessions::new(timing.broker_session, brokers, now);
+    if let Some(silences) = earlier {
+        // A healthy broker sends its next heartbeat within this time.
+        sessions.inherit(silences, timing.broker_heartbeat * 5 / 4, now);
+    }
+    sessions
+}
+
 fn is_large(request: &Request) -> bool {
     matches!(request, Request::Forward(forward) if forward.body.len() >= LARGE_REQUEST_BYTES)
 }
@@ -188,7 +209,7 @@ impl Worker for ControllerLeaderState {
         tasks: Tasks<Self::Msg>,
         args: Self::Args,
     ) -> ActorResult<Self> {
-        let ControllerLeaderArgs { host, consensus, term } = args;
+        let ControllerLeaderArgs { host, consensus, term, silences } = args;
         // Waits for the proposals of a predecessor. The first leader of a new cluster has none.
         if consensus.has_proposed() || consensus.image().cluster.id().is_some() {
             consensus.propose_in_term(term, Vec::new()).await.map_err(not_elected)?;
@@ -207,10 +228,8 @@ impl Worker for ControllerLeaderState {
             tracing::info!(cluster_id, "created a new cluster");
         }
         let image = consensus.image();
-        let now = Instant::now();
+        let sessions = first_sessions(&host, &image, silences.lock().as_ref());
         let session = host.config.timing.broker_session;
-        let brokers = image.cluster.brokers.values().map(|broker| (broker.id, broker.epoch));
-        let sessions = Sessions::new(session, brokers, now);
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         let ticks = send_ticks(Arc::clone(&host), myself.clone());
         let callers = Callers::default();
@@ -243,6 +262,7 @@ impl Worker for ControllerLeaderState {
             proposed: 0,
             committed: 0,
             sessions,
+            silences,
             callers,
             survivors: Survivors::new(session),
             standby: ControllerStandby::default(),
@@ -510,6 +530,8 @@ impl ControllerLeaderState {
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
         }
+        *self.silences.lock() = Some(self.sessions.silences(now));
+
         let expired = self.standby.expire(self.working.image(), Instant::now());
         if !expired.is_empty() {
             self.propose(expired, None)?;

@@ -1,5 +1,8 @@
 //! The brokers' sessions with this controller: soft state, never in the log. Pure: time is an
 //! argument.
+//!
+//! A broker that has not called this node in its recent terms as controller gets only the rest of a
+//! session. Otherwise a dead broker would lead for as long as no term outlasts a session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +10,25 @@ use std::time::Duration;
 use net::running_time::Instant;
 use protocol::ids::{BrokerEpoch, NodeId};
 
+/// After this many sessions, the silence of an earlier term says nothing about a broker.
+const SILENCES_KEPT_FOR: u32 = 3;
+
+/// For how long brokers could have called this node as controller, and did not.
+#[derive(Debug)]
+pub struct Silences {
+    noted_at: Instant,
+    brokers: BTreeMap<(NodeId, BrokerEpoch), Duration>,
+}
+
 /// A registered broker's session.
 #[derive(Debug, Clone, Copy)]
 struct Session {
     epoch: BrokerEpoch,
     last_heartbeat: Instant,
+    /// Its silence in this node's earlier terms.
+    earlier_silence: Duration,
+    /// Shortened by that silence, until the broker calls.
+    length: Duration,
     /// Whether the broker has sent this controller a heartbeat, and so may lead partitions.
     has_sent_heartbeat: bool,
     /// Whether a new process of the broker tries to register, so that the earlier one is gone.
@@ -21,10 +38,12 @@ struct Session {
 }
 
 impl Session {
-    fn new(epoch: BrokerEpoch, now: Instant) -> Session {
+    fn new(epoch: BrokerEpoch, length: Duration, now: Instant) -> Session {
         Session {
             epoch,
             last_heartbeat: now,
+            earlier_silence: Duration::ZERO,
+            length,
             has_sent_heartbeat: false,
             returning: false,
             expired: false,
@@ -43,19 +62,45 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Gives every broker a full session: a new controller does not inherit soft state.
+    /// Gives every broker a full session.
     pub fn new(
         length: Duration,
         brokers: impl IntoIterator<Item = (NodeId, BrokerEpoch)>,
         now: Instant,
     ) -> Sessions {
-        let sessions = brokers.into_iter().map(|(id, epoch)| (id, Session::new(epoch, now)));
+        let sessions =
+            brokers.into_iter().map(|(id, epoch)| (id, Session::new(epoch, length, now)));
         Sessions { length, brokers: sessions.collect(), checked_at: now, reachable_at: now }
+    }
+
+    /// Shortens the sessions of the brokers that were silent in this node's earlier terms. Each
+    /// keeps at least `grace`, because it may have called other controllers meanwhile.
+    pub fn inherit(&mut self, silences: &Silences, grace: Duration, now: Instant) {
+        if now - silences.noted_at > self.length * SILENCES_KEPT_FOR {
+            return;
+        }
+        for (id, session) in &mut self.brokers {
+            if let Some(&silence) = silences.brokers.get(&(*id, session.epoch)) {
+                session.earlier_silence = silence;
+                session.length = self.length.saturating_sub(silence).max(grace).min(self.length);
+            }
+        }
+    }
+
+    /// What this node's next term inherits.
+    pub fn silences(&self, now: Instant) -> Silences {
+        let silent = self.brokers.iter().filter(|(id, _)| self.is_silent(**id));
+        let brokers = silent.map(|(id, session)| {
+            let in_this_term =
+                self.reachable_at.max(session.last_heartbeat) - session.last_heartbeat;
+            ((*id, session.epoch), session.earlier_silence + in_this_term)
+        });
+        Silences { noted_at: now, brokers: brokers.collect() }
     }
 
     /// Starts a session.
     pub fn register(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Instant) {
-        self.brokers.insert(broker, Session::new(epoch, now));
+        self.brokers.insert(broker, Session::new(epoch, self.length, now));
     }
 
     /// Renews the session of a broker, if the heartbeat has its registered epoch.
@@ -63,6 +108,7 @@ impl Sessions {
         let session = self.brokers.get_mut(&broker).filter(|session| session.epoch == epoch);
         if let Some(session) = session {
             session.last_heartbeat = now;
+            session.length = self.length;
             session.has_sent_heartbeat = true;
             session.expired = false;
         }
@@ -75,6 +121,7 @@ impl Sessions {
             self.brokers.get_mut(&broker).filter(|session| !session.has_sent_heartbeat)
         {
             session.last_heartbeat = now;
+            session.length = self.length;
             session.returning = true;
         }
     }
@@ -98,12 +145,14 @@ impl Sessions {
 
     /// Whether a broker's session has not expired.
     pub fn is_alive(&self, broker: NodeId, now: Instant) -> bool {
-        self.brokers.get(&broker).is_some_and(|session| now - session.last_heartbeat < self.length)
+        self.brokers
+            .get(&broker)
+            .is_some_and(|session| now - session.last_heartbeat < session.length)
     }
 
     /// The time until the next session expires, unless a heartbeat renews it.
     pub fn until_next_expiry(&self, now: Instant) -> Option<Duration> {
-        let ends = self.brokers.values().map(|session| session.last_heartbeat + self.length);
+        let ends = self.brokers.values().map(|session| session.last_heartbeat + session.length);
         ends.filter(|end| *end > now).min().map(|end| end - now)
     }
 
@@ -122,8 +171,8 @@ impl Sessions {
         let mut expired = Vec::new();
         for (id, session) in &mut self.brokers {
             if !session.expired
-                && now - session.last_heartbeat >= self.length
-                && self.reachable_at >= session.last_heartbeat + self.length / 2
+                && now - session.last_heartbeat >= session.length
+                && self.reachable_at >= session.last_heartbeat + session.length / 2
             {
                 session.expired = true;
                 expired.push((*id, session.epoch));
@@ -193,5 +242,41 @@ mod tests {
         }
         sessions.on_reachable(start + ms(2_900));
         assert_eq!(sessions.take_expired(start + ms(3_000)), [A]);
+    }
+
+    /// Runs a term in which only the `callers` send a heartbeat, after 200 ms.
+    fn run_term(
+        earlier: Option<Silences>,
+        start: Instant,
+        callers: &[(NodeId, BrokerEpoch)],
+    ) -> (Silences, Vec<(NodeId, BrokerEpoch)>) {
+        let ms = Duration::from_millis;
+        let mut sessions = Sessions::new(ms(1_000), [A, B], start);
+        if let Some(earlier) = earlier {
+            sessions.inherit(&earlier, ms(250), start);
+        }
+
+        assert_eq!(sessions.take_expired(start + ms(200)), []);
+        for (id, epoch) in callers {
+            sessions.on_heartbeat(*id, *epoch, start + ms(200));
+        }
+        let end = start + ms(450);
+        sessions.on_reachable(end);
+        (sessions.silences(end), sessions.take_expired(end))
+    }
+
+    #[test]
+    fn silence_adds_up_over_short_terms_until_the_broker_calls_or_it_is_old() {
+        let start = Instant::now();
+        let cases =
+            [(2_000, vec![A], vec![B]), (2_000, vec![A, B], vec![]), (5_000, vec![A], vec![])];
+        for (third_term_ms, callers, expected) in cases {
+            let (first, _) = run_term(None, start, &[A]);
+            let (second, expired) = run_term(Some(first), start + Duration::from_secs(1), &[A]);
+            assert_eq!(expired, []);
+
+            let third = start + Duration::from_millis(third_term_ms);
+            assert_eq!(run_term(Some(second), third, &callers).1, expected);
+        }
     }
 }

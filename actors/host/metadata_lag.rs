@@ -120,7 +120,7 @@ impl MetadataLag {
         let Some(lag) = state.as_mut() else { return };
         lag.is_leaderless = leaders.is_some();
 
-        // A later leader starts all sessions anew, but the loss of one undoes no fencing.
+        // A later leader renews the sessions, but the loss of one undoes no fencing.
         let now = Instant::now();
         match leaders {
             Some(Leaders::Outdated) => lag.unfenced_until = now,

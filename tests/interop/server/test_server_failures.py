@@ -3,6 +3,7 @@ which checks afterwards that nothing was lost."""
 
 import os
 import signal
+import time
 from pathlib import Path
 
 import harness
@@ -134,3 +135,27 @@ def test_call_to_a_silent_controller_moves_to_its_successor():
         cluster.signal(signal.SIGSTOP, cluster.controller())
         assert wire.create_topic(connection, "after", 1, 1, timeout_ms=NEVER_MS)[0] == 0
         harness.eventually(lambda: ("after", 0) in wire.metadata(connection).partitions)
+
+
+@pytest.mark.long
+def test_dead_broker_is_fenced_although_no_controller_lasts_for_a_session():
+    with servers.Cluster(timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
+        steady = cluster.controller()
+        dead, stalling = (node for node in cluster.nodes if node != steady)
+        harness.create_topic(cluster, "led", 1, [[dead, steady, stalling]])
+        cluster.kill(dead)
+
+        def leader():
+            topics = harness.admin(cluster.address(steady)).list_topics("led", timeout=5).topics
+            return topics["led"].partitions[0].leader
+
+        for _ in range(8):
+            cluster.signal(signal.SIGSTOP, stalling)
+            time.sleep(3)
+            cluster.signal(signal.SIGCONT, stalling)
+            time.sleep(5)
+            if leader() != dead:
+                break
+
+        assert leader() == steady
+        assert len(harness.admin(cluster.address(steady)).list_topics(timeout=5).brokers) == 2
