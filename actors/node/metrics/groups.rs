@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::families::{Families, MetricDefinition, PartitionMetric};
 use super::topics::Aggregation;
-use crate::api::records::list_offsets::LATEST;
+use crate::api::records::list_offsets::{EARLIEST, LATEST};
 use crate::coordinators::{ShardKind, locate};
 use crate::error::ActorRefusal;
 use crate::host::leader_offsets;
@@ -39,8 +39,8 @@ pub(super) const OFFSET: PartitionMetric = PartitionMetric {
 
 pub(super) const LAG: PartitionMetric = PartitionMetric {
     name: "heliograph_consumer_lag_records",
-    help: "How many offsets the high watermark is ahead of the group's offset. Missing if a \
-           partition's leader does not respond in time.",
+    help: "How many offsets the high watermark is ahead of the group's offset, without \
+           deleted records. Missing if a partition's leader does not respond in time.",
     labels: OF_OFFSET,
     aggregation: Aggregation::Sum,
 };
@@ -55,6 +55,7 @@ pub(super) const COMPLETE: MetricDefinition = MetricDefinition {
 pub struct Groups {
     groups: Vec<OffsetFetchResponseGroup>,
     is_complete: bool,
+    starts: BTreeMap<TopicIdPartition, i64>,
     ends: BTreeMap<TopicIdPartition, i64>,
     image: Arc<MetadataImage>,
 }
@@ -73,8 +74,9 @@ pub async fn collect(broker: &Broker) -> Groups {
     let image = broker.host.image();
     let partitions = groups.iter().flat_map(offsets_of).map(|(id, _)| id).collect();
     // After the offsets, so that a consumer that keeps up does not seem to be ahead.
-    let ends = leader_offsets::query(&broker.host, &image, &partitions, LATEST).await;
-    Groups { groups, is_complete, ends, image }
+    let query = |timestamp| leader_offsets::query(&broker.host, &image, &partitions, timestamp);
+    let (starts, ends) = join(query(EARLIEST), query(LATEST)).await;
+    Groups { groups, is_complete, starts, ends, image }
 }
 
 impl Groups {
@@ -85,7 +87,8 @@ impl Groups {
             for (id, offset) in offsets_of(group) {
                 let Some(topic) = self.image.topics.name_of(id.topic_id) else { continue };
                 let labels: [&str; 2] = [&group.group_id, topic];
-                let lag = self.ends.get(&id).map(|end| end.saturating_sub(offset).max(0) as f64);
+                let next = self.starts.get(&id).map_or(offset, |start| offset.max(*start));
+                let lag = self.ends.get(&id).map(|end| end.saturating_sub(next).max(0) as f64);
                 families.add_partition(&OFFSET, &labels, id.partition, Some(offset as f64));
                 families.add_partition(&LAG, &labels, id.partition, lag);
             }

@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from harness.clients.confluent import commit
 from harness.clusters import segments, servers
 from harness.clusters.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
-from harness.clusters.topics import create_topic, produce
+from harness.clusters.topics import create_topic, delete_records, produce
 from harness.commands import guides
 from harness.commands.dev_tool import assert_one_sentence, dev
 from harness.protocol import wire
@@ -80,6 +80,21 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         assert seen == documented(), seen ^ documented()
         alerted = set(re.findall(PREFIX + r"(\w+)", RULES.read_text()))
         assert alerted and alerted <= seen, alerted - seen
+
+
+def test_deleted_records_are_no_lag(single, unique):
+    topic = create_topic(single, unique("emptied"), 1)
+    produce(single, topic, 1000)
+    commit(single, "readers", topic, [10])
+    for start, lag in (400, 600), (1000, 0):
+        delete_records(single, topic, start)
+        assert Scrape(single).values("consumer_lag_records", topic=topic) == [lag]
+
+    with harness.Heliograph(nodes=1) as cluster:
+        cli = cluster.mirrors()
+        cli.create("dr", single.bootstrap)
+        cli.start("dr", topic)
+        harness.eventually(lambda: Scrape(cluster).values("mirror_lag_records") == [0])
 
 
 def test_topics_are_reported_by_default_and_partitions_on_request(single, unique):
