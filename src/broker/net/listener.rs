@@ -24,6 +24,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How often a full port tries again to make room for the connections that wait.
 const MAKE_ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long a listener of this machine may take to accept a connection.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+
 /// How many free IPv4 ports to try in search of one that is free for IPv6 too.
 const PORT_ATTEMPTS_MAX: usize = 16;
 
@@ -401,6 +404,11 @@ pub async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
 }
 
 fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
+    // Only Linux refuses to reuse a port that has a listener on a wider or a narrower address.
+    if !cfg!(target_os = "linux") && address.port() != 0 && has_listener(address) {
+        return Err(io::ErrorKind::AddrInUse.into());
+    }
+
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
@@ -410,6 +418,26 @@ fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
     socket.bind(&address.into())?;
     let local = socket.local_addr()?.as_socket().expect("it was bound to an IP address");
     Ok(BoundSocket { sockets: vec![socket], local })
+}
+
+/// Whether a listener gets the connections to an address of this machine. A bind without
+/// `SO_REUSEADDR` fails for closed connections too, so only connecting can tell.
+fn has_listener(mut address: SocketAddr) -> bool {
+    let bound = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))
+        .and_then(|socket| socket.bind(&address.into()));
+    if !bound.is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+        return false;
+    }
+
+    if address.ip().is_unspecified() {
+        let is_v4 = address.is_ipv4();
+        address.set_ip(if is_v4 {
+            Ipv4Addr::LOCALHOST.into()
+        } else {
+            Ipv6Addr::LOCALHOST.into()
+        });
+    }
+    std::net::TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok()
 }
 
 fn bind_error(host: &str, port: u16, source: io::Error) -> Error {
@@ -438,6 +466,19 @@ mod tests {
         assert!(error.to_string().contains("choose another port"), "{error}");
         drop(first);
         BoundListener::bind("127.0.0.1", port, 50).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn listener_on_a_wider_or_narrower_address_is_found() {
+        for (own, wanted) in
+            [("0.0.0.0", Ipv4Addr::LOCALHOST), ("127.0.0.1", Ipv4Addr::UNSPECIFIED)]
+        {
+            let socket = BoundSocket::bind(own, 0).await.unwrap();
+            let wanted = SocketAddr::from((wanted, socket.local_addr().port()));
+            assert!(!has_listener(wanted), "{own}");
+            let _listener = socket.listen(50).unwrap();
+            assert!(has_listener(wanted), "{own}");
+        }
     }
 
     #[tokio::test]
