@@ -79,6 +79,8 @@ pub struct Arguments {
     nodes: Option<u16>,
     /// Port of the first node; the others count up from it. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = ports::KAFKA_DEFAULT)]
+    // The test libraries pass 0, before their callers' arguments.
+    #[arg(overrides_with = "port")]
     port: u16,
     /// Address on which to accept clients, instead of 127.0.0.1 and ::1. 0.0.0.0 is every
     /// interface. Without --user, anyone can connect

@@ -50,6 +50,14 @@ def test_topics_as_a_list_are_refused():
         Cluster(topics=["orders"])
 
 
+def test_fixed_port_is_that_of_the_first_node_or_of_the_source():
+    (port,) = harness.free_ports(1)
+    with Cluster(1, port=port) as cluster:
+        assert cluster.bootstrap.endswith(f":{port}")
+    with MirroredPair(1, arguments=["--port", str(port)]) as pair:
+        assert pair.source.bootstrap.endswith(f":{port}")
+
+
 def test_stop_reports_a_cluster_that_has_died():
     cluster = Cluster(1)
     cluster._process.kill()

@@ -37,7 +37,7 @@ func NewPair(options Options) (*MirroredPair, error) {
 		return nil, err
 	}
 	options.Topics = nil
-	options.Args = append([]string{"--without-contents"}, options.Args...)
+	options.Args = append(append([]string{"--without-contents"}, options.Args...), "--port=0")
 	destination, err := NewCluster(options)
 	if err != nil {
 		return nil, errors.Join(err, source.Stop())

@@ -19,7 +19,9 @@ class MirroredPair {
     const pair = new MirroredPair()
     try {
       pair.source = await Cluster.start({ topics, args, ...options })
-      pair.destination = await Cluster.start({ args: [...args, '--without-contents'], ...options })
+      pair.destination = await Cluster.start({
+        args: [...args, '--without-contents', '--port=0'], ...options,
+      })
       await pair.#createMirror()
       await pair.catchUp()
     } catch (error) {

@@ -48,6 +48,7 @@ class Cluster(Controls):
     `topics` maps names to numbers of partitions, and `settings` are Kafka's broker settings.
     `users` maps names to passwords, and requires a login; with `acls` the first is a super user.
     `kafka_version`, such as "3.9", offers only that release's API versions and features.
+    `port` is that of the first node, and the others count up from it; 0 takes free ones.
     `arguments` are further options of `heliograph dev`. `timeout` limits the start, in seconds.
     """
 
@@ -55,12 +56,12 @@ class Cluster(Controls):
                  schema_registry: bool = False, topics: Mapping[str, int] | None = None,
                  settings: Mapping[str, str | int | bool] | None = None, tls: bool = False,
                  users: Mapping[str, str] | None = None, acls: bool = False,
-                 kafka_version: str | None = None, arguments: Sequence[str] = (),
+                 kafka_version: str | None = None, port: int = 0, arguments: Sequence[str] = (),
                  timeout: float = 60) -> None:
         if topics is not None and not isinstance(topics, Mapping):
             raise TypeError("topics must map names to numbers of partitions, such as "
                             f"{{'orders': 1}}, but is a {type(topics).__name__}")
-        options = ["--port=0", "--until-stdin-closes"]
+        options = [f"--port={port}", "--until-stdin-closes"]
         options += [] if nodes is None else [f"--nodes={nodes}"]
         options += [] if file is None else [f"--file={os.fspath(file)}"]
         options += ["--schema-registry"] * schema_registry
