@@ -47,6 +47,11 @@ impl NodeDescriptors {
         self.part(8, 2)
     }
 
+    /// The connections for forwarded offsets, which the node opens itself.
+    pub(crate) fn offset_lanes(self) -> usize {
+        self.part(8, 4)
+    }
+
     /// The connections of one account, as a part of [`Self::client_sockets`]. All accounts
     /// together then leave a quarter to logins and to other nodes.
     pub(super) fn client_connections(self) -> usize {

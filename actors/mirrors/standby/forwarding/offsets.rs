@@ -234,7 +234,8 @@ impl SourceGroup<'_> {
                 }
             })?,
         };
-        let mut lane = shared.standby.offset_lanes.take(client, broker).await;
+        let mut lane =
+            shared.standby.offset_lanes.take(client, broker, lanes::of_one_mirror(host)).await;
         let connection = lane.connect(TIMEOUT).await.ok_or(OffsetFailure::Unreachable)?;
         // Another cluster may have taken over the address, and old versions have no topic ids.
         check_cluster(host, &shared.name, lane.cluster_id())

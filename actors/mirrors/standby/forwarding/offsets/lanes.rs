@@ -10,9 +10,12 @@ use net::{Client, Connection, Reconnecting};
 use parking_lot::Mutex;
 use protocol::api::{Request, Response};
 use protocol::messages::MetadataResponse;
+use raft::ResourceKind;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::host::Host;
+use crate::limits::descriptors::NodeDescriptors;
 use crate::mirrors::source::scan::metadata_request;
 
 /// The most connections from this node to one broker of the source.
@@ -48,7 +51,9 @@ struct PoolState {
     taken: BTreeSet<u16>,
     /// The taken lanes that have no connection yet.
     opening: BTreeSet<u16>,
-    /// A lower limit than [`LANES`], and when it ends.
+    /// This broker's part of the lanes that the node's file descriptors suffice for.
+    share: usize,
+    /// A lower limit after the broker has refused a connection, and when it ends.
     reduced: Option<(usize, Instant)>,
 }
 
@@ -68,10 +73,22 @@ pub(super) struct Lane {
     awaits_response: bool,
 }
 
+/// The lanes that the node's file descriptors leave to each mirror that forwards.
+pub(super) fn of_one_mirror(host: &Host) -> usize {
+    let image = host.image();
+    let forwarding = image.mirrors.iter().filter(|(name, _)| {
+        config::standby::forwards_writes(image.configs.settings(ResourceKind::Mirror, name))
+    });
+    NodeDescriptors::of(host.memory).offset_lanes() / forwarding.count().max(1)
+}
+
 impl Lanes {
-    /// Waits until a lane is free, or another may be opened.
-    pub(super) async fn take(&self, client: &Client, broker: i32) -> Lane {
+    /// Waits until a lane is free, or another may be opened. All brokers together get
+    /// `lanes_max`, but each gets at least one.
+    pub(super) async fn take(&self, client: &Client, broker: i32, lanes_max: usize) -> Lane {
         let pool = Arc::clone(self.0.lock().entry(broker).or_default());
+        self.divide(client, lanes_max);
+
         let is_open = |number| client.reconnecting(broker, number).open_connection().is_some();
         let _turn = pool.turn.lock().await;
         loop {
@@ -82,6 +99,20 @@ impl Lanes {
                 return Lane { pool, number, link, cluster_id, awaits_response: false };
             }
             pool.changed.notified().await;
+        }
+    }
+
+    /// Gives the brokers equal shares, and closes the free connections beyond them.
+    fn divide(&self, client: &Client, lanes_max: usize) {
+        let pools = self.0.lock();
+        for (broker, pool) in pools.iter() {
+            let mut state = pool.state.lock();
+            state.share = (lanes_max / pools.len()).max(1);
+            while state.free.len() + state.taken.len() > state.share
+                && let Some((number, _)) = state.free.pop_last()
+            {
+                client.reconnecting(*broker, number).disconnect();
+            }
         }
     }
 
@@ -111,7 +142,7 @@ impl PoolState {
                 return Some((number, lane.cluster_id));
             }
         }
-        if self.opening.len() >= OPENING_MAX || self.is_at_reduced_limit(self.taken.len()) {
+        if self.opening.len() >= OPENING_MAX || self.is_at_limit(self.taken.len()) {
             return None;
         }
         let number = (FIRST_LANE..FIRST_LANE + LANES).find(|lane| !self.taken.contains(lane))?;
@@ -124,8 +155,9 @@ impl PoolState {
         self.free.len() + self.taken.len() - self.opening.len()
     }
 
-    fn is_at_reduced_limit(&self, count: usize) -> bool {
-        self.reduced.is_some_and(|(limit, until)| count >= limit && Instant::now() < until)
+    fn is_at_limit(&self, count: usize) -> bool {
+        let is_reduced = |(limit, until)| count >= limit && Instant::now() < until;
+        count >= self.share || self.reduced.is_some_and(is_reduced)
     }
 
     /// The broker may be at its limit of connections, so half of the lanes are given up.
@@ -182,12 +214,23 @@ impl Drop for Lane {
         state.taken.remove(&self.number);
         let was_open = !state.opening.remove(&self.number);
         // The next call must not wait behind a request that may never be answered.
-        if self.awaits_response || state.is_at_reduced_limit(state.open_count()) {
+        if self.awaits_response || state.is_at_limit(state.open_count()) {
             self.link.disconnect();
         } else if was_open {
             let lane = FreeLane { cluster_id: self.cluster_id.take(), since: Instant::now() };
             state.free.insert(self.number, lane);
         }
         self.pool.changed.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_lane_is_opened_beyond_the_share_of_descriptors() {
+        let mut state = PoolState { share: 3, ..PoolState::default() };
+        assert_eq!(std::iter::from_fn(|| state.take(|_| true)).count(), 3);
     }
 }
