@@ -105,16 +105,9 @@ impl ControlRecord {
         let end = match kind {
             ABORT => TransactionEnd::Abort,
             COMMIT => TransactionEnd::Commit,
-            MIRROR_PID_RESET => {
-                check_version(take(&mut value).ok_or_else(value_error)?, offset)?;
-                let source_cluster_id = take_compact_string(&mut value).ok_or_else(value_error)?;
-                return Ok(ControlRecord::MirrorPidReset { source_cluster_id });
-            }
-            MIRROR_GAP => {
-                check_version(take(&mut value).ok_or_else(value_error)?, offset)?;
-                let from = take(&mut value).map(i64::from_be_bytes).ok_or_else(value_error)?;
-                return Ok(ControlRecord::MirrorGap { from: Offset(from) });
-            }
+            // Other brokers may use these types for something else, and a mirror copies them.
+            MIRROR_PID_RESET => return Ok(read_reset(value).unwrap_or(Self::Other { kind })),
+            MIRROR_GAP => return Ok(read_gap(record).unwrap_or(Self::Other { kind })),
             kind => return Ok(ControlRecord::Other { kind }),
         };
         check_version(take(&mut value).ok_or_else(value_error)?, offset)?;
@@ -198,6 +191,24 @@ pub fn mirror_gap(gap: &Range<Offset>, leader_epoch: LeaderEpoch) -> Bytes {
         .control()
         .record(TimestampMs::NONE, Some(&key(MIRROR_GAP)), Some(&value))
         .build()
+}
+
+/// Reads a value that has the layout of [`mirror_pid_reset`].
+fn read_reset(mut value: &[u8]) -> Option<ControlRecord> {
+    let version = i16::from_be_bytes(take(&mut value)?);
+    let source_cluster_id = take_compact_string(&mut value)?;
+    let ends_with_tagged_fields = matches!(value, [0] | [1..=u8::MAX, _, ..]);
+    (version >= RESET_VERSION && ends_with_tagged_fields)
+        .then_some(ControlRecord::MirrorPidReset { source_cluster_id })
+}
+
+/// Reads a record that has the layout of [`mirror_gap`].
+fn read_gap(record: &Record) -> Option<ControlRecord> {
+    let mut value = record.value.as_deref()?;
+    let version = i16::from_be_bytes(take(&mut value)?);
+    let from = Offset(i64::from_be_bytes(take(&mut value)?));
+    (version == GAP_VERSION && value.is_empty() && record.timestamp == TimestampMs::NONE)
+        .then_some(ControlRecord::MirrorGap { from })
 }
 
 fn key(kind: i16) -> [u8; 4] {
@@ -318,10 +329,15 @@ mod tests {
         assert!(matches!(read(&[0, 0, 0], &[]), Err(Error::Key { .. })));
         assert!(matches!(read(&[0xff, 0, 0, 1], &[]), Err(Error::Version { .. })));
         assert!(matches!(read(&[0, 0, 0, 1], &[0, 0, 1]), Err(Error::Value { .. })));
-        assert!(matches!(read(&[0, 0, 0, 7], &[0, 0, 9, b'a']), Err(Error::Value { .. })));
-        assert!(matches!(
-            read(&[0, 0, 0, 7], &[0, 0, 255, 255, 255, 255]),
-            Err(Error::Value { .. })
-        ));
+
+        // These only share their types with our markers.
+        for value in [&[0, 0, 9, b'a'][..], &[0, 0, 255, 255, 255, 255], &[0, 0, 1, 0, 0, 0], &[]]
+        {
+            assert_eq!(read(&[0, 0, 0, 7], value).unwrap(), ControlRecord::Other { kind: 7 });
+        }
+        for value in [&[0; 10][..], &[0; 3]] {
+            let found = read(&key(MIRROR_GAP), value).unwrap();
+            assert_eq!(found, ControlRecord::Other { kind: MIRROR_GAP });
+        }
     }
 }
