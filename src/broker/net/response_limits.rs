@@ -77,9 +77,10 @@ fn decode(
     key: ApiKey,
     version: i16,
 ) -> Result<Response, protocol::Error> {
-    let (_, response) = read_response(frame, key, version, budget)?;
+    let (_, mut response) = read_response(frame, key, version, budget)?;
     if matches!(&response, Response::Metadata(metadata) if metadata.brokers.len() > BROKERS_MAX) {
         return Err(protocol::Error::TooManyEntries { entries_max: BROKERS_MAX });
     }
+    crate::versions::drop_unreliable_epochs(&mut response, version);
     Ok(response)
 }

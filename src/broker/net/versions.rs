@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, Response};
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 /// The feature that only Heliograph lists.
@@ -21,6 +21,21 @@ const LAST_VERSIONS_WITH_NAMES: [(ApiKey, i16); 3] =
 /// Keys that KIP-1279 leaves unused, within its range and right after it. Kafka numbers its APIs
 /// without gaps, so a peer that lists one of these means something else by the keys around it.
 const UNUSED_KEYS: [i16; 2] = [97, 106];
+
+/// The version of Metadata in Kafka 2.4.
+const RELIABLE_EPOCHS_FROM: i16 = 9;
+
+/// Removes the leader epochs from the Metadata of Kafka 2.1 to 2.3, as Java's client does. They
+/// stay outdated during a reassignment, so a leader would refuse every request that names them.
+pub(crate) fn drop_unreliable_epochs(response: &mut Response, version: i16) {
+    if let Response::Metadata(metadata) = response
+        && version < RELIABLE_EPOCHS_FROM
+    {
+        for partition in metadata.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            partition.leader_epoch = -1;
+        }
+    }
+}
 
 /// How much of cluster mirroring a peer understands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
