@@ -17,7 +17,7 @@ use storage::ReadView;
 use super::error::Error as SyncError;
 use super::mirror::{EpochQuery, MirrorMsg, ScanQuery, UnfetchedPartition};
 use super::shared::MirrorShared;
-use super::source::common_epoch::SourcePartitionLog;
+use super::source::partition_log::SourcePartitionLog;
 use super::source::scan::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
 use super::sync_status::{OffsetSyncReason, UncopiedOffsets};

@@ -3,7 +3,7 @@
 //! | Step | Function | Its details, in `mirror_fetcher/` |
 //! |---|---|---|
 //! | 1. Choose partitions | `choose` | `positions`, `history_check`, `sizing`, `splitting` |
-//! | 2. Send | `send` | `sending`, `request`, `parallel`, `epoch_check`, `lost_request` |
+//! | 2. Send | `send` | `sending`, `request`, `parallel`, `lost_request` |
 //! | 3. Receive | `receive` | `responses` |
 //! | 4. Hand to the partition | `hand_over` | `appends`, `gap`, `offset_topics`, `contact` |
 //! | 5. Handle what went wrong | `recover` | `failures`, `redirects`, `oversized`, `stalls` |
@@ -23,7 +23,6 @@
 
 mod appends;
 mod contact;
-mod epoch_check;
 mod failures;
 mod gap;
 mod history_check;
@@ -76,7 +75,7 @@ use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use appends::{Outstanding, Receipt};
 use contact::ContactReports;
-use history_check::{HistoryCheck, HistoryQueries};
+use history_check::{Continuation, HistoryCheck, HistoryQueries};
 use lost_request::LostRequest;
 use offset_topics::{AwaitedLimit, OffsetTopics};
 use oversized::OversizedRetries;
@@ -466,8 +465,7 @@ pub enum MirrorFetcherMsg {
         partition: TopicIdPartition,
         /// The number of the query; the result of an earlier one is ignored.
         query: u64,
-        /// Why the log cannot be continued, if it cannot.
-        obstacle: Result<Option<FetchEvent>, CallError>,
+        result: Result<Continuation, CallError>,
     },
     /// A comparison of logs has found that another broker leads the partition now.
     LeaderReplaced { partition: TopicIdPartition, query: u64, leader: SourceLeader },
@@ -558,8 +556,6 @@ pub struct MirrorFetcherState {
     link: Link,
     pacing: Pacing,
     partitions: BTreeMap<TopicIdPartition, AssignedPartition>,
-    /// Partitions whose position did not come from the source, and the first request that has it.
-    unchecked: BTreeMap<TopicIdPartition, u64>,
     /// The appends in progress.
     outstanding: BTreeMap<TopicIdPartition, Outstanding>,
     stage: Stage,
@@ -617,6 +613,8 @@ struct AssignedPartition {
     source_epoch: LeaderEpoch,
     /// Whether this log's history was compared with that of the source's current leader.
     history: HistoryCheck,
+    /// An epoch of this log that the leader has forgotten; otherwise `NONE`.
+    forgotten_epoch: LeaderEpoch,
     /// The last request after which it got records, or its history was compared.
     changed_in: u64,
     /// The task of a running comparison, which ends with the assignment.
@@ -635,6 +633,13 @@ struct AssignedPartition {
     /// Whether it is fetched outside the session, over a connection of its own.
     has_own_reader: bool,
     standby: FetchedPartitionStandby,
+}
+
+impl AssignedPartition {
+    /// Whether its fetches name the source's leader epoch, so that any later leader refuses them.
+    fn is_fenced(&self) -> bool {
+        self.source_epoch != LeaderEpoch::NONE
+    }
 }
 
 impl Worker for MirrorFetcherState {
@@ -667,7 +672,6 @@ impl Worker for MirrorFetcherState {
             session: FetchSession::default(),
             needs_new_session: false,
             partitions: BTreeMap::new(),
-            unchecked: BTreeMap::new(),
             outstanding: BTreeMap::new(),
             stage: Stage::Idle,
             number: 0,
@@ -697,8 +701,8 @@ impl Worker for MirrorFetcherState {
             MirrorFetcherMsg::LeaderReplaced { partition, query, leader } => {
                 self.on_leader_replaced(partition, query, leader);
             }
-            MirrorFetcherMsg::HistoryCompared { partition, query, obstacle } => {
-                self.on_history_compared(partition, query, obstacle);
+            MirrorFetcherMsg::HistoryCompared { partition, query, result } => {
+                self.on_history_compared(partition, query, result);
             }
             MirrorFetcherMsg::LocalStartsFound(starts) => {
                 stalls::on_local_starts_found(self, starts)
@@ -731,12 +735,14 @@ impl MirrorFetcherState {
         let first_check =
             self.standby.staging.on_assign(&partition, source_epoch, &self.host.image());
         let before = self.partitions.get(&id).filter(|before| !before.parked);
-        let same_leader = before.filter(|before| before.source_epoch == source_epoch);
+        let same_leader =
+            before.filter(|before| before.is_fenced() && before.source_epoch == source_epoch);
         let assigned = AssignedPartition {
             partition,
             leader_epoch,
             source_epoch,
             history: same_leader.map_or(first_check, |before| before.history),
+            forgotten_epoch: same_leader.map_or(LeaderEpoch::NONE, |same| same.forgotten_epoch),
             changed_in: same_leader.map_or(self.number, |before| before.changed_in),
             comparison: None,
             valid_from: self.number + 1,
@@ -769,7 +775,6 @@ impl MirrorFetcherState {
             // the partition's successor uses too.
             self.needs_new_session |= id.topic_id != assigned.partition.source_id;
             standby::staging::on_release(self, &assigned);
-            self.unchecked.remove(&id);
             self.sizing.clear_behind(id);
             self.backlogs.remove(id);
             self.session.remove(id);

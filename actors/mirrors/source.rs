@@ -2,9 +2,10 @@
 //! API for each query; keeps no state.
 
 pub(crate) mod allowance;
-pub(crate) mod common_epoch;
+pub(crate) mod comparison;
 pub(crate) mod copy_ranges;
 pub(crate) mod loops;
+pub(crate) mod partition_log;
 pub(crate) mod scan;
 pub(crate) mod temporary;
 mod topic_settings;
@@ -420,7 +421,7 @@ fn check_fetch(partition: &SourcePartition, code: i16) -> Result<(), CallError> 
 /// The start of a partition's log at its leader, and the leader epoch there if that is reported.
 ///
 /// # Errors
-/// As [`epoch_end`].
+/// The leader did not respond, has moved, refused, or does not know it.
 pub async fn log_start(
     client: Client,
     partition: SourcePartition,
@@ -428,14 +429,10 @@ pub async fn log_start(
     timeout: Duration,
 ) -> Result<EpochStart, CallError> {
     let found = list_partition(&client, &partition, leader, EARLIEST, timeout).await?;
-    let start = Offset(found.offset);
-    if start < Offset::ZERO {
-        return Err(CallError::other(format!("the source's log starts at offset {start}")));
-    }
-    Ok(EpochStart { epoch: LeaderEpoch(found.leader_epoch), start })
+    Ok(EpochStart { epoch: LeaderEpoch(found.leader_epoch), start: Offset(found.offset) })
 }
 
-/// The high watermarks of partitions with this leader, without those that it refuses.
+/// The high watermarks of partitions with this leader, without those that it does not report.
 ///
 /// # Errors
 /// The leader did not respond.
@@ -446,7 +443,7 @@ pub async fn log_ends(
     timeout: Duration,
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, CallError> {
     let response = list_offsets(client, partitions, leader, LATEST, timeout).await?;
-    let rows = response.results().filter(|(_, row)| row.error_code == 0);
+    let rows = response.results().filter(|(_, row)| row.error_code == 0 && row.offset >= 0);
     let offsets: BTreeMap<(&str, i32), Offset> =
         rows.map(|(topic, row)| ((topic, row.partition_index), Offset(row.offset))).collect();
     let ends = partitions.iter().filter_map(|partition| {
@@ -487,6 +484,7 @@ async fn list_offsets(
     Ok(ListOffsetsResponse::try_from(client.call_merged(leader, request, timeout).await?)?)
 }
 
+/// Queries one end of a partition's log.
 async fn list_partition(
     client: &Client,
     partition: &SourcePartition,
@@ -500,7 +498,16 @@ async fn list_partition(
         .find(|(_, found)| found.partition_index == partition.partition.0)
         .ok_or_else(|| CallError::other("ListOffsets left the partition out".to_owned()))?;
     check_partition("ListOffsets", partition, found.error_code)?;
+    known_offset(found.offset)?;
     Ok(found.clone())
+}
+
+/// Checks an offset that every log has, such as its start or its end.
+fn known_offset(offset: i64) -> Result<Offset, CallError> {
+    if offset < 0 {
+        return Err(CallError::Source(SourceError::Temporary { reason: Cause::Busy.to_string() }));
+    }
+    Ok(Offset(offset))
 }
 
 /// Checks a partition's error in its leader's response.

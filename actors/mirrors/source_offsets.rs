@@ -166,6 +166,15 @@ impl SourceOffsets {
         seen.stopped_at = None;
     }
 
+    /// The source has responded without the partition's end: the lag is unknown until it has one.
+    pub(crate) fn doubt_end(&self, partition: TopicIdPartition, now: TimestampMs) {
+        let mut all = self.seen.lock();
+        let tracker = &mut all.entry(partition).or_default().tracker;
+        if !tracker.awaits_first_response() {
+            tracker.begin(now);
+        }
+    }
+
     /// Whether all that is known of the partition predates the start of its fetching.
     pub(crate) fn awaits_first_response(&self, partition: TopicIdPartition) -> bool {
         self.seen.lock().get(&partition).is_some_and(|seen| seen.tracker.awaits_first_response())

@@ -12,7 +12,7 @@ use protocol::ids::{LeaderEpoch, Offset};
 
 use super::MirrorHandle;
 use super::source::CallError;
-use super::source::common_epoch::SourcePartitionLog;
+use super::source::partition_log::SourcePartitionLog;
 use super::throttled::is_throttled;
 use crate::host::Host;
 use crate::partition::mirror::services::{LogReader, SourcePartition};

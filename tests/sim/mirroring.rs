@@ -9,6 +9,7 @@ mod cleanup_policy;
 mod delayed_deletion;
 mod distance;
 pub mod drain;
+mod false_losses;
 mod gaps;
 mod group_offsets;
 mod hidden_log_end;

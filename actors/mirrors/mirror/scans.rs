@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{MirrorMsg, MirrorState, REFRESH_MIN, REQUEST_TIMEOUT, Reply, source_error};
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::source::common_epoch::SourcePartitionLog;
+use crate::mirrors::source::partition_log::SourcePartitionLog;
 use crate::mirrors::source::scan::{MetadataScan, Missing, TopicFault};
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::services::SourcePartition;

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use mirror::empty_fetch::{Cause, is_busy};
 use mirror::problem::Problem;
 use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
 use protocol::error_code::ErrorCode;
@@ -26,9 +27,10 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(4);
 /// How many appends in a row may miss the log end before that is reported.
 const FAILURES_MAX: u32 = 5;
 
-/// Whether a response has an error for a partition, or says that its log has diverged.
+/// Whether a response has an error for a partition, says that its log has diverged, or says
+/// nothing about it.
 pub(super) fn has_failed(data: &PartitionData) -> bool {
-    data.error_code != 0 || data.diverging_epoch.epoch >= 0
+    data.error_code != 0 || data.diverging_epoch.epoch >= 0 || is_busy(data)
 }
 
 /// The failures of a whole request.
@@ -122,7 +124,13 @@ impl MirrorFetcherState {
         });
 
         match ErrorCode::from_code(data.error_code) {
-            ErrorCode::None => self.on_diverged(id, &data.diverging_epoch),
+            ErrorCode::None if data.diverging_epoch.epoch >= 0 => {
+                self.on_diverged(id, &data.diverging_epoch);
+            }
+            ErrorCode::None => {
+                self.retry_after_error(id, &Problem::other(Cause::Busy));
+                self.shared.offsets.doubt_end(id, self.host.clock.now());
+            }
             ErrorCode::OffsetOutOfRange => self.find_log_start(id),
             code @ (ErrorCode::NotLeaderOrFollower
             | ErrorCode::FencedLeaderEpoch
@@ -372,8 +380,8 @@ impl Remedy {
                 storage::Error::UnsupportedMagic { .. } => {
                     Remedy::End(SourceEvent::Failed(SourceError::OldFormat).into())
                 }
-                // The first batch lies over records of the copy, so the source has lost those. No
-                // comparison shows that once it has deleted everything below the copy's end.
+                // The first batch lies over the end of the copy. A comparison finds out whether the
+                // source has lost records there.
                 storage::Error::NotContiguous { log_end, .. } if *log_end == fetched_from => {
                     Remedy::End(FetchEvent::Diverged.into())
                 }

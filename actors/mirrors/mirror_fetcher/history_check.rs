@@ -2,8 +2,9 @@
 //! restart, a lost connection or a new leader. The partition's state machine decides what follows.
 //! `lost_request.rs` explains when a lost connection needs no check.
 //!
-//! A source that was restored from a backup can reuse leader epochs and offsets for other records,
-//! so the last records are compared. It may also have replaced records that compaction had read.
+//! A leader replaces no records within its epoch, and each fetch names that epoch. So one check
+//! is enough, and nothing depends on the last fetched epoch, which a source may ignore. The source
+//! may also have replaced records that compaction had read.
 //!
 //! Compaction removes the older record of a key because of a newer one. A copy that has not yet
 //! reached the newer record has neither. If a new leader of the source then truncates the newer
@@ -19,14 +20,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::divergence::{self, TwoLogs};
 use mirror::FetchEvent;
+use net::Dialect;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
-use crate::mirrors::source::common_epoch::{SourcePartitionLog, has_large_batch};
+use crate::mirrors::source::comparison::Comparison;
+use crate::mirrors::source::partition_log::{SourcePartitionLog, has_large_batch};
 use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{CallError, find_newer_leader};
 use crate::runtime::tasks::AbortOnDrop;
@@ -47,6 +51,16 @@ pub(super) enum HistoryCheck {
     Running(u64),
     /// The source's log continues ours.
     Done,
+}
+
+/// The result of a comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Continuation {
+    /// The source's log continues ours. Its leader may have forgotten our last epoch; otherwise
+    /// that field is `NONE`.
+    Possible { forgotten_epoch: LeaderEpoch },
+    /// Our log cannot be continued, for this reason.
+    Impossible(FetchEvent),
 }
 
 /// The state shared by the comparisons of one fetcher.
@@ -98,8 +112,8 @@ impl MirrorFetcherState {
                 MirrorFetcherMsg::LeaderReplaced { partition: id, query, leader }
             } else {
                 let _permit = wait_for_turn(&source, &view, &permits).await;
-                let obstacle = find_obstacle(&source, &view, &reaches).await;
-                MirrorFetcherMsg::HistoryCompared { partition: id, query, obstacle }
+                let result = Box::pin(compare(&source, source_epoch, &view, &reaches)).await;
+                MirrorFetcherMsg::HistoryCompared { partition: id, query, result }
             }
         });
         assigned.comparison = Some(AbortOnDrop::new(task));
@@ -110,14 +124,15 @@ impl MirrorFetcherState {
         &mut self,
         id: TopicIdPartition,
         query: u64,
-        obstacle: Result<Option<FetchEvent>, CallError>,
+        result: Result<Continuation, CallError>,
     ) {
         let number = self.number;
         let Some(assigned) = self.end_comparison(id, query) else {
             return;
         };
-        match obstacle {
-            Ok(None) => {
+        match result {
+            Ok(Continuation::Possible { forgotten_epoch }) => {
+                assigned.forgotten_epoch = forgotten_epoch;
                 assigned.history = HistoryCheck::Done;
                 assigned.changed_in = number;
                 self.restart_partition(id);
@@ -125,7 +140,7 @@ impl MirrorFetcherState {
                 self.check_contacts_soon();
                 self.wake();
             }
-            Ok(Some(event)) => self.end(id, event),
+            Ok(Continuation::Impossible(event)) => self.end(id, event),
             Err(failure) => self.on_query_failed(id, failure),
         }
     }
@@ -184,27 +199,38 @@ async fn wait_for_turn<'a>(
     }
 }
 
-/// Why our log cannot be continued, as far as the next fetch would not show it.
-async fn find_obstacle(
+/// Whether the leader of `source_epoch` continues `log`, as far as the next fetch would not show.
+async fn compare(
     source: &SourcePartitionLog,
-    view: &Arc<ReadView>,
+    source_epoch: LeaderEpoch,
+    log: &Arc<ReadView>,
     reaches: &[CompactionReach],
-) -> Result<Option<FetchEvent>, CallError> {
-    if source.contradicts(view).await? {
-        return Ok(Some(FetchEvent::Diverged));
-    }
-    for reach in reaches {
-        // A leader that knows no epoch this new has replaced nothing.
-        let end = source.epoch_end(reach.epoch).await?;
-        if end.is_some_and(|end| end.end_offset > view.log_start() && end.end_offset < reach.end) {
-            // Starting over is safe only if the source has not replaced any of our records.
-            let is_continued = source.continues(view).await?;
-            return Ok(Some(if is_continued {
-                FetchEvent::Outdated
-            } else {
-                FetchEvent::Diverged
-            }));
+) -> Result<Continuation, CallError> {
+    // Heliograph takes a query that names its epoch for a consumer's, and may send that one back
+    // to an earlier truncation. It checks the last fetched epoch instead.
+    let is_heliograph = source.client.dialect(source.timeout).await? == Dialect::Heliograph;
+    let leader_epoch = if is_heliograph { LeaderEpoch::NONE } else { source_epoch };
+    let logs = Comparison { log, source, leader_epoch };
+
+    let offsets = log.log_start()..log.log_end();
+    let mut forgotten_epoch = LeaderEpoch::NONE;
+    if !offsets.is_empty() {
+        let epoch = log.last_epoch();
+        let common = divergence::find_by_records(&logs, offsets.clone(), epoch).await?;
+        if common.end < offsets.end {
+            return Ok(Continuation::Impossible(FetchEvent::Diverged));
+        }
+        if common.is_epoch_forgotten {
+            forgotten_epoch = epoch;
         }
     }
-    Ok(None)
+
+    for reach in reaches {
+        // A leader that knows no epoch this new has replaced nothing.
+        let end = logs.their_epoch_end(reach.epoch).await?;
+        if end.is_some_and(|end| end.end_offset > offsets.start && end.end_offset < reach.end) {
+            return Ok(Continuation::Impossible(FetchEvent::Outdated));
+        }
+    }
+    Ok(Continuation::Possible { forgotten_epoch })
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use mirror::FetchEvent;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 
-use super::epoch_check::EpochCheck;
 use super::history_check::HistoryCheck;
 use super::lost_request::LostRequest;
 use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, gap};
@@ -39,35 +38,28 @@ impl MirrorFetcherState {
                 let Some(assigned) = self.partitions.get_mut(&id) else {
                     return;
                 };
+                // A leader would report an epoch that it has forgotten as a divergence.
+                let last_fetched_epoch = match view.last_epoch() {
+                    epoch if epoch == assigned.forgotten_epoch => LeaderEpoch::NONE,
+                    epoch => epoch,
+                };
                 let position = FetchPosition {
                     topic: assigned.partition.topic.clone(),
                     leader_epoch: assigned.source_epoch,
                     offset: gap::fetch_offset(&mut assigned.gap, view.log_end()),
-                    last_fetched_epoch: view.last_epoch(),
+                    last_fetched_epoch,
                     // Only leaders of our own cluster need these.
                     log_start: Offset::NONE,
                     compare_from: Offset::NONE,
                     mirror_leader_epoch: LeaderEpoch::NONE,
                 };
                 self.session.set(id, position);
-                self.unchecked.insert(id, self.number + 1);
             }
             None => {
                 self.session.remove(id);
                 self.retry_after(id, PARTITION_BACKOFF);
             }
         }
-    }
-
-    /// The new positions in the next request. An empty log has nothing to compare.
-    pub(super) fn unchecked_positions(&self) -> Vec<EpochCheck> {
-        let positions = self.unchecked.keys().filter(|id| self.session.has_sent(**id));
-        positions
-            .filter_map(|id| {
-                Some(EpochCheck { id: *id, position: self.session.position(*id)?.clone() })
-            })
-            .filter(|check| check.position.last_fetched_epoch >= LeaderEpoch(0))
-            .collect()
     }
 
     /// Retries a partition after a delay.
@@ -89,8 +81,14 @@ impl MirrorFetcherState {
     }
 
     pub(super) fn on_partition_timeout(&mut self, id: TopicIdPartition, valid_from: u64) {
-        let current = self.partitions.get(&id);
-        if current.is_some_and(|assigned| assigned.valid_from == valid_from && !assigned.parked) {
+        if let Some(assigned) = self.partitions.get_mut(&id)
+            && assigned.valid_from == valid_from
+            && !assigned.parked
+        {
+            if !assigned.is_fenced() {
+                // Another broker may have led meanwhile.
+                assigned.history = HistoryCheck::Due;
+            }
             self.restart_partition(id);
             self.wake();
         }
@@ -109,8 +107,7 @@ impl MirrorFetcherState {
     pub(super) fn compare_again(&mut self, lost: Option<LostRequest>) {
         self.check_contacts_soon();
         let is_proven = |assigned: &AssignedPartition| {
-            assigned.source_epoch != LeaderEpoch::NONE
-                && lost.is_some_and(|lost| lost.covers(assigned.changed_in))
+            assigned.is_fenced() && lost.is_some_and(|lost| lost.covers(assigned.changed_in))
         };
         let compared = self.partitions.iter_mut().filter(|(_, assigned)| {
             assigned.history == HistoryCheck::Done && !assigned.parked && !is_proven(assigned)

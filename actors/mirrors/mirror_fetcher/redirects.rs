@@ -23,11 +23,6 @@ pub(super) fn on_redirected(fetcher: &mut MirrorFetcherState) -> Retry {
     let broker = fetcher.id.broker;
     tracing::info!(%mirror, broker, "the source prefers a follower; using an older Fetch");
     fetcher.link.was_redirected = true;
-
-    // A leader that redirects has not compared the last fetched epoch.
-    let next = fetcher.number + 1;
-    fetcher.unchecked.extend(fetcher.partitions.keys().map(|id| (*id, next)));
-
     fetcher.restart_session();
     Retry::AtOnce
 }

@@ -10,20 +10,18 @@ use net::{Client, Connection};
 use protocol::api::{ApiKey, Request};
 use protocol::fetch_head::LargeRecords;
 use protocol::ids::TopicId;
-use protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochResponse};
+use protocol::messages::{FetchRequest, FetchResponse};
 use tokio::time::Instant;
 
-use super::epoch_check::{self, EpochCheck};
 use super::lost_request::LostRequest;
 use super::parallel::parts::{self, PartFetch};
 use super::redirects;
-use crate::mirrors::error::Error;
 use crate::mirrors::source::CallError;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// First version that checks the last fetched epoch.
+/// First version that has the last fetched epoch.
 const LAST_FETCHED_EPOCH_FROM: i16 = 12;
 
 /// A Fetch request to a source broker.
@@ -41,9 +39,6 @@ pub(super) struct Fetch {
     pub(super) is_long_poll: bool,
     /// Whether to use a version in which the broker cannot name a follower, if it has one.
     pub(super) is_leader_only: bool,
-    /// Partitions with a new position. With a source before version 12, a separate request checks
-    /// that its log continues from there; later ones check that with each fetch.
-    pub(super) unchecked: Vec<EpochCheck>,
     /// How long the source may be silent.
     pub(super) timeout: Duration,
     /// The request's wait at the source, if a longer silence would hold up forwarded writes.
@@ -124,15 +119,11 @@ impl Fetch {
     }
 
     async fn send(self, connection: &Connection) -> Result<SourceResponse, CallError> {
-        let Fetch { client, broker, client_id, mut request, unchecked, timeout, probe, .. } = self;
+        let Fetch { client, broker, client_id, mut request, timeout, probe, .. } = self;
         let version = connection.version(ApiKey::Fetch).ok_or_else(|| {
             CallError::Link(format!("broker {broker} supports none of our Fetch versions"))
         })?;
         if version < LAST_FETCHED_EPOCH_FROM {
-            let compared = compare(connection, &unchecked, timeout).await;
-            if let Some(response) = compared.map_err(link_error)? {
-                return Ok(SourceResponse { body: response, ..SourceResponse::default() });
-            }
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             for partition in partitions {
                 partition.last_fetched_epoch = -1;
@@ -197,21 +188,4 @@ fn without_response(error: net::Error) -> Result<SourceResponse, CallError> {
 
 fn link_error(error: impl Display) -> CallError {
     CallError::Link(error.to_string())
-}
-
-/// Compares new positions with the source's log. If one of them must not be fetched, the result
-/// replaces the response of the fetch.
-async fn compare(
-    connection: &Connection,
-    unchecked: &[EpochCheck],
-    timeout: Duration,
-) -> Result<Option<FetchResponse>, Error> {
-    // Before version 2 (Kafka 2.1) the response is not reliable.
-    if unchecked.is_empty() || connection.version(ApiKey::OffsetForLeaderEpoch).is_none() {
-        return Ok(None);
-    }
-    let request = Request::from(epoch_check::request(unchecked));
-    let response = connection.call(&request, timeout).await?;
-    let response = OffsetForLeaderEpochResponse::try_from(response)?;
-    Ok(epoch_check::refusals(unchecked, &response))
 }

@@ -39,7 +39,6 @@ impl MirrorFetcherState {
 
     /// Advances the fetch session. After an interruption, the logs are compared again.
     pub(super) fn continue_session(&mut self, response: &SourceResponse) {
-        self.unchecked.retain(|_, first| *first > self.number);
         self.session.on_response(response.body.session_id);
 
         if std::mem::take(&mut self.link.was_interrupted) {

@@ -56,7 +56,6 @@ impl MirrorFetcherState {
             lost: self.link.lost_request.filter(|_| self.link.was_interrupted),
             is_long_poll: !is_short,
             is_leader_only: self.link.was_redirected,
-            unchecked: self.unchecked_positions(),
             timeout: wait + self.config.fetch.request_timeout,
             watched_wait: is_watched.then_some(wait),
             probe: self.sizing.is_probe_due(Instant::now()),

@@ -230,7 +230,7 @@ async fn local_starts(
     let response = client.call(leader, request, SOURCE_TIMEOUT).await?;
     let response = ListOffsetsResponse::try_from(response)?;
 
-    let rows = response.results().filter(|(_, row)| row.error_code == 0);
+    let rows = response.results().filter(|(_, row)| row.error_code == 0 && row.offset >= 0);
     let starts: BTreeMap<(&str, i32), Offset> =
         rows.map(|(topic, row)| ((topic, row.partition_index), Offset(row.offset))).collect();
     let found = partitions.iter().map(|source| {

@@ -127,8 +127,12 @@ impl Fetcher {
     /// Delivers the result of a query about the partition's history.
     fn compared(&self, query: u64, outdated: bool) {
         let partition = self.partition.id();
-        let obstacle = Ok(outdated.then_some(FetchEvent::Outdated));
-        let message = MirrorFetcherMsg::HistoryCompared { partition, query, obstacle };
+        let result = Ok(if outdated {
+            Continuation::Impossible(FetchEvent::Outdated)
+        } else {
+            Continuation::Possible { forgotten_epoch: LeaderEpoch::NONE }
+        });
+        let message = MirrorFetcherMsg::HistoryCompared { partition, query, result };
         self.actor.cast(message).unwrap();
     }
 

@@ -184,7 +184,7 @@ impl RangeQuery<'_> {
         let sizes = if self.with_sizes { self.sizes(leader, partitions).await } else { None };
         let local_starts = self.local_starts(leader, partitions).await;
         let ranges = partitions.iter().enumerate().map(|(index, partition)| {
-            let log_start = log_starts[index].max(0);
+            let log_start = log_starts[index];
             // ListOffsets returns -1 if all records are older than the requested time.
             let start =
                 if wanted[index] < 0 { stable[index] } else { wanted[index].min(stable[index]) };
@@ -236,7 +236,12 @@ impl RangeQuery<'_> {
             let result = found
                 .get(&key(partition))
                 .ok_or_else(|| CallError::other("ListOffsets left a partition out".to_owned()))?;
-            check_partition("ListOffsets", partition, result.error_code).map(|()| result.offset)
+            check_partition("ListOffsets", partition, result.error_code)?;
+            // Only a search by time may find nothing.
+            if timestamp < 0 {
+                super::known_offset(result.offset)?;
+            }
+            Ok(result.offset)
         });
         offsets.collect()
     }

@@ -5,6 +5,7 @@
 //! Its only clock is the runtime's, so that the simulation can run it in virtual time.
 
 pub mod admin;
+pub mod divergence;
 pub mod member;
 pub mod producer;
 pub mod topic;

@@ -212,7 +212,9 @@ impl Topic {
         let request = offsets::request(&[&self.partition(partition)], spec);
         let result = |response: ListOffsetsResponse| {
             let result = response.topics.into_iter().next()?.partitions.into_iter().next()?;
-            Some((result.error_code, result.offset))
+            // A busy broker may answer -1 without an error.
+            (result.error_code != 0 || result.offset >= 0)
+                .then_some((result.error_code, result.offset))
         };
         self.query_leader(partition, request, result).await
     }

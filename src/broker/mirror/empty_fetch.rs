@@ -6,9 +6,9 @@
 //! evidence:
 //!
 //! - A later batch, or the log start in OFFSET_OUT_OF_RANGE. Neither response is empty.
-//! - A repeated, unthrottled empty response for offsets that are not tiered, from a log that is or
-//!   was compacted. See [`LogFacts`]. A broker may tier offsets without saying so, so the repair
-//!   of deleted keys does not accept this.
+//! - A repeated, unthrottled empty response for offsets that the broker reports as being on its
+//!   own disk, if it knows no record there, and its log is or was compacted. See [`LogFacts`].
+//!   A broker that cannot be asked may have tiered them, whatever the topic's policy.
 //!
 //! Otherwise it asks for fewer bytes, waits, and in the end fails with the [`Cause`].
 
@@ -34,6 +34,8 @@ const SUCCESSES_PER_DOUBLING: u32 = 4;
 pub enum Cause {
     #[error("the broker holds them back, because of a quota or for lack of memory")]
     Throttled,
+    #[error("the broker reports no offsets, perhaps because it is overloaded")]
+    Busy,
     #[error("the leader names another replica to read from. Check its replica.selector.class")]
     Redirected,
     #[error("the broker returns no complete batch for that offset")]
@@ -60,6 +62,12 @@ impl Cause {
     }
 }
 
+/// Whether a response without an error has -1 for the end of the log, and so says nothing.
+#[must_use]
+pub fn is_busy(data: &PartitionData) -> bool {
+    data.high_watermark < 0
+}
+
 /// A response without a batch, for an offset that may have one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EmptyFetch {
@@ -81,7 +89,9 @@ impl EmptyFetch {
             Err(error) => !matches!(error, batch::Error::Torn { .. }),
         });
 
-        if has_batch || offsets.is_empty() {
+        if is_busy(data) || (!has_batch && offsets.end < 0) {
+            Some(EmptyFetch::Withheld(Cause::Busy))
+        } else if has_batch || offsets.is_empty() {
             None
         } else if data.preferred_read_replica >= 0 {
             Some(EmptyFetch::Withheld(Cause::Redirected))
@@ -107,8 +117,9 @@ pub struct LogFacts {
 pub struct LocalLog {
     /// The offsets below this one are in tiered storage.
     pub start: i64,
-    /// The offset of the record with the highest timestamp, which is usually the last one.
-    pub newest_record: Option<i64>,
+    /// Whether it has shown a record at the offsets in question: the one with the highest
+    /// timestamp, or the last one.
+    pub has_record: bool,
 }
 
 impl LogFacts {
@@ -116,13 +127,9 @@ impl LogFacts {
     fn doubt(&self, offsets: &Range<i64>, has_timed_out: bool) -> Option<Cause> {
         match self.local {
             Some(local) if offsets.start < local.start => Some(Cause::Tiered),
-            _ if self.is_compacted => None,
             // Kafka leaves a read of its own disk empty only after compaction. Other brokers may
-            // call slow storage local, so this counts only after the full wait.
-            Some(local) if has_timed_out => {
-                let has_record = local.newest_record.is_some_and(|at| offsets.contains(&at));
-                has_record.then_some(Cause::Unexplained)
-            }
+            // call slow storage local, so without a sign of that it counts after the full wait.
+            Some(local) if !local.has_record && (self.is_compacted || has_timed_out) => None,
             Some(_) | None => Some(Cause::Unexplained),
         }
     }

@@ -63,9 +63,9 @@
 //! those offsets.
 //!
 //! **Epochs of the same number.** An epoch is unique only within a cluster. Two clusters that both
-//! had failovers can have written different records in epochs of the same number. So when both
-//! logs have an epoch, their last records in it are compared too ([`overlap`]). If those differ,
-//! the logs have nothing of that epoch in common, and the next lower one is compared.
+//! had failovers can have written different records in epochs of the same number. So the
+//! epochs only limit what two logs have in common, and their last records below that limit are
+//! compared too ([`overlap`]). If those differ, a bisection finds the last ones that agree.
 //!
 //! **A source that lost records.** If the source's log diverges below our log end while mirroring,
 //! this may be the last copy of the records above. The logs are compared again in PREPARING, and

@@ -1,13 +1,14 @@
 //! Applies the rule of [`mirror::empty_fetch`] for one reader: queries the leader for the facts
 //! that the rule needs, and keeps the time.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use mirror::empty_fetch::{
     Cause, EmptyFetch, EmptyFetchRule, LocalLog, LogFacts, ReaderStep, shows_compaction,
 };
 use protocol::api::ApiKey;
-use protocol::batch;
+use protocol::batch::{self, BatchHeader};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::ListOffsetsRequest;
@@ -21,7 +22,8 @@ use crate::{Error, Result, check, only};
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
-/// The fetch that looks for gaps at the start of a log, where compaction has removed the most.
+/// The fetch that looks for gaps at the start of a log, where compaction has removed the most, and
+/// for a record at its end.
 const SAMPLE: FetchOptions = FetchOptions {
     isolation: Isolation::Uncommitted,
     wait: Duration::ZERO,
@@ -65,7 +67,7 @@ impl EmptyFetches {
     ) -> Result<i64> {
         let since = *self.since.get_or_insert_with(Instant::now);
         let facts = match self.rule.in_question(empty) {
-            Some(_) => Box::pin(log_facts(admin, leader, position)).await.map(Some),
+            Some(offsets) => Box::pin(log_facts(admin, leader, position, offsets)).await.map(Some),
             None => Ok(None),
         };
 
@@ -90,15 +92,28 @@ fn failure(position: &ReadPosition, cause: Cause, query_error: Option<Error>) ->
     Error::Failed(format!("{partition}: {}{detail}", cause.describe(*offset)))
 }
 
-async fn log_facts(admin: &Admin, leader: i32, position: &ReadPosition) -> Result<LogFacts> {
+async fn log_facts(
+    admin: &Admin,
+    leader: i32,
+    position: &ReadPosition,
+    offsets: Range<i64>,
+) -> Result<LogFacts> {
     let partition = &position.partition;
-    let has_policy = refused_as_none(has_compact_policy(admin, leader, partition).await)?;
-    let local = refused_as_none(local_log(admin, leader, partition).await)?.flatten();
+    let local = refused_as_none(local_log(admin, leader, partition, &offsets).await)?.flatten();
+    let Some(mut local) = local.filter(|local| local.start <= offsets.start && !local.has_record)
+    else {
+        return Ok(LogFacts { is_compacted: false, local });
+    };
 
-    let is_tiered = local.is_some_and(|local| position.offset < local.start);
-    let is_compacted = has_policy == Some(true)
-        || (!is_tiered && Box::pin(begins_with_gaps(admin, leader, position)).await?);
-    Ok(LogFacts { is_compacted, local })
+    let last = Box::pin(headers_at(admin, leader, position, offsets.end - 1)).await?;
+    local.has_record = last
+        .iter()
+        .any(|batch| batch.base_offset.0 < offsets.end && batch.next_offset().0 > offsets.start);
+
+    let has_policy = refused_as_none(has_compact_policy(admin, leader, partition).await)?;
+    let is_compacted =
+        has_policy == Some(true) || Box::pin(begins_with_gaps(admin, leader, position)).await?;
+    Ok(LogFacts { is_compacted, local: Some(local) })
 }
 
 async fn has_compact_policy(
@@ -119,6 +134,7 @@ async fn local_log(
     admin: &Admin,
     leader: i32,
     partition: &TopicPartition,
+    offsets: &Range<i64>,
 ) -> Result<Option<LocalLog>> {
     let link = admin.client.reconnecting(leader, 0);
     let connection = link.connection(admin.attempt_timeout()).await?;
@@ -128,18 +144,28 @@ async fn local_log(
 
     let newest = list_offset(admin, leader, partition, MAX_TIMESTAMP).await?;
     let start = list_offset(admin, leader, partition, EARLIEST_LOCAL).await?.offset;
-    let newest_record = (newest.timestamp >= 0).then_some(newest.offset);
-    Ok((start >= 0).then_some(LocalLog { start, newest_record }))
+    let has_record = newest.timestamp >= 0 && offsets.contains(&newest.offset);
+    Ok((start >= 0).then_some(LocalLog { start, has_record }))
 }
 
 async fn begins_with_gaps(admin: &Admin, leader: i32, position: &ReadPosition) -> Result<bool> {
     let start = list_offset(admin, leader, &position.partition, EARLIEST).await?.offset;
-    let first = ReadPosition { offset: start, ..position.clone() };
-    let response = admin.call(leader, fetch::request(&[first], SAMPLE)).await?;
+    Ok(start >= 0 && shows_compaction(start, headers_at(admin, leader, position, start).await?))
+}
+
+/// The batches that one fetch returns for another offset of the partition.
+async fn headers_at(
+    admin: &Admin,
+    leader: i32,
+    position: &ReadPosition,
+    offset: i64,
+) -> Result<Vec<BatchHeader>> {
+    let position = ReadPosition { offset, ..position.clone() };
+    let response = admin.call(leader, fetch::request(&[position], SAMPLE)).await?;
 
     let partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
     let batches = partitions.filter_map(|data| data.records).flat_map(batch::split);
-    Ok(shows_compaction(start, batches.map_while(|batch| Some(batch.ok()?.header))))
+    Ok(batches.map_while(|batch| Some(batch.ok()?.header)).collect())
 }
 
 async fn list_offset(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
+use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::ListOffsetsRequest;
 use protocol::queries::{EARLIEST, LAST_WRITE, LATEST};
@@ -66,6 +67,10 @@ impl Admin {
         for (topic, result) in response.results() {
             let partition = TopicPartition::new(topic, result.partition_index);
             check(&partition, result.error_code, None)?;
+            // A busy broker may answer -1 without an error, although every log has both ends.
+            if result.offset < 0 && matches!(spec, OffsetSpec::Earliest | OffsetSpec::Latest(_)) {
+                check(&partition, ErrorCode::OffsetNotAvailable.code(), None)?;
+            }
             let is_time = spec == OffsetSpec::LastWrite;
             offsets.insert(partition, if is_time { result.timestamp } else { result.offset });
         }

@@ -45,12 +45,12 @@ impl Broker {
         next.filter(|_| !fails).ok_or(EmptyFetch::Silent(offset..self.end()))
     }
 
-    fn facts(&self) -> LogFacts {
-        let newest_record = self.records().pop().filter(|at| *at >= self.local_start);
-        let local = LocalLog { start: self.local_start, newest_record };
+    fn facts(&self, offset: i64) -> LogFacts {
+        let has_record = self.records().pop().is_some_and(|at| at >= self.local_start.max(offset));
+        let local = LocalLog { start: self.local_start, has_record };
         LogFacts {
-            // Kafka does not tier a topic whose policy is compaction.
-            is_compacted: self.is_policy_known && self.local_start == 0,
+            // Unlike Kafka, some brokers tier compacted topics.
+            is_compacted: self.is_policy_known,
             local: self.is_local_log_known.then_some(local),
         }
     }
@@ -72,7 +72,7 @@ impl Broker {
                     offset = record + 1;
                     waited = Duration::ZERO;
                 }
-                Err(empty) => match rule.on_empty(&empty, Some(self.facts()), waited) {
+                Err(empty) => match rule.on_empty(&empty, Some(self.facts(offset)), waited) {
                     ReaderStep::SkipTo(end) => offset = end,
                     ReaderStep::Retry(pause) => waited += pause,
                     ReaderStep::Fail(cause) => return (records, Some(cause)),
@@ -118,10 +118,9 @@ proptest! {
         prop_assert!(failure.is_some() || records == all);
 
         let tail = all.last().map_or(0, |last| last + 1);
-        let facts = broker.facts();
         let is_tier_readable = broker.local_start == 0 || broker.remote_bytes_max > 0;
         let is_tail_explained = tail == broker.end()
-            || (tail >= broker.local_start && (facts.is_compacted || facts.local.is_some()));
+            || (tail >= broker.local_start && broker.is_local_log_known);
         prop_assert_eq!(failure.is_none(), is_tier_readable && is_tail_explained);
     }
 }
@@ -149,8 +148,17 @@ fn partial_old_or_redirected_response_is_never_silent() {
 }
 
 #[test]
+fn unknown_end_is_not_the_end_of_the_log() {
+    for (high_watermark, limit) in [(-1, -1), (9, -1)] {
+        let data = PartitionData { high_watermark, ..PartitionData::default() };
+        assert_eq!(EmptyFetch::of(&data, 5..limit), Some(EmptyFetch::Withheld(Cause::Busy)));
+    }
+}
+
+#[test]
 fn records_that_arrive_between_two_empty_responses_are_not_skipped() {
-    let facts = Some(LogFacts { is_compacted: true, local: None });
+    let local = Some(LocalLog { start: 0, has_record: false });
+    let facts = Some(LogFacts { is_compacted: true, local });
     let mut rule = EmptyFetchRule::new(TIMEOUT);
     let steps = [9, 12].map(|end| rule.on_empty(&EmptyFetch::Silent(5..end), facts, TIMEOUT));
     assert_eq!(steps, [ReaderStep::Retry(PAUSE_MIN), ReaderStep::SkipTo(9)]);
@@ -158,8 +166,8 @@ fn records_that_arrive_between_two_empty_responses_are_not_skipped() {
 
 #[test]
 fn offsets_are_not_skipped_if_the_broker_knows_a_record_there_or_does_not_answer() {
-    let local = Some(LocalLog { start: 0, newest_record: Some(8) });
-    let known = Some(LogFacts { is_compacted: false, local });
+    let local = Some(LocalLog { start: 0, has_record: true });
+    let known = Some(LogFacts { is_compacted: true, local });
     for (facts, cause) in [(known, Cause::Unexplained), (None, Cause::Unchecked)] {
         let mut rule = EmptyFetchRule::new(TIMEOUT);
         let empty = EmptyFetch::Silent(5..9);
@@ -171,7 +179,7 @@ fn offsets_are_not_skipped_if_the_broker_knows_a_record_there_or_does_not_answer
 #[test]
 fn empty_local_read_counts_only_after_the_timeout() {
     let step = |waited| {
-        let local = Some(LocalLog { start: 0, newest_record: Some(20) });
+        let local = Some(LocalLog { start: 0, has_record: false });
         let facts = Some(LogFacts { is_compacted: false, local });
         let mut rule = EmptyFetchRule::new(TIMEOUT);
         rule.on_empty(&EmptyFetch::Silent(5..9), None, Duration::ZERO);

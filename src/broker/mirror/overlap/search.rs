@@ -1,5 +1,5 @@
-//! Chooses which records to compare in order to find where two logs diverge within a leader epoch.
-//! Mirrors and backfills both use it, so they agree on the divergence. The caller reads the logs.
+//! Chooses which records to compare in order to find where two logs diverge, where their leader
+//! epochs agree. The caller reads the logs.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ use super::Overlap;
 /// last records.
 const DISTANCE_FACTOR: i64 = 16;
 
-/// A search among the offsets that two logs have in a leader epoch of the same number. It compares
+/// A search among the offsets that two logs have in leader epochs of the same numbers. It compares
 /// the last records first, and bisects the offsets only if those differ or have been removed.
 #[derive(Clone, Debug)]
 pub struct OverlapSearch {
@@ -52,7 +52,7 @@ pub enum Conclusion {
     Deleted,
     /// The last record that both logs have differs.
     Different {
-        /// The end of the common records; `None` if the logs differ from the start of the epoch.
+        /// The end of the common records; `None` if the logs differ from the first offset on.
         common_end: Option<Offset>,
     },
 }
@@ -114,7 +114,7 @@ impl OverlapSearch {
 
     /// Whether the logs differ. The remaining probes only find out where that begins.
     #[must_use]
-    pub fn has_found_difference(&self) -> bool {
+    fn has_found_difference(&self) -> bool {
         matches!(self.conclusion, Conclusion::Different { .. })
     }
 

@@ -1,11 +1,13 @@
-//! Finds where the two logs of a partition diverge. As for a mirror, leader epochs only give an
-//! upper limit, because a source that is restored from a snapshot uses them again. The records
-//! decide.
+//! Reads the two logs of a partition for the search in [`client::divergence`].
 
+use client::divergence::{self, Evidence, TwoLogs};
 use client::topic::Isolation;
-use mirror::overlap::{self, Conclusion, Overlap, OverlapSearch, Probe, ProbeSample};
+use mirror::epochs::EpochEnd;
+use mirror::overlap::{self, Overlap, Probe, ProbeSample};
+use protocol::batch::BatchHeader;
+use protocol::ids::{LeaderEpoch, Offset};
 
-use crate::backfill::error::Result;
+use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::topics::partition::PartitionPair;
 
@@ -18,53 +20,59 @@ pub async fn find(partition: &PartitionPair, source_end: SourceOffset) -> Result
     let Some(epoch) = partition.last_mirrored_epoch.filter(|_| end > StandbyOffset::ZERO) else {
         return Ok(end);
     };
-    let (end, our_start, their_start) = tokio::join!(
-        Box::pin(end_of_common_epochs(partition, epoch, end)),
-        Box::pin(partition.standby.start()),
-        Box::pin(partition.source.start())
-    );
-    let start = our_start?.max(their_start?.same_on_standby());
-    let end = end?;
-    let mut search = OverlapSearch::new(start.into()..end.into());
-    while let Some(probe) = search.probe() {
-        search.record(Some(Box::pin(compare(partition, probe)).await?));
-    }
-    Ok(match search.conclusion() {
-        Conclusion::Same | Conclusion::Deleted => end,
-        Conclusion::Different { common_end } => common_end.map_or(start, StandbyOffset::from),
+    let (our_start, their_start) =
+        tokio::join!(Box::pin(partition.standby.start()), Box::pin(partition.source.start()));
+    let (our_start, their_start) = (our_start?, their_start?);
+
+    let logs = BothLogs { partition, source_start: their_start, source_end };
+    let offsets = our_start.into()..end.into();
+    let common = Box::pin(divergence::find(&logs, offsets, LeaderEpoch(epoch))).await?;
+    Ok(match common.evidence {
+        Evidence::SameRecords | Evidence::Deleted | Evidence::OverlappingBatch => {
+            common.end.into()
+        }
+        Evidence::DifferentRecords => our_start.max(their_start.same_on_standby()),
     })
 }
 
-/// Lowers `end` to the end of the newest leader epoch, from `epoch` down, that both logs have.
-async fn end_of_common_epochs(
-    partition: &PartitionPair,
-    mut epoch: i32,
-    mut end: StandbyOffset,
-) -> Result<StandbyOffset> {
-    // The standby may have lost mirrored records too, and have written others in their place.
-    if epoch >= 0
-        && let Some((_, our_end)) = partition.standby.epoch_end(epoch).await?
-    {
-        end = end.min(our_end);
+/// The standby's log is ours, and the source's is theirs.
+struct BothLogs<'a> {
+    partition: &'a PartitionPair,
+    source_start: SourceOffset,
+    source_end: SourceOffset,
+}
+
+impl TwoLogs for BothLogs<'_> {
+    type Error = Error;
+
+    /// The standby may have lost mirrored records too, and have written others in their place.
+    async fn our_epoch_end(&self, limit: LeaderEpoch) -> Result<EpochEnd> {
+        let found = self.partition.standby.epoch_end(limit.0).await?;
+        let (epoch, end) = found.unwrap_or((limit.0, StandbyOffset::MAX));
+        Ok(EpochEnd { epoch: LeaderEpoch(epoch).min(limit), end_offset: end.into() })
     }
-    // A broker may respond with the epoch -1 if it has no earlier one.
-    while epoch >= 0 && end > StandbyOffset::ZERO {
-        // The source may have deleted the epoch, or not have reached it again since a restore.
-        let Some((their_epoch, their_end)) = partition.source.epoch_end(epoch).await? else {
-            break;
-        };
-        end = end.min(their_end.same_on_standby());
-        if their_epoch >= epoch {
-            break;
-        }
-        // The source lacks this epoch, so continue with the latest one that both may have.
-        epoch = their_epoch;
-        if let Some((our_epoch, our_end)) = partition.standby.epoch_end(epoch).await? {
-            epoch = epoch.min(our_epoch);
-            end = end.min(our_end);
-        }
+
+    async fn their_epoch_end(&self, limit: LeaderEpoch) -> Result<Option<EpochEnd>> {
+        let found = self.partition.source.epoch_end(limit.0).await?;
+        Ok(found
+            .map(|(epoch, end)| EpochEnd { epoch: LeaderEpoch(epoch), end_offset: end.into() }))
     }
-    Ok(end)
+
+    fn their_start(&self) -> impl Future<Output = Result<Offset>> {
+        std::future::ready(Ok(self.source_start.into()))
+    }
+
+    async fn their_batch(&self, offset: Offset) -> Result<Option<BatchHeader>> {
+        let offsets = self.source_start.max(offset.into())..self.source_end;
+        Ok(self.partition.source.first_batch(offsets).await?.map(|batch| batch.header))
+    }
+
+    async fn compare(&self, probe: Probe) -> Result<Option<ProbeSample>> {
+        if probe.from < Offset::from(self.source_start) {
+            return Ok(None);
+        }
+        compare(self.partition, probe).await.map(Some)
+    }
 }
 
 /// Compares the first batches from the probe's offset on that have an offset in common.

@@ -149,10 +149,14 @@ async fn reader_repeats_a_fetch_after_an_unknown_error() {
 
 #[tokio::test]
 async fn compacted_tail_is_skipped_without_describe_configs() {
-    for local_start in [Some(0), None] {
-        assert_eq!(read_all(Source::compacted(local_start)).await, [1, 4]);
-        assert_eq!(sample(Source::compacted(local_start)).await, Ok(None));
-    }
+    assert_eq!(read_all(Source::compacted(Some(0))).await, [1, 4]);
+    assert_eq!(sample(Source::compacted(Some(0))).await, Ok(None));
+}
+
+#[tokio::test]
+async fn empty_response_proves_nothing_if_the_broker_cannot_say_what_is_local() {
+    let result = sample(Source::compacted(None)).await;
+    assert!(matches!(result, Err(CallError::Source(SourceError::Temporary { .. }))), "{result:?}");
 }
 
 #[tokio::test]

@@ -1,0 +1,231 @@
+//! A source that has lost nothing, although its answers resemble a loss. The copy continues without
+//! an operator.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actors::runtime::entropy::Entropy;
+use protocol::api::{ApiKey, Request, Response};
+use protocol::batch::{self, RecordBatch};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{LeaderEpoch, Offset};
+use protocol::messages::fetch_response::{EpochEndOffset, PartitionData};
+use tracing::Level;
+
+use crate::harness::faults::proxy::{Proxy, RequestFaults, Rewriter};
+use crate::harness::mirroring::clients::Producer;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use crate::harness::mirroring::pair::{self, Pair, restart, start_site};
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
+use crate::harness::simulation::{Crash, in_virtual_time};
+use crate::harness::trace::Trace;
+
+/// How the proxy changes what a Kafka says.
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Disguise {
+    #[default]
+    Nothing,
+    /// Compaction has removed all batches of an epoch, and a new replica leads that never saw it.
+    /// It reports the previous epoch instead, with this end.
+    Forgets { epoch: LeaderEpoch, previous: LeaderEpoch, end: i64 },
+    /// Kafka 2.3 during a reassignment: its Metadata has an outdated leader epoch.
+    StaleEpochs,
+}
+
+#[derive(Default)]
+struct Kafka(Mutex<Disguise>);
+
+impl Kafka {
+    fn set(&self, disguise: Disguise) {
+        *self.0.lock().unwrap() = disguise;
+    }
+}
+
+impl Rewriter for Kafka {
+    fn on_response(&self, request: &Request, response: &mut Response) -> Duration {
+        match (*self.0.lock().unwrap(), request, response) {
+            (
+                Disguise::Forgets { epoch, previous, end },
+                _,
+                Response::OffsetForLeaderEpoch(body),
+            ) => {
+                let found = &mut body.topics[0].partitions[0];
+                if found.leader_epoch == epoch.0 || found.leader_epoch == previous.0 {
+                    (found.leader_epoch, found.end_offset) = (previous.0, end);
+                }
+            }
+            (
+                Disguise::Forgets { epoch, previous, end },
+                Request::Fetch(fetch),
+                Response::Fetch(body),
+            ) => {
+                let mut requested = fetch.topics.iter().flat_map(|topic| &topic.partitions);
+                let names_epoch = requested.any(|position| position.last_fetched_epoch == epoch.0);
+                for data in body.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    remove_batches(data, epoch);
+                    if names_epoch && data.error_code == ErrorCode::None.code() {
+                        data.records = None;
+                        data.diverging_epoch =
+                            EpochEndOffset { epoch: previous.0, end_offset: end };
+                    }
+                }
+            }
+            (Disguise::StaleEpochs, _, Response::ApiVersions(body)) => {
+                let mut apis = body.api_keys.iter_mut();
+                apis.find(|api| api.api_key == ApiKey::Metadata as i16).unwrap().max_version = 8;
+            }
+            (Disguise::StaleEpochs, _, Response::Metadata(body)) => {
+                for partition in body.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    partition.leader_epoch = 0;
+                }
+            }
+            (Disguise::StaleEpochs, _, Response::Fetch(body)) => {
+                for data in body.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                    data.current_leader = Default::default();
+                }
+            }
+            _ => {}
+        }
+        Duration::ZERO
+    }
+}
+
+fn remove_batches(data: &mut PartitionData, epoch: LeaderEpoch) {
+    let batches = batch::split(data.records.take().unwrap_or_default()).map(Result::unwrap);
+    let kept = batches.filter(|batch| batch.header.leader_epoch != epoch);
+    data.records = Some(kept.flat_map(|batch: RecordBatch| batch.bytes).collect());
+}
+
+/// Runs a story with a source that has three records in each of two leader epochs.
+fn run(disguise: Disguise, story: impl AsyncFnOnce(&mut Pair, &Kafka)) {
+    in_virtual_time(1, pair::trace_level(), async |trace: &Trace| {
+        let source = start_site(2, false, trace).await;
+        let standby = start_site(3, false, trace).await;
+        let kafka = Arc::new(Kafka(Mutex::new(disguise)));
+        let faults = RequestFaults::new(Entropy::seeded(1), trace).with_rewriter(kafka.clone());
+        let proxy = Proxy { poses_as_kafka: true, faults: Some(Arc::new(faults)) };
+        standby.cluster.to_source.pass_through(proxy);
+        source.create_topic(TOPIC, 1).await;
+
+        let mut pair = Pair::new(1, source, standby, 1);
+        pair.write(3).await;
+        restart(&mut pair.source, Crash::Kill).await;
+        pair.write(3).await;
+        pair.standby.create_mirror(&pair.source).await;
+        pair.standby.start(Start::Keep).await;
+        Box::pin(story(&mut pair, &kafka)).await;
+        pair.end(trace).await;
+    });
+}
+
+/// Lets the source forget the copy's last epoch while the link is broken. It then reports that
+/// the previous epoch ends at `end`. The truth is 6, where the next one begins.
+async fn forget_last_epoch(pair: &mut Pair, kafka: &Kafka, end: i64) -> Disguise {
+    pair.converge().await;
+    pair.standby.cluster.to_source.cut();
+    restart(&mut pair.source, Crash::Kill).await;
+    pair.write(3).await;
+
+    let (_, log) = pair.source.leader(0).await;
+    let [previous, epoch, next] = [2, 5, 6].map(|at| log.epoch_at(Offset(at)).unwrap());
+    assert!(previous < epoch && epoch < next);
+    kafka.set(Disguise::Forgets { epoch, previous, end });
+    pair.standby.cluster.to_source.heal();
+    Disguise::Forgets { epoch, previous, end: 6 }
+}
+
+#[test]
+fn copy_continues_if_the_source_has_forgotten_its_last_epoch() {
+    run(Disguise::Nothing, async |pair, kafka| {
+        forget_last_epoch(pair, kafka, 6).await;
+        assert_eq!(pair.converge().await.len(), 9);
+    });
+}
+
+#[test]
+fn next_leader_resumes_a_copy_that_has_failed_because_of_a_forgotten_epoch() {
+    run(Disguise::Nothing, async |pair, kafka| {
+        let truth = forget_last_epoch(pair, kafka, 3).await;
+        pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+        restart(&mut pair.standby, Crash::Kill).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+
+        kafka.set(truth);
+        restart(&mut pair.standby, Crash::Kill).await;
+        assert_eq!(pair.converge().await.len(), 9);
+    });
+}
+
+#[test]
+fn outdated_leader_epochs_of_an_old_kafka_do_not_stop_the_copy() {
+    run(Disguise::StaleEpochs, async |pair, _| assert_eq!(pair.converge().await.len(), 6));
+}
+
+async fn wait_for_end(site: &Site, end: i64) {
+    site.wait_for("the log's end", |row| row.high_watermark == end).await;
+}
+
+/// The first cluster deletes into a batch that the middle one has not copied. That one starts over
+/// inside the batch, and the last one leaves a gap up to there before the batch arrives.
+#[test]
+fn batch_over_a_gap_at_the_end_of_a_chain_is_no_loss() {
+    in_virtual_time(1, Level::INFO, async |trace: &Trace| {
+        let mut first = start_site(2, false, trace).await;
+        let mut middle = start_site(3, false, trace).await;
+        let mut last = start_site(4, false, trace).await;
+        let withholder = Arc::new(Withholder::default());
+        let faults =
+            RequestFaults::new(Entropy::seeded(1), trace).with_rewriter(withholder.clone());
+        let proxy = Proxy { poses_as_kafka: true, faults: Some(Arc::new(faults)) };
+        middle.cluster.to_source.pass_through(proxy);
+
+        first.create_topic(TOPIC, 1).await;
+        let mut producer = Producer::default();
+        producer.write(&first, 0, &[0, 1, 2]).await;
+        middle.create_mirror(&first).await;
+        middle.start(Start::Keep).await;
+        wait_for_end(&middle, 3).await;
+        last.create_mirror(&middle).await;
+        last.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", "86400000").await;
+        last.start(Start::Keep).await;
+        wait_for_end(&last, 3).await;
+
+        *withholder.0.lock().unwrap() = true;
+        producer.write(&first, 0, &[3, 4, 5, 6, 7]).await;
+        let all = first.records(0).await;
+        first.delete_records(0, 6).await;
+        wait_for_end(&last, 6).await;
+        *withholder.0.lock().unwrap() = false;
+
+        retry("the whole copy", async || match last.records(0).await {
+            held if held == all => Ok(()),
+            held => Err(format!("{held:?}")),
+        })
+        .await;
+        last.wait_for("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
+
+        trace.end();
+        for site in [&mut first, &mut middle, &mut last] {
+            site.cluster.end().await;
+        }
+    });
+}
+
+/// While it is on, responses have no records, as if tiered storage were slow.
+#[derive(Default)]
+struct Withholder(Mutex<bool>);
+
+impl Rewriter for Withholder {
+    fn concerns(&self, _: ApiKey) -> bool {
+        *self.0.lock().unwrap()
+    }
+
+    fn on_response(&self, _: &Request, response: &mut Response) -> Duration {
+        let Response::Fetch(body) = response else { return Duration::ZERO };
+        for data in body.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            data.records = None;
+        }
+        Duration::from_millis(100)
+    }
+}
