@@ -1,8 +1,8 @@
 //! The brokers' sessions with this controller: soft state, never in the log. Pure: time is an
 //! argument.
 //!
-//! A broker that has not called this node in its recent terms as controller gets only the rest of a
-//! session. Otherwise a dead broker would lead for as long as no term outlasts a session.
+//! A broker that has not called this node in its recent terms as controller gets only the rest of
+//! a session. Otherwise a dead broker would lead for as long as no term outlasts a session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,9 +87,11 @@ impl Sessions {
         }
     }
 
-    /// What this node's next term inherits.
+    /// What this node's next term inherits. A broker that has expired is fenced, so if it leads
+    /// again by then, it has returned.
     pub fn silences(&self, now: Instant) -> Silences {
-        let silent = self.brokers.iter().filter(|(id, _)| self.is_silent(**id));
+        let silent =
+            self.brokers.iter().filter(|(id, session)| self.is_silent(**id) && !session.expired);
         let brokers = silent.map(|(id, session)| {
             let in_this_term =
                 self.reachable_at.max(session.last_heartbeat) - session.last_heartbeat;

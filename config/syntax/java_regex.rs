@@ -32,8 +32,9 @@ pub fn for_regex_crate(pattern: &str) -> Result<String, String> {
         simplify(&mut ast, &mut false);
     }
 
-    let hir = Translator::new().translate(&text, &ast);
-    hir.map(|hir| hir.to_string()).map_err(|error| error.kind().to_string())
+    // The translated form is no use for printing: it turns `(?:a+)?` into the lazy `a+?`.
+    Translator::new().translate(&text, &ast).map_err(|error| error.kind().to_string())?;
+    Ok(ast.to_string())
 }
 
 /// The pattern in the syntax of the `regex` crate. [`simplify`] corrects the meaning of `(?i)`.

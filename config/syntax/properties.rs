@@ -171,7 +171,7 @@ fn logical_lines(text: &Text<'_>) -> Vec<LogicalLine> {
                 continue;
             }
             joined.number = line;
-        } else if sets_secret(content) {
+        } else if sets_secret(content) && !continues_list(&joined.text, content) {
             joined.joined_secret.get_or_insert(line);
         }
         if !text.is_intact(content) {
@@ -197,6 +197,11 @@ fn sets_secret(line: &str) -> bool {
     let (key, value) = split_entry(line.trim_start_matches(['#', '!']).trim_start());
     let is_lone_word = value.trim_end_matches('\\').is_empty() && !line.contains(['=', ':']);
     is_name_of_secret(key) && !is_lone_word
+}
+
+/// An element such as `TOKEN://:9094` only looks like a setting with a colon.
+fn continues_list(before: &str, line: &str) -> bool {
+    before.trim_end().ends_with(',') && !line.contains('=')
 }
 
 fn ends_in_escape(text: &str) -> bool {
@@ -372,6 +377,7 @@ mod tests {
         for text in [
             "sasl.jaas.config=a.B required \\\n password=\"a\" \\\n oauth.client.secret=\"b\";",
             "topics=a,\\\n  top.secret",
+            "listeners=A://:9092, \\\n  OAUTH_TOKEN://:9094,\\\n  vault.secret:9092",
         ] {
             assert_eq!(parse_properties(text).map(|read| read.len()), Ok(1), "{text}");
         }

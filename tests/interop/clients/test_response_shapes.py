@@ -9,7 +9,8 @@ from harness.protocol import wire
 from harness.protocol.group_offsets import coordinator
 from harness.protocol.wire import TAGS, compact_array, compact_string
 
-METADATA, INIT_PRODUCER_ID, ADD_OFFSETS_TO_TXN, TXN_OFFSET_COMMIT, OFFSET_DELETE = 3, 22, 25, 28, 47
+METADATA, OFFSET_DELETE = 3, 47
+INIT_PRODUCER_ID, ADD_OFFSETS_TO_TXN, TXN_OFFSET_COMMIT = 22, 25, 28
 UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_MEMBER_ID = 3, 25
 
 
@@ -51,7 +52,7 @@ def test_group_with_only_pending_offsets_refuses_an_unknown_member(single, uniqu
             return reader.int32() or reader.int16()
 
         harness.eventually(lambda: commit(-1, "") == 0, what="the first commit")
-        assert commit(5, "stranger") == UNKNOWN_MEMBER_ID
+        assert commit(5, "unknown") == UNKNOWN_MEMBER_ID
 
 
 @pytest.mark.mirroring  # Kafka's own answer depends on how long the creation takes

@@ -112,7 +112,7 @@ def test_foreign_key_of_a_command_config_is_ignored(tools, save):
     (b"# a\nssl.key.password=hunter2\xe4", "Line 2: it is not valid UTF-8"),
     ("security.protocol=SSL".encode("utf-16-le"), "Line 1: it is not valid UTF-8"),
     (b"ssl.key.password=\nhunter2", "Line 2: it seems to continue 'ssl.key.password'"),
-    (b"security.protocol=SSL\\\nssl.key.password=hunter2", "Invalid value"),
+    (b"security.protocol=SSL\\\nssl.key.password=hunter2", "Line 2: its secret would join"),
 ])
 def test_mistake_in_a_command_config_is_refused_without_the_password(tools, save, content,
                                                                      expected):

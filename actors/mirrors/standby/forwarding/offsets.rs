@@ -16,7 +16,7 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorName};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::coordinators::{self, GROUP};
@@ -86,6 +86,7 @@ async fn run_at_sources(
     topics: &BTreeSet<TopicId>,
     is_unanswered: &AtomicBool,
 ) -> OffsetResult {
+    let queues_until = Instant::now() + TIMEOUT / 2;
     let image = host.image();
     let mut parts: BTreeMap<MirrorName, Vec<TopicId>> = BTreeMap::new();
     for topic in topics {
@@ -104,8 +105,15 @@ async fn run_at_sources(
             context_of(host, mirrors, &mirror).await.ok_or(OffsetFailure::Unreachable)?;
         let by_source_id = image.by_source_id(topics.iter().copied());
         let topics: BTreeSet<_> = topics.into_iter().collect();
-        let group =
-            SourceGroup { context, image: &image, group_id, topics, by_source_id, is_unanswered };
+        let group = SourceGroup {
+            context,
+            image: &image,
+            group_id,
+            topics,
+            by_source_id,
+            is_unanswered,
+            queues_until,
+        };
         match (group.run(step).await, &mut merged) {
             (Err(NOT_FOUND), _) => {}
             (Err(failure), _) => return Err(failure),
@@ -150,6 +158,8 @@ struct SourceGroup<'a> {
     by_source_id: BTreeMap<TopicId, TopicId>,
     /// Set while a request is on its way.
     is_unanswered: &'a AtomicBool,
+    /// A call that got its lane later would be cancelled at the timeout, which closes the lane.
+    queues_until: Instant,
 }
 
 impl SourceGroup<'_> {
@@ -234,8 +244,9 @@ impl SourceGroup<'_> {
                 }
             })?,
         };
-        let mut lane =
-            shared.standby.offset_lanes.take(client, broker, lanes::of_one_mirror(host)).await;
+        let lane = shared.standby.offset_lanes.take(client, broker, lanes::of_one_mirror(host));
+        let lane = timeout_at(self.queues_until, lane).await;
+        let mut lane = lane.map_err(|_| OffsetFailure::Unreachable)?;
         let connection = lane.connect(TIMEOUT).await.ok_or(OffsetFailure::Unreachable)?;
         // Another cluster may have taken over the address, and old versions have no topic ids.
         check_cluster(host, &shared.name, lane.cluster_id())

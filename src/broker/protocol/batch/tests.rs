@@ -354,7 +354,8 @@ fn block_that_exceeds_the_effort_is_not_begun() {
     let length = i32::try_from(raw.len()).unwrap().to_be_bytes();
     let framed = concat(&[&Compression::Snappy.compress(b"first"), &length, raw]);
 
-    for batch in [lz4, legacy_lz4, rebuild(header, raw), rebuild(header, &framed)] {
+    assert_eq!(quick(&legacy_lz4.bytes, &rules(), &mut (1 << 20)), Some(false));
+    for batch in [lz4, rebuild(header, raw), rebuild(header, &framed)] {
         let mut effort_left = 1 << 20;
         assert_eq!(quick(&batch.bytes, &rules(), &mut effort_left), None);
         assert_eq!(effort_left, 1 << 20);

@@ -108,12 +108,11 @@ pub struct Lz4Reader<B> {
 
 impl<B: AsRef<[u8]>> Lz4Reader<B> {
     pub(super) fn new(compressed: B, header: FrameHeader, origin: Origin) -> Lz4Reader<B> {
-        let block_bytes = compressed.as_ref().len().saturating_mul(EXPANSION_MAX);
         Lz4Reader {
             compressed,
             origin,
             next_block: Some(header.size),
-            block: vec![0; block_bytes.min(header.block_bytes)],
+            block: Vec::new(),
             header,
             filled: 0,
             position: 0,
@@ -144,6 +143,8 @@ impl<B: AsRef<[u8]>> Lz4Reader<B> {
             return Err(corrupt("wrong checksum of a block"));
         }
 
+        // Not before now, so that the caller can weigh the effort first.
+        self.block.resize(all.len().saturating_mul(EXPANSION_MAX).min(self.header.block_bytes), 0);
         let filled = if field & NOT_COMPRESSED == 0 {
             lz4_flex::block::decompress_into(data, &mut self.block).map_err(io::Error::other)?
         } else {

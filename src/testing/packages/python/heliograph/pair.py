@@ -26,8 +26,8 @@ class MirroredPair:
         with ExitStack() as clusters:
             self.source = clusters.enter_context(
                 Cluster(nodes, topics=topics, arguments=arguments, **options))
-            self.destination = clusters.enter_context(
-                Cluster(nodes, arguments=[*arguments, "--without-contents", "--port=0"], **options))
+            empty = [*arguments, "--without-contents", "--port=0"]
+            self.destination = clusters.enter_context(Cluster(nodes, arguments=empty, **options))
             with tempfile.NamedTemporaryFile("w", buffering=1) as plain:
                 plain.write(f"bootstrap.servers={self.source.bootstrap}\n")
                 self._run("--create", "--mirror-config", self.source.client_file() or plain.name)
