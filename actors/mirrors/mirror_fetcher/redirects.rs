@@ -1,9 +1,9 @@
 //! Keeps copying from a leader that sends its readers to a follower (KIP-392), by fetching in a
 //! version in which it cannot do that.
 //!
-//! That version checks neither the last fetched epoch nor the topic's id. The first is checked as
-//! for any old source, by `epoch_check.rs`. For the second, the broker is asked for its topics'
-//! ids after each response. An id never returns, so the records are from the topic with that id.
+//! That version checks neither the last fetched epoch nor the topic's id. The first is not
+//! needed: see `history_check.rs`. For the second, the broker is asked for its topics' ids after
+//! each response. An id never returns, so the records are from the topic with that id.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

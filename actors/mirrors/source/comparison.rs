@@ -47,6 +47,10 @@ impl TwoLogs for Comparison<'_> {
         self.source.start().await
     }
 
+    async fn their_end(&self) -> Result<Offset, CallError> {
+        self.source.end().await
+    }
+
     async fn their_batch(&self, offset: Offset) -> Result<Option<BatchHeader>, CallError> {
         self.source.next_header(offset).await
     }
@@ -136,12 +140,9 @@ impl SourcePartitionLog {
 
 /// The part of `log` that a truncation may leave.
 fn prefix_to_keep(log: &ReadView, common: CommonPart, source_start: Offset) -> CommonPrefix {
-    let CommonPart { end, evidence, is_epoch_forgotten } = common;
+    let CommonPart { end, evidence, .. } = common;
     match evidence {
-        Evidence::SameRecords => {
-            let mimics_loss = is_epoch_forgotten && end == log.log_end();
-            CommonPrefix { mimics_loss, ..CommonPrefix::proven(end) }
-        }
+        Evidence::SameRecords => CommonPrefix::proven(end),
         Evidence::Deleted => CommonPrefix::at_most(end),
         // One leader has written the whole epoch, so its deleted records may differ too.
         Evidence::DifferentRecords => {
@@ -150,9 +151,7 @@ fn prefix_to_keep(log: &ReadView, common: CommonPart, source_start: Offset) -> C
         }
         Evidence::OverlappingBatch => match last_gaps_start(log) {
             // The source is a copy, whose own first batch has arrived after we had left the gap.
-            Some(start) if start <= end => {
-                CommonPrefix { mimics_loss: true, ..CommonPrefix::proven(start) }
-            }
+            Some(start) if start <= end => CommonPrefix::proven(start),
             // The source has lost records. One more offset goes, so that the copy continues after
             // a gap, which aborts transactions whose end the source may have lost too.
             Some(_) | None => CommonPrefix::at_most(Offset((end.0 - 1).max(0))),

@@ -30,6 +30,9 @@ pub trait TwoLogs {
     /// The first offset that they have not deleted.
     fn their_start(&self) -> impl Future<Output = Result<Offset, Self::Error>>;
 
+    /// Their high watermark, above which they may have batches that they do not show.
+    fn their_end(&self) -> impl Future<Output = Result<Offset, Self::Error>>;
+
     /// Their first batch that ends above `offset`, or above their start if that is higher.
     fn their_batch(
         &self,
@@ -140,7 +143,7 @@ async fn limit_by_epochs<L: TwoLogs>(
             // A replica learns epochs from batches, so it lacks those that compaction has emptied.
             Some(theirs) => {
                 let from = logs.our_epoch_end(theirs.epoch).await?.end_offset;
-                if from < end && older_epoch_at(logs, from, ours.epoch).await?.is_none() {
+                if from < end && has_no_older_epoch(logs, from..end, ours.epoch).await? {
                     return Ok(EpochLimit { end, is_epoch_forgotten: true });
                 }
                 theirs.epoch
@@ -153,6 +156,18 @@ async fn limit_by_epochs<L: TwoLogs>(
         has_diverged = true;
     }
     Ok(EpochLimit { end, is_epoch_forgotten: false })
+}
+
+/// Whether they show that no epoch below `ours` has taken its place at these offsets.
+async fn has_no_older_epoch<L: TwoLogs>(
+    logs: &L,
+    offsets: Range<Offset>,
+    ours: LeaderEpoch,
+) -> Result<bool, L::Error> {
+    // This comes first, because the end can rise over a batch that was hidden.
+    let is_readable = logs.their_end().await? >= offsets.end;
+    let next = Box::pin(logs.their_batch(offsets.start)).await?;
+    Ok(next.map_or(is_readable, |batch| batch.leader_epoch >= ours))
 }
 
 /// The epoch of their next batch from `offset` on, if it is older than `ours`. Epochs never fall

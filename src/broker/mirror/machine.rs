@@ -308,11 +308,7 @@ impl PartitionMirror {
     /// Whether it waits for the result of [`MirrorEffect::CompareLogs`].
     #[must_use]
     pub fn is_comparing(&self) -> bool {
-        matches!(
-            self,
-            PartitionMirror::Preparing { step: PreparingStep::Comparing { .. }, .. }
-                | PartitionMirror::Failed { failure: PartitionFailure::InheritedLoss { .. }, .. }
-        )
+        matches!(self, PartitionMirror::Preparing { step: PreparingStep::Comparing { .. }, .. })
     }
 
     /// Whether a stop has fixed the end of the copy, and is now ending its open transactions.

@@ -60,9 +60,6 @@ pub struct CommonPrefix {
     pub end: Offset,
     /// Whether all records below `end` are known to be shared.
     pub is_proven: bool,
-    /// Whether the source only seems to lack records of ours: it has forgotten our last epoch, or
-    /// its first batch lies over a gap at our log's end.
-    pub mimics_loss: bool,
 }
 
 impl CommonPrefix {
@@ -81,7 +78,6 @@ impl CommonPrefix {
             source_end: Offset::ZERO,
             end,
             is_proven: false,
-            mimics_loss: false,
         }
     }
 }

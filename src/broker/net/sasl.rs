@@ -50,7 +50,7 @@ pub struct Sasl {
     connector: Arc<dyn Connector>,
     /// Kept with its cached token until a file that the settings name changes.
     latest: Mutex<Option<Arc<Identity>>>,
-    /// Slows down after a refusal, and from the start with IAM, whose brokers all have a limit.
+    /// Slows down after a refusal, and at first with IAM, whose brokers all have a limit.
     pace: LoginPace,
 }
 

@@ -113,7 +113,6 @@ fn result_of(
             let is_proven = input.bool().ok()?;
             SourceEvent::Compared(CommonPrefix {
                 is_copy_start: false,
-                mimics_loss: false,
                 source_start,
                 source_end,
                 end,

@@ -143,16 +143,16 @@ fn copy_continues_if_the_source_has_forgotten_its_last_epoch() {
 }
 
 #[test]
-fn next_leader_resumes_a_copy_that_has_failed_because_of_a_forgotten_epoch() {
+fn loss_that_later_looks_like_a_forgotten_epoch_waits_for_a_start() {
     run(Disguise::Nothing, async |pair, kafka| {
         let truth = forget_last_epoch(pair, kafka, 3).await;
         pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+        kafka.set(truth);
         restart(&mut pair.standby, Crash::Kill).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
         pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
 
-        kafka.set(truth);
-        restart(&mut pair.standby, Crash::Kill).await;
+        pair.standby.start(Start::Keep).await;
         assert_eq!(pair.converge().await.len(), 9);
     });
 }

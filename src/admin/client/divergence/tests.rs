@@ -56,6 +56,10 @@ impl TwoLogs for Model {
         Ok(Offset(self.their_start))
     }
 
+    async fn their_end(&self) -> Result<Offset, Infallible> {
+        Ok(end(self.theirs))
+    }
+
     async fn their_batch(&self, offset: Offset) -> Result<Option<BatchHeader>, Infallible> {
         let from = offset.max(Offset(self.their_start));
         Ok(records(self.theirs).find(|(at, ..)| *at >= from).map(|(at, epoch, _)| {
@@ -121,6 +125,14 @@ fn forgotten_epoch_is_no_loss_unless_an_older_one_has_taken_its_place() {
     assert_eq!(Model::new("0011", "00...2").search(), (4, Evidence::SameRecords, true));
     assert_eq!(Model::new("0011", "000..2").search(), (2, Evidence::SameRecords, false));
     assert_eq!(Model::new("0011", "00..02").search(), (2, Evidence::SameRecords, false));
+}
+
+#[test]
+fn epoch_is_not_forgotten_if_its_offsets_are_above_their_high_watermark() {
+    let model = Model { known: Some("00002"), ..Model::new("0011", "00") };
+    assert_eq!(model.search(), (2, Evidence::SameRecords, false));
+    let model = Model { known: Some("00002"), ..Model::new("0011", "00...") };
+    assert_eq!(model.search(), (4, Evidence::SameRecords, true));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! FAILED and the ways out of it. Decides what each error means for the partition; the delays are
 //! in `retry`.
 
-use protocol::ids::{LeaderEpoch, TimestampMs};
+use protocol::ids::TimestampMs;
 
 use super::leading::write;
 use super::{
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::problem::Problem;
 use crate::retry::{AUTHORIZATION_RETRY_MS, PROBE_BACKOFF, UNREACHABLE_LIMIT_MS};
-use crate::states::{DesiredState, MirroringState};
+use crate::states::MirroringState;
 use crate::stored::{NOT_RETRIED, StoredState, TOPIC_MISSING};
 
 /// How a failure is retried.
@@ -37,12 +37,6 @@ pub enum PartitionFailure {
         /// Probes so far, in memory only.
         probes: u32,
     },
-    /// An earlier leader has found that the source lacks records. Like `Permanent`, but the logs
-    /// are compared once more: an older build may have mistaken something else for that loss.
-    InheritedLoss {
-        /// Comparisons requested so far, in memory only.
-        probes: u32,
-    },
     /// Not retried automatically; a start by the operator tries once more.
     Permanent,
 }
@@ -53,9 +47,6 @@ impl PartitionFailure {
     pub(super) fn of_row(row: &StoredState) -> PartitionFailure {
         match row.attempt {
             0 => PartitionFailure::Unreachable { probes: 0 },
-            NOT_RETRIED if matches!(row.reason, Some(Problem::Diverged { .. })) => {
-                PartitionFailure::InheritedLoss { probes: 0 }
-            }
             NOT_RETRIED => PartitionFailure::Permanent,
             TOPIC_MISSING => PartitionFailure::TopicMissing { probes: 0 },
             _ => PartitionFailure::Retrying,
@@ -166,8 +157,7 @@ pub(super) fn enter(
     let delay = match failure {
         PartitionFailure::Unreachable { probes }
         | PartitionFailure::NotAuthenticated { probes }
-        | PartitionFailure::TopicMissing { probes }
-        | PartitionFailure::InheritedLoss { probes } => {
+        | PartitionFailure::TopicMissing { probes } => {
             Some(PROBE_BACKOFF.delay_ms(probes.saturating_add(1), seed))
         }
         PartitionFailure::NotAuthorized => Some(AUTHORIZATION_RETRY_MS),
@@ -197,11 +187,6 @@ pub(super) fn on_timer_fired(
         PartitionFailure::TopicMissing { probes } => {
             let failure = PartitionFailure::TopicMissing { probes: probes.saturating_add(1) };
             probe(MirrorEffect::QuerySource, context, failure, now)
-        }
-        PartitionFailure::InheritedLoss { probes } => {
-            let failure = PartitionFailure::InheritedLoss { probes: probes.saturating_add(1) };
-            let (epoch, backfilled_epoch) = (LeaderEpoch(i32::MAX), LeaderEpoch::NONE);
-            probe(MirrorEffect::CompareLogs { epoch, backfilled_epoch }, context, failure, now)
         }
         PartitionFailure::NotAuthenticated { probes } => {
             let failure = PartitionFailure::NotAuthenticated { probes: probes.saturating_add(1) };
@@ -245,15 +230,6 @@ pub(super) fn on_source(
         {
             retry(context)
         }
-        // Logs that merely agree are not enough: the source may have deleted or compacted all that
-        // showed a real loss. PREPARING then checks that no record would be removed.
-        (PartitionFailure::InheritedLoss { .. }, SourceEvent::Compared(found)) => {
-            if found.mimics_loss && context.lead.desired == DesiredState::Active {
-                return retry(context);
-            }
-            let failure = PartitionFailure::Permanent;
-            (PartitionMirror::Failed { context, failure }, vec![MirrorEffect::CancelTimer])
-        }
         (
             PartitionFailure::Unreachable { .. },
             SourceEvent::Failed(SourceError::Unreachable { .. }),
@@ -277,7 +253,6 @@ pub(super) fn on_source(
             | PartitionFailure::NotAuthenticated { .. }
             | PartitionFailure::Retrying
             | PartitionFailure::TopicMissing { .. }
-            | PartitionFailure::InheritedLoss { .. }
             | PartitionFailure::Permanent,
             SourceEvent::Facts(_)
             | SourceEvent::Compared(_)
@@ -295,9 +270,10 @@ pub(super) fn retry(context: Box<Context>) -> TransitionOutcome {
         return keep(PartitionMirror::Failed { context, failure: PartitionFailure::Permanent });
     }
     let (state, then) = match context.row.previous {
-        MirroringState::EpochFencing => {
-            (MirroringState::EpochFencing, NextStep::Fence { source_epoch: LeaderEpoch::NONE })
-        }
+        MirroringState::EpochFencing => (
+            MirroringState::EpochFencing,
+            NextStep::Fence { source_epoch: protocol::ids::LeaderEpoch::NONE },
+        ),
         MirroringState::Mirroring | MirroringState::Pausing | MirroringState::Paused => {
             (MirroringState::Mirroring, NextStep::Mirror)
         }

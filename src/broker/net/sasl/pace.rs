@@ -11,13 +11,22 @@ use crate::running_time::{Instant, sleep_until};
 /// Amazon MSK's smallest brokers accept four logins in a second.
 const INTERVAL: Duration = Duration::from_millis(300);
 
-/// When each peer may get the next login. Until [`LoginPace::slow_down`], all may at once.
+/// After this long, a burst of connections is no longer held up.
+const SLOW_FOR: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
-pub(super) struct LoginPace(Mutex<Option<BTreeMap<String, Instant>>>);
+pub(super) struct LoginPace(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    slow_until: Option<Instant>,
+    /// When each peer may get the next login.
+    turns: BTreeMap<String, Instant>,
+}
 
 impl LoginPace {
     pub(super) fn slow_down(&self) {
-        self.0.lock().get_or_insert_default();
+        self.0.lock().slow_until = Some(Instant::now() + SLOW_FOR);
     }
 
     pub(super) async fn wait_for_turn(&self, peer: &str) {
@@ -29,8 +38,10 @@ impl LoginPace {
     /// Returns `None` if the login need not wait.
     fn take_turn(&self, peer: &str) -> Option<Instant> {
         let now = Instant::now();
-        let mut turns = self.0.lock();
-        let turns = turns.as_mut()?;
+        let mut state = self.0.lock();
+        state.slow_until.filter(|until| now < *until)?;
+
+        let turns = &mut state.turns;
         turns.retain(|_, next| *next > now);
         let turn = turns.get(peer).copied();
         turns.insert(peer.to_owned(), turn.unwrap_or(now) + INTERVAL);
@@ -43,16 +54,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn logins_to_one_peer_are_spaced_out_once_it_has_slowed_down() {
+    async fn logins_to_one_peer_are_spaced_out_for_a_minute() {
         let pace = LoginPace::default();
         assert!(pace.take_turn("a").is_none() && pace.take_turn("a").is_none());
 
         pace.slow_down();
         let now = Instant::now();
         let turns = ["a", "a", "b", "a"].map(|peer| pace.take_turn(peer));
-        assert!(turns == [None, Some(now + INTERVAL), None, Some(now + 2 * INTERVAL)]);
+        assert_eq!(turns, [None, Some(now + INTERVAL), None, Some(now + 2 * INTERVAL)]);
 
-        sleep_until(now + 3 * INTERVAL).await;
-        assert!(pace.take_turn("a").is_none());
+        sleep_until(now + SLOW_FOR).await;
+        assert!(pace.take_turn("a").is_none() && pace.take_turn("a").is_none());
     }
 }

@@ -62,6 +62,10 @@ impl TwoLogs for BothLogs<'_> {
         std::future::ready(Ok(self.source_start.into()))
     }
 
+    fn their_end(&self) -> impl Future<Output = Result<Offset>> {
+        std::future::ready(Ok(self.source_end.into()))
+    }
+
     async fn their_batch(&self, offset: Offset) -> Result<Option<BatchHeader>> {
         let offsets = self.source_start.max(offset.into())..self.source_end;
         Ok(self.partition.source.first_batch(offsets).await?.map(|batch| batch.header))

@@ -268,7 +268,6 @@ fn fit(
             PreparingStep::QueryingSource { .. } => SourceEvent::Facts(facts).into(),
             PreparingStep::Comparing { .. } => SourceEvent::Compared(CommonPrefix {
                 is_copy_start: false,
-                mimics_loss: false,
                 source_end: Offset::ZERO,
                 source_start: log.start,
                 end: log.end,

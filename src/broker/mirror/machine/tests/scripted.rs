@@ -190,12 +190,6 @@ impl Script {
             transition: words.number("transition", 7),
             last_mirror_epoch: words.epoch("lme"),
             last_mirrored_offset: Offset(words.number("last", -1)),
-            has_diverged: words.has("diverged"),
-            reason: words.has("diverged").then_some(crate::problem::Problem::Diverged {
-                offset: 30,
-                records: 10,
-                minimum: false,
-            }),
             ..StoredState::unknown()
         });
         String::new()
@@ -269,7 +263,6 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
             source_end: words.offset("source-end"),
             end: words.offset("end"),
             is_proven: !words.has("unproven"),
-            mimics_loss: words.has("mimics-loss"),
         })
         .into(),
         "source-failed" => SourceEvent::Failed(words.source_error()).into(),
