@@ -80,7 +80,7 @@ impl LogReader for SourceReader {
         })
     }
 
-    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<Bytes, Problem>> {
+    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<(Bytes, Offset), Problem>> {
         Box::pin(async move {
             let log = self.take_log().await?;
             let data = log.read_chunk(offset).await.map_err(problem_of)?.unwrap_or_default();
@@ -92,7 +92,7 @@ impl LogReader for SourceReader {
             let batches = data.records.unwrap_or_default();
             let pause = self.throttle_time(batches.len());
             tokio::time::sleep(pause).await;
-            Ok(batches)
+            Ok((batches, Offset(data.high_watermark)))
         })
     }
 }

@@ -26,7 +26,8 @@ impl PartitionState {
         source: SourceBounds,
         reply: RpcReplyPort<Result<FollowerPosition, Error>>,
     ) {
-        let SourceBounds { log_start, high_watermark, .. } = source;
+        let SourceBounds { log_start, high_watermark, leader_epoch } = source;
+        self.shared.holes.on_source_epoch(leader_epoch);
         let fetcher = MirrorFetch { from, source, reply };
         let fetch = SourceFetch { fetched_for, batches, log_start, high_watermark, fetcher };
         self.step(Event::SourceFetch(fetch));

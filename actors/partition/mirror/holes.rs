@@ -12,7 +12,7 @@ use std::time::Duration;
 use config::TopicConfig;
 use mirror::problem::Problem;
 use parking_lot::Mutex;
-use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::{RecordMirrorEventsRequest, RecordMirrorEventsResponse};
 use raft::{MetadataImage, MirrorEventKind, PartitionImage};
@@ -64,13 +64,21 @@ struct Suspicion {
 struct FirstCopy {
     began: TimestampMs,
     source_end: Offset,
+    /// The source's leader epoch, once a response is appended.
+    source_epoch: Option<LeaderEpoch>,
 }
 
 impl Holes {
     /// Notes the first response for an empty log. Its holes are harmless, because the log has no
     /// key that they could delete.
     pub(crate) fn begin_first_copy(&self, now: TimestampMs, source_end: Offset) {
-        *self.first_copy.lock() = Some(FirstCopy { began: now, source_end });
+        *self.first_copy.lock() = Some(FirstCopy { began: now, source_end, source_epoch: None });
+    }
+
+    /// Notes who has sent a response. An election interrupts the first copy: the new leader may
+    /// have compacted long ago what the old one still had.
+    pub(crate) fn on_source_epoch(&self, epoch: LeaderEpoch) {
+        self.first_copy.lock().take_if(|copy| *copy.source_epoch.get_or_insert(epoch) != epoch);
     }
 
     /// When the first copy began, if it has brought all holes and was not interrupted.

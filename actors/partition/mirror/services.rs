@@ -89,8 +89,9 @@ pub trait LogReader: Send {
     /// The last stable offset, as a fetch at `offset` shows it.
     fn stable_end(&mut self, offset: Offset) -> BoxFuture<'_, Result<Offset, Problem>>;
 
-    /// Some batches from `offset` on. The last one may be incomplete.
-    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<Bytes, Problem>>;
+    /// Some batches from `offset` on, and the high watermark of the same response. The last batch
+    /// may be incomplete.
+    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<(Bytes, Offset), Problem>>;
 }
 
 /// The services that partitions of mirror topics use.

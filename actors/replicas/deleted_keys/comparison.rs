@@ -1,22 +1,23 @@
 //! Runs one comparison of a replica's keys with another log's: it reads what the rules in
 //! `mirror::deleted_keys` ask for, and removes what they find.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use mirror::deleted_keys::{ComparisonStep, KeyComparison, MissedOffsets, Outcome, Reference};
+use mirror::deleted_keys::{ComparisonStep, KeyComparison, MissedOffsets, Reference};
+use mirror::external_sort::SortSpace;
+use mirror::key_fate::{Outcome, Uncommitted};
 use mirror::problem::Problem;
 use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, NodeId, Offset, ProducerId};
+use protocol::ids::{LeaderEpoch, NodeId, Offset};
 use protocol::messages::fetch_response::PartitionData;
 use raft::MetadataImage;
 use storage::producers::OpenTransaction;
-use storage::{ReadMode, ReadUpTo, ReadView, RepairPlan};
+use storage::{ReadMode, ReadUpTo, ReadView, RepairPlan, ScratchFile};
 use tokio::time::Instant;
 
 use crate::host::Host;
@@ -25,9 +26,6 @@ use crate::partition::mirror::services::LogReader;
 use crate::replicas::leader_log;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
-
-/// The keys that a comparison holds at a time, in about 20 MiB.
-const KEYS_MAX: usize = 250_000;
 
 /// Bytes of the replica's log that are read at a time.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -95,8 +93,9 @@ impl<'a> Comparison<'a> {
         let mut unmarked = view.open_transactions();
         unmarked.retain(|open| open.first_offset.max(theirs.start) < stable_end);
 
-        let ours = view.log_start()..theirs.end;
-        let rules = KeyComparison::new(reference, ours, theirs.start, missed, KEYS_MAX);
+        let log = Arc::clone(&view);
+        let space = SortSpace::new(move || ScratchFile::create(&log));
+        let rules = KeyComparison::new(reference, view.log_start(), theirs, missed, space);
         let rules = Some(Box::new(rules));
         Ok(Comparison { partition, view, truncations, stable_end, unmarked, rules })
     }
@@ -116,21 +115,21 @@ impl<'a> Comparison<'a> {
                         .await?
                 }
                 ComparisonStep::ReadOther(from) => {
-                    let batches = read_other(other, from).await?;
+                    let (batches, end) = read_other(other, from).await?;
                     self.advance(move |rules, _| {
-                        rules.on_other(from, batches).map_err(|error| error.to_string())
+                        rules.on_other(batches, end).map_err(|error| error.to_string())
                     })
                     .await?
                 }
                 ComparisonStep::CatchUp => {
-                    let end = catch_up(self.partition, other).await?.end;
+                    let theirs = catch_up(self.partition, other).await?;
                     let now = host.clock.wall_time();
                     self.advance(move |rules, _| {
-                        rules.on_caught_up(end, now);
-                        Ok(())
+                        rules.on_caught_up(theirs, now).map_err(|error| error.to_string())
                     })
                     .await?
                 }
+                ComparisonStep::Continue => self.advance(|_, _| Ok(())).await?,
                 ComparisonStep::Remove(offsets) => {
                     catch_up(self.partition, other).await?;
                     return Ok(Difference::Removable(Removal::Records(offsets)));
@@ -177,7 +176,8 @@ impl<'a> Comparison<'a> {
 
         let advanced = run_blocking(move || {
             feed(&mut rules, &view)?;
-            Ok::<_, String>((rules.next_step(), rules))
+            let step = rules.next_step().map_err(|error| error.to_string())?;
+            Ok::<_, String>((step, rules))
         });
         let (step, rules) = advanced.await.map_err(Problem::other)?.map_err(Problem::other)?;
         self.rules = Some(rules);
@@ -227,14 +227,14 @@ fn view_of(partition: &PartitionHandle) -> Result<Arc<ReadView>, Problem> {
     partition.shared().view().ok_or_else(|| Problem::other("the log is not open yet"))
 }
 
-/// Retries for a while, so that an election does not end a long comparison that finds nothing.
-async fn read_other(other: &mut dyn LogReader, from: Offset) -> Result<Bytes, Problem> {
+/// Retries for a while, so that a broken connection does not end a long comparison.
+async fn read_other(other: &mut dyn LogReader, from: Offset) -> Result<(Bytes, Offset), Problem> {
     let mut retries = READ_RETRIES;
     let deadline = Instant::now() + READ_TIME_MAX;
 
     loop {
         let read = other.read(from).await;
-        let has_batches = read.as_ref().is_ok_and(|batches| !batches.is_empty());
+        let has_batches = read.as_ref().is_ok_and(|(batches, _)| !batches.is_empty());
         if has_batches || !retries.wait_before(deadline).await {
             return read;
         }
@@ -250,30 +250,26 @@ fn read_own(
 ) -> Result<(), String> {
     // These come first, so that a transaction that is aborted meanwhile is in one of the lists.
     let open = view.open_transactions().into_iter();
-    let open: BTreeMap<ProducerId, Offset> =
+    let open =
         open.map(|transaction| (transaction.producer_id, transaction.first_offset)).collect();
 
     let from = from.max(view.log_start());
     let read = view.read(from, CHUNK_BYTES, ReadUpTo::HighWatermark, ReadMode::MayBlock);
     let read = read.map_err(|error| error.to_string())?;
     let aborted = view.aborted_transactions(from, read.next_offset).into_iter();
-    let aborted: BTreeMap<(ProducerId, Offset), Offset> = aborted
+    let aborted = aborted
         .map(|found| ((found.producer_id, found.first_offset), found.last_offset))
         .collect();
+    let uncommitted = Uncommitted { open, aborted };
 
     let outcome_of = |header: &BatchHeader| {
-        let producer = header.producer_id;
-        let base = header.base_offset;
+        let outcome = uncommitted.outcome(header.producer_id, header.base_offset);
         if !header.is_transactional() {
-            return Outcome::Committed;
-        }
-        let last_aborted = aborted.range(..=(producer, base)).next_back();
-        if last_aborted.is_some_and(|((id, _), marker)| *id == producer && base < *marker) {
-            Outcome::Aborted
-        } else if open.get(&producer).is_some_and(|first| *first <= base) {
-            if base < stable_end { Outcome::Unmarked } else { Outcome::Open }
-        } else {
             Outcome::Committed
+        } else if outcome == Outcome::Open && header.base_offset < stable_end {
+            Outcome::Unmarked
+        } else {
+            outcome
         }
     };
     rules.on_own(read.bytes, outcome_of).map_err(|error| error.to_string())
@@ -317,7 +313,10 @@ impl LogReader for LeaderReader<'_> {
         Box::pin(async move { Ok(Offset(self.fetch(offset).await?.last_stable_offset)) })
     }
 
-    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<Bytes, Problem>> {
-        Box::pin(async move { Ok(self.fetch(offset).await?.records.unwrap_or_default()) })
+    fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<(Bytes, Offset), Problem>> {
+        Box::pin(async move {
+            let data = self.fetch(offset).await?;
+            Ok((data.records.unwrap_or_default(), Offset(data.high_watermark)))
+        })
     }
 }

@@ -170,12 +170,19 @@ impl Topic {
 
     /// The first offset of a partition.
     pub async fn start(&self, partition: i32) -> Result<i64> {
-        self.offset(partition, OffsetSpec::Earliest).await
+        Ok(self.list_offset(partition, OffsetSpec::Earliest).await?.0)
     }
 
     /// The offset up to which consumers may read a partition.
     pub async fn end(&self, partition: i32, isolation: Isolation) -> Result<i64> {
-        self.offset(partition, OffsetSpec::Latest(isolation)).await
+        Ok(self.list_offset(partition, OffsetSpec::Latest(isolation)).await?.0)
+    }
+
+    /// A partition's leader and its epoch, which is -1 if that broker does not say it.
+    pub async fn leadership(&self, partition: i32) -> Result<(i32, i32)> {
+        let found = self.list_offset(partition, OffsetSpec::Latest(Isolation::Uncommitted));
+        let (_, epoch) = found.await?;
+        Ok((self.leader(partition)?, epoch))
     }
 
     /// All batches of a partition below `end`. Fails if the log ends earlier.
@@ -208,13 +215,14 @@ impl Topic {
         ProduceRequest::for_partition(&self.name, self.id, partition, batch, timeout_ms).into()
     }
 
-    async fn offset(&self, partition: i32, spec: OffsetSpec) -> Result<i64> {
+    /// An offset, and its leader epoch.
+    async fn list_offset(&self, partition: i32, spec: OffsetSpec) -> Result<(i64, i32)> {
         let request = offsets::request(&[&self.partition(partition)], spec);
         let result = |response: ListOffsetsResponse| {
             let result = response.topics.into_iter().next()?.partitions.into_iter().next()?;
             // A busy broker may answer -1 without an error.
             (result.error_code != 0 || result.offset >= 0)
-                .then_some((result.error_code, result.offset))
+                .then_some((result.error_code, (result.offset, result.leader_epoch)))
         };
         self.query_leader(partition, request, result).await
     }

@@ -3,8 +3,8 @@
 
 mod difference;
 mod error;
+pub mod keys;
 mod partition;
-mod shadowed;
 mod side;
 
 use std::cell::Cell;

@@ -35,7 +35,7 @@ fn phrase(mismatch: &Mismatch, offset: i64) -> String {
         Mismatch::UnreadableBatch => "the records of one side cannot be read".to_owned(),
         Mismatch::UnreadableRecord => "a record of one side cannot be read".to_owned(),
         Mismatch::MissingRecord => {
-            "the record is missing on one side, and no later one has its key".to_owned()
+            "the record is missing or deleted on one side, and no later one has its key".to_owned()
         }
     }
 }

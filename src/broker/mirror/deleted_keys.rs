@@ -1,34 +1,40 @@
 //! Finds the records of a compacted copy whose keys another log has deleted, although their
 //! tombstones never arrived. It says what to read and what to remove, and does neither.
 //!
-//! A record that the other log lacks is usually just superseded. It is a real difference only if
-//! it is the newest committed record of its key here, even after the copy has caught up. The
-//! comparison has three phases, which repeat for as many keys at a time as the memory allows:
-//!
-//! 1. **Search** both logs for keys whose newest record so far is missing from the other log.
-//! 2. **Explain** them with the later records here. The keys that remain were deleted.
-//! 3. **Select** those keys' records that the other log lacks, oldest first. So a removal that is
-//!    interrupted never uncovers an older value.
-//!
-//! While the copy catches up, the other log may compact a record in favour of one beyond the end
-//! that the copy is waiting for. So the second phase goes on until the copy has reached an end
-//! without a hole since it was asked for. It then has the newest record of every key that was
-//! live at that moment, however much has been written since.
+//! 1. **Read** the other log up to its highest end, and the copy up to the same offset.
+//! 2. **Judge** each key by [`crate::key_fate`] (`deleted_keys/differences.rs`).
+//! 3. **Explain** the differences by the copy's holes, because a source that has lost a record
+//!    lacks it too (`deleted_keys/explanation.rs`).
+//! 4. **Remove** the records, oldest first. So a removal that is interrupted never uncovers an
+//!    older value.
 //!
 //! The marker of a transaction expires like a tombstone. If an abort was missed, the producer's
 //! next commit has made the aborted records visible here. They are found in the same way.
-//!
-//! A source that has lost a record lacks it too. So a key counts as deleted only if its tombstone,
-//! or the marker of its transaction, fits into a hole among the [`MissedOffsets`].
 
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+mod differences;
+mod explanation;
+
+use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::control::ControlRecord;
-use protocol::ids::{Offset, ProducerId, TimestampMs};
+use protocol::control::{ControlRecord, TransactionEnd};
+use protocol::ids::{Offset, TimestampMs};
+
+use self::differences::{Differences, Surplus};
+pub use self::explanation::MissedOffsets;
+use self::explanation::{Explanation, MissedRecord};
+use crate::external_sort::{SortSpace, Sorted};
+use crate::key_fate::{KeyRecord, LogRead, Outcome, Uncommitted};
+use crate::key_table::{GroupedKeys, KeyHash, KeyTable, LogSide};
+
+/// The keys that one step judges.
+const KEYS_PER_STEP: usize = 50_000;
+
+/// The records that are removed at a time. Each removal rewrites whole segments.
+const REMOVALS_MAX: usize = 1 << 21;
 
 /// The log that a copy is compared with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,46 +43,6 @@ pub enum Reference {
     Source,
     /// The partition's leader, which has been repaired.
     Leader,
-}
-
-/// How a batch's transaction has ended in the copy. A batch without one counts as committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    Committed,
-    Open,
-    /// It is open here, but has ended in the other log, which no longer has its marker.
-    Unmarked,
-    Aborted,
-}
-
-/// Where the copy may have missed a tombstone or a marker. By default, that is in any hole.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct MissedOffsets {
-    /// The holes below this offset are known to hide no deletion.
-    pub from: Offset,
-    /// The source's `delete.retention.ms`. Nothing has expired in a hole that is younger. If it
-    /// is negative, as Redpanda allows, nothing ever expires.
-    pub retention_ms: i64,
-    /// An end of the source's log, and a wall time at which it had nothing beyond that.
-    pub seen_end: Option<(Offset, TimestampMs)>,
-}
-
-impl MissedOffsets {
-    /// How many of them lie between a record and `end`, where the copy has nothing. A hole is no
-    /// older than the record before it. A tenth of the time is left for clocks that differ.
-    fn count(self, previous: OwnRecord, end: Offset, now: TimestampMs) -> i64 {
-        let is_recent = |time: TimestampMs| {
-            let age_ms = now.0.saturating_sub(time.0).saturating_abs();
-            age_ms < self.retention_ms - self.retention_ms / 10
-        };
-        if self.retention_ms < 0 || is_recent(previous.timestamp) {
-            return 0;
-        }
-
-        let seen = self.seen_end.filter(|(_, time)| is_recent(*time));
-        let end = seen.map_or(end, |(seen_end, _)| end.min(seen_end));
-        end.since(previous.offset.next().max(self.from)).max(0)
-    }
 }
 
 /// What a comparison needs next.
@@ -89,6 +55,8 @@ pub enum ComparisonStep {
     /// Wait until the copy has all that the other log has now, and call
     /// [`KeyComparison::on_caught_up`]. The other log must still have the same leader.
     CatchUp,
+    /// Ask for the next step. The comparison may be given up in between.
+    Continue,
     /// Catch up in the same way, and then remove the records at these ascending offsets.
     Remove(Vec<Offset>),
     /// Neither compaction nor a deletion explains what the source has at this offset.
@@ -97,414 +65,320 @@ pub enum ComparisonStep {
     Done,
 }
 
-/// Why batches could not be compared.
+/// Why a comparison has not come to its end.
 #[derive(Debug, thiserror::Error)]
-#[error("the records at offset {offset} cannot be read: {reason}")]
-pub struct Unreadable {
-    offset: Offset,
-    reason: String,
+pub enum ComparisonError {
+    #[error("the records at offset {offset} cannot be read: {reason}")]
+    Unreadable { offset: Offset, reason: String },
+    #[error("an open transaction has the key of the record at offset {0}")]
+    Pending(Offset),
+    #[error("the keys cannot be sorted in a temporary file: {0}")]
+    Sort(#[from] io::Error),
 }
 
-impl Unreadable {
-    fn at(offset: Offset, reason: impl std::fmt::Display) -> Unreadable {
-        Unreadable { offset, reason: reason.to_string() }
-    }
+fn unreadable(offset: Offset, reason: impl std::fmt::Display) -> ComparisonError {
+    ComparisonError::Unreadable { offset, reason: reason.to_string() }
 }
 
-/// 128 bits with a random seed, so that nobody can choose keys that collide.
-type KeyHash = [u64; 2];
-
-/// A record of the copy. Markers and records without a key have no hash.
+/// A record of the copy, or a marker.
 #[derive(Debug, Clone, Copy)]
 struct OwnRecord {
-    offset: Offset,
-    key: Option<KeyHash>,
+    record: KeyRecord,
     timestamp: TimestampMs,
-    is_tombstone: bool,
     is_control: bool,
-    /// The producer, if the record is transactional.
-    producer: Option<ProducerId>,
-    outcome: Outcome,
 }
 
-/// The last chunk that was read from the other log.
-#[derive(Debug, Default)]
-struct OtherChunk {
-    offsets: Range<Offset>,
-    keys: BTreeMap<Offset, Option<KeyHash>>,
-    /// The offsets that the other log never had, because it is a copy with a gap.
-    gaps: Vec<Range<Offset>>,
-}
-
-/// The newest record of a key, which the other log lacks.
-#[derive(Debug, Clone, Copy)]
-struct Suspect {
-    offset: Offset,
-    /// Whether only a tombstone of its own explains it. One marker ends many records.
-    needs_tombstone: bool,
-    /// Whether the key's missing records are removed. A committed tombstone differs only if the
-    /// other log still has an older record, which shows that its transaction was aborted there.
-    differs: bool,
-    /// How many missed offsets the second phase has counted up to this record.
-    missed_before: Option<i64>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    Search,
-    CatchUp,
-    Explain,
-    Select,
-    Done,
+    /// Both logs are read side by side, as far as the copy has the offsets.
+    Read,
+    /// The copy has caught up with the read of the other log.
+    ReadRest,
+    Judge(Box<GroupedKeys>, Box<Differences>),
+    Explain(Sorted<Surplus>, Box<Explanation>),
+    Remove(Sorted<Surplus>),
 }
 
 /// One comparison of a copy with another log.
-#[derive(Debug)]
 pub struct KeyComparison {
     reference: Reference,
-    own_start: Offset,
-    other_start: Offset,
-    /// The offsets that the first phase has yet to read.
-    unsearched: Range<Offset>,
-    /// The last end of the other log that the copy has reached.
-    copied_end: Offset,
-    keys_max: usize,
-    seeds: [RandomState; 2],
-    phase: Phase,
-    /// The offsets of the copy that the current phase has yet to read.
-    unread: Range<Offset>,
-    own: VecDeque<OwnRecord>,
-    other: OtherChunk,
-    suspects: BTreeMap<KeyHash, Suspect>,
     missed: MissedOffsets,
-    explanation: Explanation,
-    removals: Vec<Offset>,
-}
-
-/// What the second phase has read so far.
-#[derive(Debug, Default)]
-struct Explanation {
-    /// When the copy had caught up.
-    now: TimestampMs,
-    /// The first offset without a record, among those that the last catch-up may have copied.
-    first_hole: Offset,
-    last: Option<OwnRecord>,
-    /// The number of missed offsets up to that record.
-    missed: i64,
-    /// The suspects whose producer has had no marker since.
-    unmarked: BTreeMap<ProducerId, Vec<KeyHash>>,
+    space: SortSpace,
+    phase: Phase,
+    /// The offsets that the copy is known to have, and when it had caught up with them.
+    own: Range<Offset>,
+    caught_up_at: TimestampMs,
+    /// Where the current phase reads the copy next.
+    own_next: Offset,
+    other: LogRead,
+    other_transactions: Uncommitted,
+    /// The keys of the other log's last chunk. Markers and records without a key have none.
+    other_chunk: BTreeMap<Offset, Option<KeyHash>>,
+    table: KeyTable,
+    lost: Option<Offset>,
+    pending: Option<Offset>,
+    /// What the previous read has found of [`Differences::doubtful`].
+    doubtful: i64,
 }
 
 impl KeyComparison {
-    /// Compares the offsets `own` of a copy with a log that starts at `other_start`. Beyond one
-    /// chunk of each log, it holds about `keys_max` keys, and as many offsets.
+    /// Compares a copy that starts at `own_start` with a log that has the offsets `other`. The
+    /// copy has caught up with those.
     #[must_use]
     pub fn new(
         reference: Reference,
-        own: Range<Offset>,
-        other_start: Offset,
+        own_start: Offset,
+        other: Range<Offset>,
         missed: MissedOffsets,
-        keys_max: usize,
+        space: SortSpace,
     ) -> KeyComparison {
-        let unsearched = own.start.max(other_start)..own.end;
+        let start = own_start.max(other.start);
         KeyComparison {
             reference,
-            own_start: own.start,
-            other_start,
-            unread: unsearched.clone(),
-            unsearched,
-            copied_end: own.end,
-            keys_max,
-            seeds: [RandomState::new(), RandomState::new()],
-            phase: Phase::Search,
-            own: VecDeque::new(),
-            other: OtherChunk::default(),
-            suspects: BTreeMap::new(),
             missed,
-            explanation: Explanation::default(),
-            removals: Vec::new(),
+            table: KeyTable::new(space.clone()),
+            space,
+            phase: Phase::Read,
+            own: own_start..other.end,
+            caught_up_at: TimestampMs::default(),
+            own_next: own_start,
+            other: LogRead { offsets: start..start, highest_end: other.end, gaps: Vec::new() },
+            other_transactions: Uncommitted::default(),
+            other_chunk: BTreeMap::new(),
+            lost: None,
+            pending: None,
+            doubtful: 0,
         }
     }
 
     /// Goes on until the comparison needs something.
-    pub fn next_step(&mut self) -> ComparisonStep {
-        loop {
-            while let Some(record) = self.own.front().copied() {
-                if let Some(step) = self.compare(record) {
-                    return step;
-                }
-                self.own.pop_front();
-            }
-
-            let is_full = self.suspects.len() >= self.keys_max;
-            let has_more = !self.unread.is_empty();
-            match self.phase {
-                Phase::Search if has_more && !is_full => {
-                    return ComparisonStep::ReadOwn(self.unread.start);
-                }
-                Phase::Search => self.end_search(),
-                Phase::CatchUp => return ComparisonStep::CatchUp,
-                Phase::Explain if has_more && !self.suspects.is_empty() => {
-                    return ComparisonStep::ReadOwn(self.unread.start);
-                }
-                Phase::Explain if self.may_lack_newer_records() => self.phase = Phase::CatchUp,
-                Phase::Explain => {
-                    if let Some(offset) = self.end_explanation() {
-                        return ComparisonStep::Lost(offset);
-                    }
-                }
-                Phase::Select if has_more && self.removals.len() < self.keys_max => {
-                    return ComparisonStep::ReadOwn(self.unread.start);
-                }
-                Phase::Select if !self.removals.is_empty() => {
-                    return ComparisonStep::Remove(std::mem::take(&mut self.removals));
-                }
-                Phase::Select => self.resume_search(),
-                Phase::Done => return ComparisonStep::Done,
-            }
+    ///
+    /// # Errors
+    /// The temporary file has failed, or all that is left depends on an open transaction.
+    pub fn next_step(&mut self) -> Result<ComparisonStep, ComparisonError> {
+        if let Some(offset) = self.lost.filter(|_| self.reference == Reference::Source) {
+            return Ok(ComparisonStep::Lost(offset));
         }
+        let has_unread = !self.own_unread().is_empty();
+
+        match &mut self.phase {
+            Phase::Read | Phase::ReadRest | Phase::Explain(..) if has_unread => {
+                return Ok(ComparisonStep::ReadOwn(self.own_next));
+            }
+            Phase::Read if self.other.is_complete() => return Ok(ComparisonStep::CatchUp),
+            Phase::Read => return Ok(ComparisonStep::ReadOther(self.other.offsets.end)),
+            Phase::ReadRest => {
+                let keys = self.table.take_keys(std::mem::take(&mut self.other_transactions))?;
+                let differences = Differences::new(self.reference, self.space.divided_by(2));
+                self.phase = Phase::Judge(Box::new(keys), Box::new(differences));
+            }
+            Phase::Judge(..) => self.judge()?,
+            Phase::Explain(surplus, explanation) => {
+                self.lost = explanation.lost_record(self.other.offsets.end);
+                surplus.rewind()?;
+                if let Phase::Explain(surplus, _) = std::mem::replace(&mut self.phase, Phase::Read)
+                {
+                    self.phase = Phase::Remove(surplus);
+                }
+            }
+            Phase::Remove(surplus) => return next_removal(surplus, self.pending),
+        }
+        Ok(ComparisonStep::Continue)
     }
 
     /// Answers [`ComparisonStep::ReadOwn`] with committed batches; none if there are no more.
     ///
     /// # Errors
-    /// A batch is damaged.
+    /// A batch is damaged, or the temporary file has failed.
     pub fn on_own(
         &mut self,
         batches: Bytes,
         outcome_of: impl Fn(&BatchHeader) -> Outcome,
-    ) -> Result<(), Unreadable> {
-        let wanted = self.unread.clone();
-        self.unread.start = wanted.end;
+    ) -> Result<(), ComparisonError> {
+        let wanted = self.own_unread();
+        self.own_next = wanted.end;
 
         for batch in batch::split(batches) {
-            let batch = batch.map_err(|error| Unreadable::at(wanted.start, error))?;
-            let outcome = outcome_of(&batch.header);
+            let batch = batch.map_err(|error| unreadable(wanted.start, error))?;
             let header = &batch.header;
-            for_each_record(&self.seeds, &batch, |offset, key, is_tombstone| {
-                if wanted.contains(&offset) {
-                    self.own.push_back(OwnRecord {
-                        offset,
-                        key,
-                        timestamp: header.max_timestamp,
-                        is_tombstone,
-                        is_control: header.is_control(),
-                        producer: header.is_transactional().then_some(header.producer_id),
-                        outcome,
-                    });
-                }
+            if header.base_offset >= wanted.end {
+                self.own_next = wanted.end;
+                break;
+            }
+            for_each_record(&batch, &wanted, outcome_of(header), |record, key| {
+                let is_control = header.is_control();
+                self.add_own(
+                    OwnRecord { record, timestamp: header.max_timestamp, is_control },
+                    key,
+                )
             })?;
-            self.unread.start = batch.header.next_offset().min(wanted.end);
+            self.own_next = header.next_offset().min(wanted.end);
         }
         Ok(())
     }
 
-    /// Answers [`ComparisonStep::ReadOther`] at `from`. The last batch may be incomplete.
+    /// Answers [`ComparisonStep::ReadOther`] with batches of any outcome, and the high watermark
+    /// of the same response. The last batch may be incomplete.
     ///
     /// # Errors
     /// A batch is damaged, or there is none. An empty response does not prove a gap.
-    pub fn on_other(&mut self, from: Offset, batches: Bytes) -> Result<(), Unreadable> {
-        let mut chunk = OtherChunk { offsets: from..from, ..OtherChunk::default() };
+    pub fn on_other(&mut self, batches: Bytes, end: Offset) -> Result<(), ComparisonError> {
+        let wanted = self.other.offsets.end..end;
+        self.other.highest_end = self.other.highest_end.max(end);
+        self.other_chunk.clear();
 
-        for batch in batch::split(batches).map_while(Result::ok) {
-            let base = batch.header.base_offset;
-            let next = batch.header.next_offset();
-            batch.verify_crc().map_err(|error| Unreadable::at(base, error))?;
-            if batch.header.is_control()
-                && let Ok(Some(ControlRecord::MirrorGap { from })) =
-                    ControlRecord::of_batch(&batch)
-            {
-                chunk.gaps.push(from..next);
-            }
-            for_each_record(&self.seeds, &batch, |offset, key, _| {
-                chunk.keys.insert(offset, key);
+        let batches = batch::split(batches).map_while(Result::ok);
+        for batch in batches.take_while(|batch| batch.header.base_offset < end) {
+            batch.verify_crc().map_err(|error| unreadable(batch.header.base_offset, error))?;
+            self.note_transaction_or_gap(&batch);
+            for_each_record(&batch, &wanted, Outcome::Committed, |record, key| {
+                let key = key.map(|key| self.table.hash(key));
+                self.other_chunk.insert(record.offset, key);
+                key.map_or(Ok(()), |key| self.table.add(LogSide::Deciding, key, record))
             })?;
-            chunk.offsets.end = chunk.offsets.end.max(next);
+            self.other.offsets.end =
+                self.other.offsets.end.max(batch.header.next_offset().min(end));
         }
 
-        if chunk.offsets.is_empty() {
-            return Err(Unreadable::at(from, "the response had none"));
+        if self.other.offsets.end == wanted.start {
+            return Err(unreadable(wanted.start, "the response had none"));
         }
-        self.other = chunk;
         Ok(())
     }
 
-    /// Answers [`ComparisonStep::CatchUp`] with the copy's committed end, and the wall time.
-    pub fn on_caught_up(&mut self, end: Offset, now: TimestampMs) {
-        self.unread.end = end;
-        self.explanation.now = now;
-        self.explanation.first_hole = std::mem::replace(&mut self.copied_end, end);
-        self.phase = Phase::Explain;
+    /// Answers [`ComparisonStep::CatchUp`] with the other log's offsets, and the wall time.
+    ///
+    /// # Errors
+    /// The other log has become shorter.
+    pub fn on_caught_up(
+        &mut self,
+        other: Range<Offset>,
+        now: TimestampMs,
+    ) -> Result<(), ComparisonError> {
+        if other.end < self.other.highest_end {
+            return Err(unreadable(other.end, "the log no longer has them"));
+        }
+
+        self.own.end = other.end;
+        self.other.offsets.start = self.other.offsets.start.max(other.start);
+        self.caught_up_at = now;
+        self.phase = Phase::ReadRest;
+        Ok(())
     }
 
-    /// Passes a record to the current phase, unless the result is a step.
-    fn compare(&mut self, record: OwnRecord) -> Option<ComparisonStep> {
-        if self.phase == Phase::Explain {
-            self.explain(record);
-            return None;
-        }
-
-        let offset = record.offset;
-        let key = record.key.filter(|_| record.outcome != Outcome::Aborted)?;
-        if self.phase == Phase::Select && self.suspects.get(&key)?.offset < offset {
-            return None;
-        }
-        if offset >= self.other_start && !self.other.offsets.contains(&offset) {
-            return Some(ComparisonStep::ReadOther(offset));
-        }
-
-        let theirs = self.other.keys.get(&offset).copied();
-        // A marker expires only after all records of its transaction are gone.
-        let is_impossible =
-            |hash: Option<KeyHash>| hash != Some(key) || record.outcome == Outcome::Unmarked;
-        if self.reference == Reference::Source && theirs.is_some_and(is_impossible) {
-            return Some(ComparisonStep::Lost(offset));
-        }
-        let is_missing =
-            theirs.is_none() && !self.other.gaps.iter().any(|gap| gap.contains(&offset));
-        if self.phase == Phase::Search {
-            self.search(key, record, is_missing);
-        } else {
-            self.select(key, record, is_missing);
-        }
-        None
+    fn own_unread(&self) -> Range<Offset> {
+        self.own_next..self.own.end.min(self.other.offsets.end)
     }
 
-    fn search(&mut self, key: KeyHash, record: OwnRecord, is_missing: bool) {
-        let OwnRecord { offset, is_tombstone, producer, outcome, .. } = record;
-        let is_committed = outcome == Outcome::Committed;
-
-        if is_missing && (producer.is_some() || !is_tombstone) {
-            let differs = !(is_tombstone && is_committed);
-            let needs_tombstone = producer.is_none();
-            let suspect = Suspect { offset, needs_tombstone, differs, missed_before: None };
-            self.suspects.insert(key, suspect);
-        } else if is_committed {
-            self.suspects.remove(&key);
+    fn add_own(&mut self, own: OwnRecord, key: Option<&[u8]>) -> io::Result<()> {
+        let offset = own.record.offset;
+        if let Phase::Explain(surplus, explanation) = &mut self.phase {
+            // Compaction may have removed some of these records meanwhile.
+            while surplus.next_if(|next| next.offset < offset)?.is_some() {}
+            let found = surplus.next_if(|next| next.offset == offset)?;
+            explanation.add(own, found.map_or(MissedRecord::Nothing, |found| found.missed));
+            return Ok(());
         }
+
+        let Some(key) = key.map(|key| self.table.hash(key)) else { return Ok(()) };
+        let is_replaced = self.other_chunk.get(&offset).is_some_and(|theirs| *theirs != Some(key));
+        if is_replaced && own.record.outcome != Outcome::Aborted {
+            self.lost.get_or_insert(offset);
+        }
+        self.table.add(LogSide::Holding, key, own.record)
     }
 
-    fn end_search(&mut self) {
-        self.unsearched.start = self.unread.start;
-        self.explanation = Explanation::default();
-
-        if let Some(first) = self.suspects.values().map(|suspect| suspect.offset).min() {
-            self.unread.start = first;
-            self.phase = Phase::CatchUp;
-        } else {
-            self.phase = Phase::Done;
-        }
-    }
-
-    /// Whether a suspect's key may have been in a hole of the last catch-up, and again beyond it.
-    fn may_lack_newer_records(&self) -> bool {
-        !self.suspects.is_empty() && self.explanation.first_hole < self.copied_end
-    }
-
-    fn explain(&mut self, record: OwnRecord) {
-        if record.offset == self.explanation.first_hole {
-            self.explanation.first_hole = record.offset.next();
-        }
-        if let Some(previous) = self.explanation.last.replace(record) {
-            self.explanation.missed +=
-                self.missed.count(previous, record.offset, self.explanation.now);
-        }
-        if let Some(producer) = record.producer.filter(|_| record.is_control) {
-            self.explain_marker(producer);
-        }
-
-        let Some(key) = record.key else { return };
-        let Some(suspect) = self.suspects.get_mut(&key) else { return };
-        if suspect.offset == record.offset && record.outcome != Outcome::Aborted {
-            suspect.missed_before = Some(self.explanation.missed);
-            if let Some(producer) = record.producer {
-                self.explanation.unmarked.entry(producer).or_default().push(key);
+    fn note_transaction_or_gap(&mut self, batch: &RecordBatch) {
+        let header = &batch.header;
+        let Uncommitted { open, aborted } = &mut self.other_transactions;
+        if !header.is_control() {
+            if header.is_transactional() {
+                open.entry(header.producer_id).or_insert(header.base_offset);
             }
-        } else if suspect.offset < record.offset && record.outcome == Outcome::Committed {
-            self.suspects.remove(&key);
-        } else if suspect.offset < record.offset && record.is_tombstone {
-            // The commit of this tombstone may have been missed.
-            suspect.needs_tombstone = false;
+            return;
+        }
+
+        let control = ControlRecord::of_batch(batch).ok().flatten();
+        if let Some(ControlRecord::MirrorGap { from }) = control {
+            self.other.gaps.push(from..header.next_offset());
+        } else if let Some(ControlRecord::EndTransaction { end, .. }) = control
+            && let Some(first) = open.remove(&header.producer_id)
+            && end == TransactionEnd::Abort
+        {
+            aborted.insert((header.producer_id, first), header.base_offset);
         }
     }
 
-    /// If nothing was missed between a record and its producer's marker, that marker is its own.
-    fn explain_marker(&mut self, producer: ProducerId) {
-        for key in self.explanation.unmarked.remove(&producer).unwrap_or_default() {
-            if let Some(suspect) = self.suspects.get_mut(&key)
-                && suspect.missed_before == Some(self.explanation.missed)
-            {
-                suspect.needs_tombstone = true;
+    /// Judges some keys, and begins the next phase after the last.
+    fn judge(&mut self) -> io::Result<()> {
+        let Phase::Judge(keys, differences) = &mut self.phase else { return Ok(()) };
+        for _ in 0..KEYS_PER_STEP {
+            let Some(theirs) = keys.next_key()? else { return self.end_judging() };
+            differences.add_key(&self.other, theirs, keys)?;
+        }
+        Ok(())
+    }
+
+    fn end_judging(&mut self) -> io::Result<()> {
+        let Phase::Judge(_, mut found) = std::mem::replace(&mut self.phase, Phase::Read) else {
+            return Ok(());
+        };
+        let previous = std::mem::replace(&mut self.doubtful, found.doubtful);
+        if found.doubtful != 0 && found.doubtful != previous {
+            // The second read no longer sees the records whose ends the first one has missed.
+            let start = self.other.offsets.start;
+            self.other =
+                LogRead { offsets: start..start, highest_end: self.own.end, gaps: vec![] };
+            self.own_next = self.own.start;
+            return Ok(());
+        }
+
+        self.lost = found.lost;
+        self.pending = found.pending;
+        let surplus = found.surplus.take_sorted()?;
+        self.phase = match surplus.peek() {
+            Some(first) if self.reference == Reference::Source => {
+                self.own_next = first.offset;
+                Phase::Explain(surplus, Box::new(Explanation::new(self.missed, self.caught_up_at)))
             }
-        }
-    }
-
-    /// Returns the offset of a record that the source seems to have lost.
-    fn end_explanation(&mut self) -> Option<Offset> {
-        // The others were compacted or aborted meanwhile, or are tombstones that have expired.
-        self.suspects.retain(|_, suspect| {
-            suspect.missed_before.is_some() && (suspect.differs || !suspect.needs_tombstone)
-        });
-
-        let lost = self.lost_record().filter(|_| self.reference == Reference::Source);
-        if lost.is_none() {
-            let last = self.suspects.values().map(|suspect| suspect.offset).max();
-            self.unread = self.own_start..last.map_or(self.own_start, Offset::next);
-            self.phase = Phase::Select;
-        }
-        lost
-    }
-
-    /// Each deleted key had a tombstone, at a later missed offset of its own. Returns a record for
-    /// which no such offset is left. The records of a transaction can share one for their marker.
-    fn lost_record(&self) -> Option<Offset> {
-        let at_end =
-            self.missed.count(self.explanation.last?, self.unread.end, self.explanation.now);
-        let missed = self.explanation.missed + at_end;
-        let mut deleted: Vec<&Suspect> =
-            self.suspects.values().filter(|suspect| suspect.differs).collect();
-        deleted.sort_unstable_by_key(|suspect| std::cmp::Reverse(suspect.offset));
-
-        let mut tombstones = 0_i64;
-        for suspect in deleted {
-            tombstones += i64::from(suspect.needs_tombstone);
-            if missed - suspect.missed_before.unwrap_or(0) < tombstones.max(1) {
-                return Some(suspect.offset);
-            }
-        }
-        None
-    }
-
-    fn select(&mut self, key: KeyHash, record: OwnRecord, is_missing: bool) {
-        let Some(suspect) = self.suspects.get_mut(&key) else { return };
-
-        if !is_missing {
-            suspect.differs |= record.outcome == Outcome::Committed;
-        } else if suspect.differs {
-            self.removals.push(record.offset);
-        }
-    }
-
-    fn resume_search(&mut self) {
-        self.suspects.clear();
-        self.unread = self.unsearched.clone();
-        self.phase = Phase::Search;
+            Some(_) | None => Phase::Remove(surplus),
+        };
+        Ok(())
     }
 }
 
-/// Visits the offset and the key of each record, and says whether it is a tombstone.
-fn for_each_record(
-    seeds: &[RandomState; 2],
-    batch: &RecordBatch,
-    mut visit: impl FnMut(Offset, Option<KeyHash>, bool),
-) -> Result<(), Unreadable> {
-    let base = batch.header.base_offset;
+fn next_removal(
+    surplus: &mut Sorted<Surplus>,
+    pending: Option<Offset>,
+) -> Result<ComparisonStep, ComparisonError> {
+    let mut offsets = Vec::new();
+    while let Some(next) = surplus.next_if(|_| offsets.len() < REMOVALS_MAX)? {
+        offsets.push(next.offset);
+    }
 
-    for record in batch.records().map_err(|error| Unreadable::at(base, error))? {
-        let record = record.map_err(|error| Unreadable::at(base, error))?;
-        let key = record.key.as_deref().filter(|_| !batch.header.is_control());
-        let hash = key.map(|key| seeds.each_ref().map(|seed| seed.hash_one(key)));
-        visit(record.offset, hash, record.value.is_none());
+    match pending {
+        _ if !offsets.is_empty() => Ok(ComparisonStep::Remove(offsets)),
+        Some(offset) => Err(ComparisonError::Pending(offset)),
+        None => Ok(ComparisonStep::Done),
+    }
+}
+
+/// Visits the records of a batch that are among `offsets`, with their keys. Markers have none.
+fn for_each_record(
+    batch: &RecordBatch,
+    offsets: &Range<Offset>,
+    outcome: Outcome,
+    mut visit: impl FnMut(KeyRecord, Option<&[u8]>) -> io::Result<()>,
+) -> Result<(), ComparisonError> {
+    let header = &batch.header;
+    let producer = header.is_transactional().then_some(header.producer_id);
+
+    for record in batch.records().map_err(|error| unreadable(header.base_offset, error))? {
+        let record = record.map_err(|error| unreadable(header.base_offset, error))?;
+        if offsets.contains(&record.offset) {
+            let is_tombstone = record.value.is_none();
+            let found = KeyRecord { offset: record.offset, is_tombstone, producer, outcome };
+            visit(found, record.key.as_deref().filter(|_| !header.is_control()))?;
+        }
     }
     Ok(())
 }

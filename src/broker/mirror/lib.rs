@@ -37,7 +37,8 @@
 //! define what `kafka-mirrors` reports. [`empty_fetch`] says when a reader may skip offsets.
 //! [`verdict`] says whether applications could fail over now, with [`protection`] and
 //! [`availability`]. [`deletion`] delays the source's deletions, and [`loss`] keeps a disaster
-//! from being copied. [`deleted_keys`] finds the keys whose tombstones a copy has missed.
+//! from being copied. [`deleted_keys`] finds the keys whose tombstones a copy has missed, by the
+//! rule in [`key_fate`], with [`key_table`] and [`external_sort`].
 //! [`watermarks`] holds back the offsets of groups until their records have arrived.
 //!
 //! # Decisions
@@ -144,6 +145,9 @@ pub mod deletion;
 pub mod describe;
 pub mod empty_fetch;
 pub mod epochs;
+pub mod external_sort;
+pub mod key_fate;
+pub mod key_table;
 pub mod keys;
 pub mod loss;
 pub mod machine;

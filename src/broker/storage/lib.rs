@@ -23,6 +23,7 @@ mod log_names;
 mod log_sync;
 mod origin;
 mod partition_log;
+mod scratch;
 mod sealed_segments;
 mod set_aside;
 mod strays;
@@ -67,6 +68,7 @@ pub use read_view::{
     LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, Tail, TailBudget,
     TimestampedOffset,
 };
+pub use scratch::ScratchFile;
 
 /// By default, proptest keeps the seeds of past failures beside the crate's directory.
 #[cfg(test)]

@@ -12,7 +12,7 @@ from harness.clusters.topics import alter
 from harness.commands import configs_tool
 from harness.mirroring import commits
 from harness.mirroring.mirrors import assert_drain_waits
-from harness.mirroring.tombstones import FILLER, Table
+from harness.mirroring.tombstones import FILLER, FORGETFUL, Table
 from harness.standby.backfill import DRAIN
 from harness.standby.cluster import Standby
 
@@ -42,6 +42,50 @@ def test_keys_deleted_during_a_pause_are_removed_and_set_aside(kind):
         assert table.set_aside() == [{"bob"}] * 3
         assert table.stored() == [{"ann", "cy"}] * 3
         assert "removed from the copy, 2 in all" in table.report()
+
+
+class UnevenKafka(harness.Kafka):
+    """Only the first of its brokers compacts."""
+
+    def _settings(self, node):
+        return super()._settings(node) + f"log.cleaner.enable={str(node == 1).lower()}\n"
+
+
+@pytest.mark.long
+def test_keys_are_removed_after_an_election_of_a_broker_that_has_not_compacted(tmp_path):
+    with (UnevenKafka(nodes=3, overrides=QUICK) as source,
+          harness.Heliograph(nodes=1) as destination):
+        harness.create_topic(source, "users", 1, replicas=[[1, 2]], **FORGETFUL)
+        table = Table(source, destination, "users", exists=True)
+        deleted = [f"key{number}" for number in range(10)]
+        table.write(ann="1", **dict.fromkeys(deleted, "1"))
+        table.mirror(**{"mirror.replication.throttled.replicas": "*",
+                        "mirror.fetch.max.bytes": "1"})
+        table.pause()
+        table.delete(*deleted)
+        for key in "bob", "cy", "dan":
+            table.write(**{key: "1"})
+
+        # The copy gets the holes from the first broker, but is too slow to compare its keys.
+        brokers = "--entity-type", "brokers", "--entity-default", "--alter"
+        configs_tool.must(destination, *brokers, "--add-config",
+                          "mirror.replication.throttled.rate=1")
+        table.cli.must("--resume", *table.selection)
+        harness.eventually(lambda: "may keep keys" in table.report(), 60, "the suspicion")
+        table.pause()
+        configs_tool.must(destination, *brokers, "--delete-config",
+                          "mirror.replication.throttled.rate")
+        source.stop_node(1)
+
+        file = tmp_path / "source.properties"
+        file.write_text(f"bootstrap.servers={source.address(2)}\n")
+        verify = "--verify", *table.selection, "--mirror-config", file
+        assert "DIFFERENT" in table.cli.run(*verify).stdout
+
+        table.resume()
+        table.wait_repaired()
+        assert table.set_aside() == [set(deleted)]
+        table.cli.must(*verify)
 
 
 def transactional_producer(cluster):

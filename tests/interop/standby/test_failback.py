@@ -19,6 +19,7 @@ from harness.clusters.topics import alter
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import PRODUCE, HoldingRelay
 from harness.mirroring.mirrors import wait_equal
+from harness.mirroring.tombstones import FILLER, FORGETFUL, Table
 from harness.protocol import batches, wire
 from harness.standby.backfill import (
     RoundTrip,
@@ -211,6 +212,27 @@ def undone_by_a_restore(trip):
     shutil.rmtree(kafka.data())
     shutil.move(snapshot, kafka.data())
     kafka.restart()
+
+
+@pytest.mark.long
+def test_key_stays_deleted_if_kafka_has_lost_a_tombstone_that_has_expired_here(trip):
+    trip.mirror(**FORGETFUL)
+    table = Table(trip.kafka, trip.standby, trip.topic, exists=True)
+    table.write(ann="1", bob="1")
+    with undone_by_a_restore(trip):
+        table.write(bob=None)
+        harness.eventually(lambda: table.values(trip.standby).keys() & {"ann", "bob"} == {"ann"})
+        trip.stop()
+
+    def is_forgotten():
+        table.write_locally(**{FILLER: "."})
+        return all(record[2] != "bob" for record in table.records(trip.standby))
+    harness.eventually(is_forgotten, 120, "the end of the tombstone", interval=1)
+    expected = table.values(trip.standby)
+    assert "bob" in table.values(trip.kafka)
+
+    fail_back(trip)
+    assert table.values(trip.kafka) == table.values(trip.standby) == expected
 
 
 @pytest.mark.long

@@ -36,6 +36,8 @@ pub struct PartitionReader {
     topic: Topic,
     partition: i32,
     range: Range<i64>,
+    /// Whether the range grows with the ends that responses show.
+    follows_end: bool,
     isolation: Isolation,
     fetch_bytes: i32,
     slot: ReadSlot,
@@ -58,6 +60,7 @@ impl PartitionReader {
             topic: topic.clone(),
             partition,
             range,
+            follows_end: false,
             isolation,
             fetch_bytes: FETCH_BYTES,
             slot: topic.read_slot(),
@@ -72,6 +75,11 @@ impl PartitionReader {
     /// Fetches at most this many bytes at once.
     pub fn with_fetch_bytes(self, bytes: i32) -> PartitionReader {
         PartitionReader { fetch_bytes: bytes.min(FETCH_BYTES), ..self }
+    }
+
+    /// Goes on beyond the range, until a response reaches the highest end that the log has shown.
+    pub fn up_to_highest_end(self) -> PartitionReader {
+        PartitionReader { follows_end: true, ..self }
     }
 
     /// Uses this slot instead of one of its own.
@@ -155,6 +163,9 @@ impl PartitionReader {
 
     fn add(&mut self, data: PartitionData) -> Result<()> {
         let isolation = self.fetch_isolation();
+        if self.follows_end {
+            self.range.end = self.range.end.max(isolation.limit_in(&data));
+        }
         let next = self.range.start;
         let end = self.range.end;
         let records = data.records.unwrap_or_default();

@@ -48,7 +48,7 @@ pub enum Mismatch {
     LongerBatch(Location),
     UnreadableBatch,
     UnreadableRecord,
-    /// One side of a compacted topic lacks the record, although no later record has its key.
+    /// The record gives its key a value on only one side of a compacted topic.
     MissingRecord,
 }
 

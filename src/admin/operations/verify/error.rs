@@ -14,6 +14,10 @@ pub enum Error {
     Topic(Arc<TopicError>),
     #[error("offset {offset} is in both logs but cannot be read")]
     Unreadable { offset: i64 },
+    #[error("the source's leader has changed during each of several comparisons")]
+    LeaderChanged,
+    #[error("the keys cannot be sorted in a temporary file: {0}. TMPDIR names its directory")]
+    Sort(#[from] std::io::Error),
     #[error(
         "the source has records, but none of them can be read on both sides: try again once \
          some are copied, and the source's open transactions have ended"

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::difference::{Difference, Location, Mismatch};
 use super::error::Error;
-use super::shadowed::Shadowed;
+use super::keys::ComparedKeys;
 use super::side::{ComparedSide, Rate};
 
 /// A difference counts once it has been seen this many times in a row.
@@ -84,8 +84,8 @@ struct Pass {
 enum PassEnd {
     /// Both sides are equal up to the end of the range.
     Complete,
-    /// The table of missing keys was too small: compare again from here on.
-    Unfinished,
+    /// Another leader may have compacted other records, so the keys must be read again.
+    LeaderChanged,
     /// Records were deleted on one side before they were read.
     Deleted,
     Different(Difference),
@@ -114,7 +114,7 @@ impl Pair {
             let expired = next.unwrap_or(source_start.min(destination_start))..from;
             add(&mut findings.expired, expired);
             let range = from..source_end.min(destination_end).max(from);
-            let mut pass = self.pass(partition, range, bounds, slot, progress).await?;
+            let mut pass = self.pass(partition, range, slot, progress).await?;
             let rest = source_end.max(destination_start)..destination_end;
             if matches!(pass.ended, PassEnd::Complete)
                 && let Some(difference) = self.only_at_destination(partition, rest, slot).await?
@@ -135,8 +135,8 @@ impl Pair {
                         findings.equal.is_empty() && self.has_records(partition, bounds).await?;
                     return Ok(findings);
                 }
-                PassEnd::Unfinished => continue,
-                PassEnd::Deleted if attempts < ATTEMPTS => {}
+                PassEnd::LeaderChanged | PassEnd::Deleted if attempts < ATTEMPTS => {}
+                PassEnd::LeaderChanged => return Err(Error::LeaderChanged),
                 PassEnd::Deleted => return Err(Error::Unreadable { offset: pass.end }),
                 PassEnd::Different(_) if attempts < ATTEMPTS => {}
                 PassEnd::Different(difference) => {
@@ -205,71 +205,86 @@ impl Pair {
         &self,
         partition: i32,
         range: Range<i64>,
-        bounds: Bounds,
         slot: &ReadSlot,
         progress: &mut Reporter<'_>,
-    ) -> client::Result<Pass> {
-        let isolation = self.isolation();
-        let read_source = |range| {
-            ComparedSide::new(&self.source, &self.source_rate, partition, range, isolation, slot)
-        };
-        let read_destination = |range| {
-            let rate = &self.destination_rate;
-            ComparedSide::new(&self.destination, rate, partition, range, isolation, slot)
-        };
-        let source = read_source(range.clone());
-        let destination = read_destination(range.clone());
+    ) -> Result<Pass, Error> {
+        let source = self.read(Location::Source, partition, range.clone(), slot);
+        let destination = self.read(Location::Destination, partition, range.clone(), slot);
         progress.end = range.end;
         let mut reached = range.start;
-        let mut shadowed = Shadowed::new();
-        let mut ended = if self.compacted {
-            compare_records(source, destination, &mut reached, &mut shadowed, progress).await
-        } else {
-            compare_batches(source, destination, &mut reached, progress).await
-        };
-        if matches!(ended, Ok(None)) {
-            let rest = range.end..bounds.source_end.max(bounds.destination_end).max(range.end);
-            let rest = if bounds.source_end > bounds.destination_end {
-                read_source(rest)
-            } else {
-                read_destination(rest)
-            };
-            ended = find_later(rest, &mut shadowed).await.map(|()| None);
+        if !self.compacted {
+            let ended = compare_batches(source, destination, &mut reached, progress).await;
+            return finish(ended.map_err(Error::from), reached, range, 0);
         }
-        finish(ended, reached, range, &shadowed)
-    }
-}
 
-/// Reads the rest of the longer log for later records of the keys that one side lacks. A copy that
-/// is behind does not have those records yet, but compaction at the source has seen them.
-async fn find_later(mut rest: ComparedSide, shadowed: &mut Shadowed) -> client::Result<()> {
-    while shadowed.is_waiting()
-        && let Some(record) = rest.record().await?
-    {
-        shadowed.seen_on_both_sides(record);
-        rest.skip_record();
+        let leader = self.source.leadership(partition).await?;
+        let mut keys = ComparedKeys::new();
+        let mut ended =
+            compare_records(source, destination, &mut reached, &mut keys, progress).await;
+        if matches!(ended, Ok(None)) && keys.on_one_side > 0 {
+            ended = Box::pin(self.compare_keys(partition, range.clone(), slot, &mut keys)).await;
+        }
+        if self.source.leadership(partition).await? != leader {
+            return Ok(Pass { end: range.start, compacted: 0, ended: PassEnd::LeaderChanged });
+        }
+        finish(ended, reached, range, keys.on_one_side)
     }
-    Ok(())
+
+    /// First reads the rest of both logs. A copy that is behind does not have those records yet,
+    /// but compaction at the source has seen them.
+    async fn compare_keys(
+        &self,
+        partition: i32,
+        compared: Range<i64>,
+        slot: &ReadSlot,
+        keys: &mut ComparedKeys,
+    ) -> Result<Option<Difference>, Error> {
+        for location in [Location::Source, Location::Destination] {
+            let end = self.side(location).0.end(partition, Isolation::Committed).await?;
+            let mut rest =
+                self.read(location, partition, compared.end..end, slot).up_to_highest_end();
+            while let Some(record) = rest.record().await? {
+                keys.add(location, record)?;
+                rest.skip_record();
+            }
+        }
+
+        let offset = keys.first_difference(compared).await?;
+        Ok(offset.map(|offset| Difference::new(offset, Mismatch::MissingRecord)))
+    }
+
+    fn side(&self, location: Location) -> (&Topic, &Rate) {
+        match location {
+            Location::Source => (&self.source, &self.source_rate),
+            Location::Destination => (&self.destination, &self.destination_rate),
+        }
+    }
+
+    fn read(
+        &self,
+        location: Location,
+        partition: i32,
+        range: Range<i64>,
+        slot: &ReadSlot,
+    ) -> ComparedSide {
+        let (topic, rate) = self.side(location);
+        ComparedSide::new(topic, rate, partition, range, self.isolation(), slot)
+    }
 }
 
 /// Sums up a pass. `reached` is the first offset that it has not compared.
 fn finish(
-    ended: client::Result<Option<Difference>>,
+    ended: Result<Option<Difference>, Error>,
     reached: i64,
     range: Range<i64>,
-    shadowed: &Shadowed,
-) -> client::Result<Pass> {
+    on_one_side: i64,
+) -> Result<Pass, Error> {
     let (end, ended) = match ended {
         Ok(Some(difference)) => (difference.offset, PassEnd::Different(difference)),
-        Ok(None) => match (shadowed.unexplained(), shadowed.overflow()) {
-            (Some(offset), _) => {
-                (offset, PassEnd::Different(Difference::new(offset, Mismatch::MissingRecord)))
-            }
-            (None, Some(offset)) => (offset, PassEnd::Unfinished),
-            (None, None) => (range.end, PassEnd::Complete),
-        },
-        Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
-            (shadowed.unexplained().unwrap_or(reached), PassEnd::Deleted)
+        Ok(None) => (range.end, PassEnd::Complete),
+        Err(Error::Client(error)) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+            // Nothing has explained the records that only one side has.
+            (if on_one_side > 0 { range.start } else { reached }, PassEnd::Deleted)
         }
         Err(error) => return Err(error),
     };
@@ -277,7 +292,7 @@ fn finish(
     let end = end.clamp(range.start, range.end);
     // Records after the end are counted by the pass that begins there.
     let complete = matches!(ended, PassEnd::Complete);
-    Ok(Pass { end, compacted: if complete { shadowed.records() } else { 0 }, ended })
+    Ok(Pass { end, compacted: if complete { on_one_side } else { 0 }, ended })
 }
 
 /// Compares batch by batch. `reached` is the first offset that has not been compared.
@@ -301,14 +316,14 @@ async fn compare_batches(
     }
 }
 
-/// Compares record by record, and collects those that only one side has.
+/// Compares record by record, and collects their keys.
 async fn compare_records(
     mut source: ComparedSide,
     mut destination: ComparedSide,
     reached: &mut i64,
-    shadowed: &mut Shadowed,
+    keys: &mut ComparedKeys,
     progress: &mut Reporter<'_>,
-) -> client::Result<Option<Difference>> {
+) -> Result<Option<Difference>, Error> {
     loop {
         let theirs = source.record().await?;
         let ours = destination.record().await?;
@@ -316,16 +331,13 @@ async fn compare_records(
         let Some(offset) = offsets.min() else { return Ok(None) };
         let theirs = theirs.filter(|record| record.offset.0 == offset);
         let ours = ours.filter(|record| record.offset.0 == offset);
-        match (theirs, ours) {
-            (Some(theirs), Some(ours)) => {
-                if let Some(difference) = Difference::of_records(theirs, ours) {
-                    return Ok(Some(difference));
-                }
-                shadowed.seen_on_both_sides(theirs);
-            }
-            (Some(only), None) | (None, Some(only)) => shadowed.seen_on_one_side(only),
-            (None, None) => {}
+        match theirs.zip(ours).map(|(theirs, ours)| Difference::of_records(theirs, ours)) {
+            Some(Some(difference)) => return Ok(Some(difference)),
+            Some(None) => {}
+            None => keys.on_one_side += 1,
         }
+        theirs.map_or(Ok(()), |record| keys.add(Location::Source, record))?;
+        ours.map_or(Ok(()), |record| keys.add(Location::Destination, record))?;
         let is_at_source = theirs.is_some();
         let is_at_destination = ours.is_some();
         if is_at_source {

@@ -74,6 +74,12 @@ impl ComparedSide {
         }
     }
 
+    /// Goes on beyond the range, up to the highest end that the log shows.
+    pub fn up_to_highest_end(self) -> ComparedSide {
+        let range = self.range.start..i64::MAX;
+        ComparedSide { reader: self.reader.up_to_highest_end(), range, ..self }
+    }
+
     /// The current batch; `None` at the end.
     pub async fn batch(&mut self) -> Result<Option<&RecordBatch>> {
         if self.batch.is_none() {

@@ -45,6 +45,8 @@ struct Source {
     was_compared: bool,
     /// The copy gets no batch from this offset on, as if it were throttled.
     copy_limit: Option<Offset>,
+    /// The batch at this offset is left out, as by a replica that has compacted it.
+    hole: Option<Offset>,
     elections: i32,
     /// The end that a new leader reports.
     lagging_end: Option<Offset>,
@@ -76,6 +78,11 @@ impl Source {
                 let headers = batch::split(records.clone()).map(|found| found.unwrap().header);
                 let allowed = headers.take_while(|header| header.base_offset < limit);
                 records.truncate(allowed.map(|header| header.size_in_bytes()).sum());
+            }
+            if let (Some(hole), Some(records)) = (self.hole, &mut data.records) {
+                let all = batch::split(records.clone()).map(Result::unwrap);
+                let kept = all.filter(|found| found.header.base_offset != hole);
+                *records = kept.flat_map(|found| found.bytes).collect();
             }
             return;
         }
@@ -116,7 +123,11 @@ impl Comparison {
         change_unseen(pair, &[1], Some(b"newer")).await;
         pair.source.set(TOPIC_RESOURCE, TOPIC, "delete.retention.ms", retention_ms).await;
 
-        let comparison = Comparison(Arc::default());
+        Comparison::after_outage(pair, Source::default()).await
+    }
+
+    async fn after_outage(pair: &Pair, source: Source) -> Comparison {
+        let comparison = Comparison(Arc::new(Mutex::new(source)));
         let source = Arc::<Mutex<Source>>::clone(&comparison.0);
         let faults = RequestFaults::new(pair.random.clone(), &pair.standby.cluster.trace);
         let faults = faults.with_rewriter(source);
@@ -241,5 +252,24 @@ fn deleted_key_is_removed_while_the_source_keeps_growing() {
         assert!(!partition(&pair.standby).may_keep_deleted_keys());
         assert!(!table(&pair.standby.leader(0).await.1).contains_key(&2));
         comparison.end(pair).await;
+    });
+}
+
+#[test]
+fn key_is_removed_if_the_compared_replica_still_has_its_value_and_its_tombstone() {
+    pair::run(1, async |pair| {
+        begin(pair).await;
+        pair.source.set(TOPIC_RESOURCE, TOPIC, "min.compaction.lag.ms", "86400000").await;
+        pair.standby.cluster.to_source.cut();
+        sleep(Duration::from_secs(1)).await;
+        let hole = Some(source_end(pair).await);
+        write(&pair.source, &[2], None).await;
+        write(&pair.source, &[FILLER], Some(b"value")).await;
+
+        let comparison =
+            Comparison::after_outage(pair, Source { hole, ..Source::default() }).await;
+        assert!(table(&pair.standby.leader(0).await.1).contains_key(&2));
+        comparison.end(pair).await;
+        assert!(!table(&pair.standby.leader(0).await.1).contains_key(&2));
     });
 }
