@@ -6,6 +6,7 @@ pub(crate) mod internal_topics;
 pub(crate) mod isr_changes;
 mod replica_fetcher;
 
+mod absences;
 mod deleted_keys;
 mod follower_throttle;
 mod leader_log;
@@ -121,6 +122,8 @@ pub(crate) struct ReplicasState {
     repairs: BTreeMap<TopicIdPartition, AbortOnDrop>,
     /// Replicas that may have keys which their mirror's source has deleted.
     key_repairs: BTreeMap<TopicIdPartition, AbortOnDrop>,
+    /// Leaders in mirrors that wait for an absent replica.
+    absences: BTreeMap<TopicIdPartition, AbortOnDrop>,
     /// Whether the image has this broker's current registration. An older image may name leaders
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
@@ -175,6 +178,7 @@ impl Supervisor for ReplicasState {
             offline: BTreeSet::new(),
             repairs: BTreeMap::new(),
             key_repairs: BTreeMap::new(),
+            absences: BTreeMap::new(),
             caught_up: false,
             myself,
             tasks,
@@ -471,6 +475,7 @@ impl ReplicasState {
         self.assign(image, id);
         self.repair_if_due(image, id);
         deleted_keys::start_if_due(self, image, id);
+        absences::watch_if_due(self, image, id);
         self.report_if_offline(image, id);
     }
 
@@ -533,6 +538,7 @@ impl ReplicasState {
         self.offline.remove(&id);
         self.repairs.remove(&id);
         self.key_repairs.remove(&id);
+        self.absences.remove(&id);
         self.partitions.remove(&id);
         let Some(shared) = self.shared.remove(&id) else {
             return;

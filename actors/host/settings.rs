@@ -161,6 +161,7 @@ impl NodeSettings {
             compaction: topic.cleanup_policy.compact.then_some(CompactionConfig {
                 delete_retention_ms: topic.delete_retention_ms,
                 tombstones_kept_from: None,
+                keeps_expired: false,
                 lag_min_ms: topic.min_compaction_lag_ms,
                 lag_max_ms: topic.max_compaction_lag_ms,
                 dirty_ratio_min: topic.min_cleanable_dirty_ratio,

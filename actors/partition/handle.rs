@@ -27,7 +27,7 @@ use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
 use super::mirror::copy_limit::CopyLimit;
-use super::mirror::holes::Holes;
+use super::mirror::holes::{self, Holes};
 use super::mirror::older_records::OlderRecords;
 use super::mirror::published::PublishedReport;
 use super::mirror::totals::MirrorTotals;
@@ -197,14 +197,17 @@ impl PartitionShared {
             compaction.tombstones_kept_from = Some(stop.last_mirrored_offset.next());
         }
 
-        // A record whose abort was missed must not displace the value before it.
         if let Some(compaction) = &mut config.compaction
-            && role.as_ref().is_some_and(MirrorRole::is_read_only)
             && let Some(partition) = image.logs().partition(self.id())
-            && (partition.history.may_lack_tombstones
-                || partition.key_repair.awaits(host.node_id()))
         {
-            compaction.lag_min_ms = i64::MAX;
+            let me = host.node_id();
+            let is_suspected = role.as_ref().is_some_and(MirrorRole::is_read_only)
+                && (partition.history.may_lack_tombstones || partition.key_repair.awaits(me));
+            // A record whose abort was missed must not displace the value before it.
+            if is_suspected || partition.is_behind_key_repair(me) {
+                compaction.lag_min_ms = i64::MAX;
+            }
+            compaction.keeps_expired = holes::holds_back_expiry(image, self.id());
         }
 
         if role.is_some_and(|role| role.is_read_only()) && image.suspends_retention(self.topic_id)

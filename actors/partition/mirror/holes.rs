@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::{RecordMirrorEventsRequest, RecordMirrorEventsResponse};
-use raft::{MetadataImage, MirrorEventKind, PartitionImage};
+use raft::{MetadataImage, MirrorEventKind, MirrorRole, PartitionImage};
 
 use crate::error::{ActorRefusal, Error};
 use crate::host::{Host, controller_client};
@@ -27,6 +27,24 @@ const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
 /// while a change between `delete` and `compact` waits.
 pub(crate) fn source_may_compact(config: &TopicConfig) -> bool {
     config.cleanup_policy.compact || !config.cleanup_policy.delete
+}
+
+/// Whether a replica of a mirrored or stopped partition is away, and would rejoin without
+/// comparing its keys. A log that clients cannot find by its name is never compared.
+pub(crate) fn has_unrecorded_absence(image: &MetadataImage, id: TopicIdPartition) -> bool {
+    let Some(partition) = image.logs().partition(id) else { return false };
+    let topic = || image.topics.by_name(&image.logs().by_id(id.topic_id)?.name);
+
+    partition.has_unrecorded_absence()
+        && topic().is_some_and(|topic| {
+            !matches!(topic.mirror_role(partition), MirrorRole::Ordinary { .. })
+        })
+}
+
+/// Whether no tombstone or marker may expire (`replicas/absences.rs`). Before level 2, nothing
+/// could end that.
+pub(crate) fn holds_back_expiry(image: &MetadataImage, id: TopicIdPartition) -> bool {
+    image.has_mirror_protection_formats() && has_unrecorded_absence(image, id)
 }
 
 /// What a replica remembers of the holes that it has copied as the leader.

@@ -81,6 +81,16 @@ impl PartitionImage {
             || self.isr.iter().chain(&self.leader).any(|member| self.key_repair.awaits(*member))
     }
 
+    /// Whether a replica may lack committed records. An eligible one has them all.
+    pub(crate) fn is_away(&self, broker: NodeId) -> bool {
+        !self.is_in_sync(broker) && !self.eligibility.elr.contains(&broker)
+    }
+
+    /// Whether a replica is away, and could rejoin the ISR without comparing its keys.
+    pub fn has_unrecorded_absence(&self) -> bool {
+        self.replicas.iter().any(|id| self.is_away(*id) && !self.key_repair.awaits(*id))
+    }
+
     /// Whether a follower still has to remove the keys that its leader has removed.
     pub fn is_behind_key_repair(&self, follower: NodeId) -> bool {
         self.key_repair.awaits(follower)

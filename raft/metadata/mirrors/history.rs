@@ -97,10 +97,12 @@ pub enum MirrorEventKind {
     ReplicaRepaired = 8,
     /// The source seems to have lost the record at the event's offset.
     KeysLost = 9,
+    /// Tombstones may expire from now on, although the replicas that are away lack them.
+    ReplicasAway = 10,
 }
 
 impl MirrorEventKind {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Truncation,
         Self::OffsetCopy,
         Self::Fetch,
@@ -111,6 +113,7 @@ impl MirrorEventKind {
         Self::KeysDiffer,
         Self::ReplicaRepaired,
         Self::KeysLost,
+        Self::ReplicasAway,
     ];
 
     fn shortens_log(self) -> bool {
@@ -118,7 +121,8 @@ impl MirrorEventKind {
     }
 
     fn is_part_of_key_repair(self) -> bool {
-        [Self::KeysDiffer, Self::ReplicaRepaired, Self::KeysLost].contains(&self)
+        [Self::KeysDiffer, Self::ReplicaRepaired, Self::KeysLost, Self::ReplicasAway]
+            .contains(&self)
     }
 
     /// An event of this kind at a wall time.
@@ -206,7 +210,8 @@ impl MirrorHistory {
             }
             MirrorEventKind::KeysDiffer
             | MirrorEventKind::ReplicaRepaired
-            | MirrorEventKind::KeysLost => {}
+            | MirrorEventKind::KeysLost
+            | MirrorEventKind::ReplicasAway => {}
         }
     }
 
@@ -354,7 +359,8 @@ impl MetadataImage {
             Some(
                 MirrorEventKind::Compared
                 | MirrorEventKind::KeysDiffer
-                | MirrorEventKind::KeysLost,
+                | MirrorEventKind::KeysLost
+                | MirrorEventKind::ReplicasAway,
             ) if image.leader != Some(sender) => {
                 format!("broker {sender} does not lead {}-{partition}", topic.name)
             }

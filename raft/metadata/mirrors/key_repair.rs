@@ -52,12 +52,18 @@ impl KeyRepair {
                     repair.repaired.clear();
                 }
             }
+            MirrorEventKind::ReplicasAway if partition.has_unrecorded_absence() => {
+                repair.is_running = true;
+                repair.repaired.clone_from(&partition.replicas);
+                repair.repaired.retain(|id| !self.awaits(*id) && !partition.is_away(*id));
+            }
             MirrorEventKind::Truncation
             | MirrorEventKind::OffsetCopy
             | MirrorEventKind::Fetch
             | MirrorEventKind::CopyAgain
             | MirrorEventKind::LosslessTruncation
-            | MirrorEventKind::ReplicaRepaired => {}
+            | MirrorEventKind::ReplicaRepaired
+            | MirrorEventKind::ReplicasAway => {}
         }
         (repair != *self).then_some(repair)
     }

@@ -138,6 +138,7 @@ impl CompactionJob {
             self.config.compaction.map_or(i64::MAX, |config| config.delete_retention_ms);
         rules.tombstones_kept_from =
             self.config.compaction.and_then(|compaction| compaction.tombstones_kept_from);
+        rules.keeps_expired = self.config.compaction.is_some_and(|config| config.keeps_expired);
         let mut bytes_before = 0;
         let mut bytes_after = 0;
         let mut done = Offset::ZERO;

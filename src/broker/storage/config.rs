@@ -70,6 +70,8 @@ pub struct CompactionConfig {
     pub delete_retention_ms: i64,
     /// Tombstones from this offset on do not expire.
     pub tombstones_kept_from: Option<protocol::ids::Offset>,
+    /// Whether tombstones and markers stay for now, although their time has passed.
+    pub keeps_expired: bool,
     /// `min.compaction.lag.ms`: newer records are not compacted.
     pub lag_min_ms: i64,
     /// `max.compaction.lag.ms`: older records are compacted whatever the ratio.
@@ -106,6 +108,7 @@ impl Default for CompactionConfig {
     fn default() -> Self {
         Self {
             tombstones_kept_from: None,
+            keeps_expired: false,
             delete_retention_ms: 24 * 3_600 * 1_000,
             lag_min_ms: 0,
             lag_max_ms: i64::MAX,

@@ -1,4 +1,4 @@
-//! A standby misses tombstones, and is stopped before or during the repair of its copy. Repairs
+//! A standby or one of its replicas misses tombstones, before or after a stop. Repairs
 //! under faults are among the histories of `lifecycle`.
 
 mod live_keys;
@@ -15,7 +15,7 @@ use raft::PartitionImage;
 use storage::ReadView;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
 use crate::harness::seeds::{check_seeds, seeds};
@@ -194,4 +194,75 @@ fn superseded_records_clear_the_suspicion_without_a_repair() {
         wait_until_repaired(pair).await;
         assert_eq!(partition(&pair.standby).key_repair, before);
     });
+}
+
+/// Writes until the leader's log no longer has the key's tombstone.
+async fn outlast_tombstone(writable: &Site, site: &Site, key: u8) {
+    for _ in 0..40 {
+        sleep(Duration::from_millis(600)).await;
+        write(writable, &[FILLER], Some(b"value")).await;
+        if !newest_records(&site.leader(0).await.1).contains_key(&key) {
+            return;
+        }
+    }
+    panic!("an absent replica holds back compaction");
+}
+
+async fn miss_a_tombstone_after_the_stop(pair: &mut Pair) {
+    begin(pair).await;
+    pair.standby.stop().await;
+    pair.row("STOPPED", |row| row.state == "STOPPED").await;
+    pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.keep.tombstones", "false").await;
+    let follower = stop_follower(pair).await;
+    write(&pair.standby, &[7], None).await;
+    outlast_tombstone(&pair.standby, &pair.standby, 7).await;
+
+    pair.standby.cluster.restart(follower).await;
+    watch("the follower", || partition(&pair.standby).is_in_sync(follower)).await;
+    for (node, log) in pair.standby.replicas(0) {
+        assert!(!table(&log).contains_key(&7), "node {node}");
+    }
+}
+
+#[test]
+fn replica_that_was_away_from_a_stopped_topic_brings_back_no_key() {
+    let run = |seed| pair::run(seed, miss_a_tombstone_after_the_stop);
+    check_seeds(seeds_with_three_nodes().take(1), run);
+}
+
+async fn return_soon(pair: &mut Pair) {
+    begin(pair).await;
+    // The copy gets a tombstone that has used up most of its 60 seconds.
+    pair.source.set(TOPIC_RESOURCE, TOPIC, "delete.retention.ms", "60000").await;
+    retry("the setting", async || {
+        let copied = pair.copied_setting("delete.retention.ms");
+        Ok(copied.filter(|value| value == "60000").ok_or("not copied yet")?)
+    })
+    .await;
+    pair.standby.cluster.to_source.cut();
+    write(&pair.source, &[7], None).await;
+    let keep_writing = async |pair: &Pair, seconds| {
+        for _ in 0..seconds {
+            sleep(Duration::from_secs(1)).await;
+            write(&pair.source, &[FILLER], Some(b"value")).await;
+        }
+    };
+    keep_writing(pair, 45).await;
+
+    let follower = stop_follower(pair).await;
+    pair.standby.cluster.to_source.heal();
+    keep_writing(pair, 30).await;
+    pair.standby.cluster.restart(follower).await;
+    watch("the follower", || partition(&pair.standby).is_in_sync(follower)).await;
+
+    for (node, log) in pair.standby.replicas(0) {
+        assert!(!table(&log).contains_key(&7), "node {node}");
+    }
+    assert_eq!(partition(&pair.standby).key_repair.removed, 0);
+    outlast_tombstone(&pair.source, &pair.standby, 7).await;
+}
+
+#[test]
+fn copied_tombstone_waits_for_a_replica_that_returns_soon() {
+    check_seeds(seeds_with_three_nodes().take(1), |seed| pair::run(seed, return_soon));
 }

@@ -37,6 +37,8 @@ pub(super) struct CompactionRules<'a> {
     pub(super) delete_retention_ms: i64,
     /// Tombstones from this offset on do not expire, and neither do those of transactions.
     pub(super) tombstones_kept_from: Option<Offset>,
+    /// Whether tombstones and markers stay although their time has passed.
+    pub(super) keeps_expired: bool,
 }
 
 /// Which records belong to aborted transactions.
@@ -84,6 +86,7 @@ impl<'a> CompactionRules<'a> {
             now,
             delete_retention_ms: i64::MAX,
             tombstones_kept_from: None,
+            keeps_expired: false,
         }
     }
 
@@ -109,7 +112,7 @@ impl<'a> CompactionRules<'a> {
             .tombstones_kept_from
             .is_none_or(|from| header.last_offset() < from && !header.is_transactional());
         let keeps_tombstones =
-            !expires || header.delete_horizon().is_none_or(|horizon| horizon > self.now);
+            !expires || header.delete_horizon().is_none_or(|horizon| self.keeps_until(horizon));
         let kept = batch.filtered(|record| {
             if is_aborted || record.offset >= self.latest.end() {
                 return !is_aborted;
@@ -148,7 +151,7 @@ impl<'a> CompactionRules<'a> {
             return Ok(Some(batch.clone()));
         }
         match header.delete_horizon() {
-            Some(horizon) => Ok((horizon > self.now).then(|| batch.clone())),
+            Some(horizon) => Ok(self.keeps_until(horizon).then(|| batch.clone())),
             None => {
                 let marker = batch.filtered(|_| true).map_err(Error::from_batch_error)?;
                 marker
@@ -157,6 +160,10 @@ impl<'a> CompactionRules<'a> {
                     .map_err(Error::from_batch_error)
             }
         }
+    }
+
+    fn keeps_until(&self, horizon: TimestampMs) -> bool {
+        horizon > self.now || self.keeps_expired
     }
 
     fn delete_horizon(&self) -> TimestampMs {
