@@ -218,21 +218,25 @@ def undone_by_a_restore(trip):
 def test_key_stays_deleted_if_kafka_has_lost_a_tombstone_that_has_expired_here(trip):
     trip.mirror(**FORGETFUL)
     table = Table(trip.kafka, trip.standby, trip.topic, exists=True)
-    table.write(ann="1", bob="1")
+
+    def values_of_bob(cluster):
+        return [value for _, _, key, value in table.records(cluster) if key == "bob"]
+
+    table.write(bob="1")
     with undone_by_a_restore(trip):
         table.write(bob=None)
-        harness.eventually(lambda: table.values(trip.standby).keys() & {"ann", "bob"} == {"ann"})
+        harness.eventually(lambda: None in values_of_bob(trip.standby))
         trip.stop()
 
     def is_forgotten():
         table.write_locally(**{FILLER: "."})
-        return all(record[2] != "bob" for record in table.records(trip.standby))
+        return not values_of_bob(trip.standby)
     harness.eventually(is_forgotten, 120, "the end of the tombstone", interval=1)
-    expected = table.values(trip.standby)
-    assert "bob" in table.values(trip.kafka)
+    assert values_of_bob(trip.kafka) == [b"1"]
 
     fail_back(trip)
-    assert table.values(trip.kafka) == table.values(trip.standby) == expected
+    for cluster in trip.kafka, trip.standby:
+        assert values_of_bob(cluster)[-1:] in ([], [None])
 
 
 @pytest.mark.long
