@@ -162,6 +162,8 @@ mod tests {
             (r"CN=([a-z]+)(?:.+)?", "CN=admin", Some("admin")),
             (r"CN=(svc)(?:\d{2})?,.*", "CN=svc,O=b", Some("svc")),
             (r"(?i)cn=([a-c_x]+)", "CN=B_X", Some("B_X")),
+            (r"(?i)cn=(?-i)(Admin)", "CN=Admin", Some("Admin")),
+            (r"(?i)cn=((?-i:Admin))", "CN=ADMIN", None),
             (r"CN=(\w+)", "CN=Müller", None),
             (r"(?U)CN=(\w+).*", "CN=Müller,O=b", Some("Müller")),
             (r"(?i)cn=(kafka)", "CN=KAFKA", Some("KAFKA")),

@@ -201,7 +201,8 @@ fn sets_secret(line: &str) -> bool {
 
 /// An element such as `TOKEN://:9094` only looks like a setting with a colon.
 fn continues_list(before: &str, line: &str) -> bool {
-    before.trim_end().ends_with(',') && !line.contains('=')
+    let first = line.split([',', '\\']).next().unwrap_or_default().trim_end();
+    before.trim_end().ends_with(',') && !first.contains(['=', ' ', '\t'])
 }
 
 fn ends_in_escape(text: &str) -> bool {

@@ -54,6 +54,7 @@ pub fn simplify(ast: &mut Ast, ignores_case: &mut bool) -> usize {
 fn take_flag(flags: &mut Flags, ignores_case: &mut bool) {
     *ignores_case = flags.flag_state(Flag::CaseInsensitive).unwrap_or(*ignores_case);
     flags.items.retain(|item| item.kind != FlagsItemKind::Flag(Flag::CaseInsensitive));
+    flags.items.pop_if(|item| item.kind == FlagsItemKind::Negation);
 }
 
 fn simplify_set(set: &mut ClassSet, ignores_case: bool) -> usize {

@@ -98,9 +98,10 @@ impl PartitionImage {
     }
 
     /// Whether no fault keeps the broker's replica out of the ISR. A damaged replica may join only
-    /// if the leader is damaged too. Keys that the leader has removed must not come back with it.
+    /// if the leader is damaged too. Keys that the leader has removed must not come back with it,
+    /// but it cannot compare them with a damaged leader, which needs it for its own repair.
     pub fn may_join_isr(&self, broker: NodeId) -> bool {
-        if self.is_behind_key_repair(broker) {
+        if self.is_behind_key_repair(broker) && !self.has_damaged_leader() {
             return false;
         }
 

@@ -3,7 +3,7 @@
 
 mod difference;
 mod error;
-pub mod keys;
+mod keys;
 mod partition;
 mod side;
 

@@ -1,5 +1,5 @@
-//! The one rule that says whether a compacted log has deleted a key. The repair of a copy,
-//! `--verify` and the failback all decide by [`LogRead::fate`].
+//! The one rule that says whether a compacted log has deleted a key. The repair of a copy and
+//! `--verify` both decide by [`LogRead::fate`].
 //!
 //! Compaction removes a record only for a newer one of its key, or with an expired tombstone. So a
 //! reader meets a record of every live key if it skips nothing, until it is at the highest end
@@ -115,11 +115,13 @@ impl LogRead {
         match key.newest {
             Some(newest) if newest.offset >= held && !newest.is_tombstone => Fate::Alive,
             _ if !self.is_complete() => Fate::Unknown,
+            older if older.is_none_or(|older| older.offset < held) && !self.covers(held) => {
+                Fate::Unknown
+            }
             _ if key.open_from.is_some() => Fate::Pending,
             Some(newest) if newest.offset >= held => {
                 Fate::Deleted { tombstone: Some(newest.offset) }
             }
-            _ if !self.covers(held) => Fate::Unknown,
             Some(newest) if !newest.is_tombstone => Fate::Older(newest.offset),
             Some(_) | None => Fate::Deleted { tombstone: None },
         }
@@ -158,6 +160,7 @@ mod tests {
             ("a tombstone for a record below the start", &whole, key(7, true), 1, erased),
             ("no record in a gap", &gapped, absent, 5, Fate::Unknown),
             ("an open transaction", &whole, open, 5, Fate::Pending),
+            ("an open transaction for a record below the start", &whole, open, 1, Fate::Unknown),
         ];
 
         for (name, read, key, held, expected) in cases {

@@ -19,7 +19,6 @@ from harness.clusters.topics import alter
 from harness.hosts.distance import DistantKafka
 from harness.hosts.relay import PRODUCE, HoldingRelay
 from harness.mirroring.mirrors import wait_equal
-from harness.mirroring.tombstones import FILLER, FORGETFUL, Table
 from harness.protocol import batches, wire
 from harness.standby.backfill import (
     RoundTrip,
@@ -212,31 +211,6 @@ def undone_by_a_restore(trip):
     shutil.rmtree(kafka.data())
     shutil.move(snapshot, kafka.data())
     kafka.restart()
-
-
-@pytest.mark.long
-def test_key_stays_deleted_if_kafka_has_lost_a_tombstone_that_has_expired_here(trip):
-    trip.mirror(**FORGETFUL)
-    table = Table(trip.kafka, trip.standby, trip.topic, exists=True)
-
-    def values_of_bob(cluster):
-        return [value for _, _, key, value in table.records(cluster) if key == "bob"]
-
-    table.write(bob="1")
-    with undone_by_a_restore(trip):
-        table.write(bob=None)
-        harness.eventually(lambda: None in values_of_bob(trip.standby))
-        trip.stop()
-
-    def is_forgotten():
-        table.write_locally(**{FILLER: "."})
-        return not values_of_bob(trip.standby)
-    harness.eventually(is_forgotten, 120, "the end of the tombstone", interval=1)
-    assert values_of_bob(trip.kafka) == [b"1"]
-
-    fail_back(trip)
-    for cluster in trip.kafka, trip.standby:
-        assert values_of_bob(cluster)[-1:] in ([], [None])
 
 
 @pytest.mark.long

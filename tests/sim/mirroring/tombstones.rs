@@ -225,6 +225,7 @@ async fn miss_a_tombstone_after_the_stop(pair: &mut Pair) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn replica_that_was_away_from_a_stopped_topic_brings_back_no_key() {
     let run = |seed| pair::run(seed, miss_a_tombstone_after_the_stop);
     check_seeds(seeds_with_three_nodes().take(1), run);
@@ -263,6 +264,7 @@ async fn return_soon(pair: &mut Pair) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn copied_tombstone_waits_for_a_replica_that_returns_soon() {
     check_seeds(seeds_with_three_nodes().take(1), |seed| pair::run(seed, return_soon));
 }

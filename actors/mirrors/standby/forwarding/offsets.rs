@@ -245,8 +245,11 @@ impl SourceGroup<'_> {
             })?,
         };
         let lane = shared.standby.offset_lanes.take(client, broker, lanes::of_one_mirror(host));
-        let lane = timeout_at(self.queues_until, lane).await;
-        let mut lane = lane.map_err(|_| OffsetFailure::Unreachable)?;
+        let Ok(mut lane) = timeout_at(self.queues_until, lane).await else {
+            coordinators::remember(shared, key.clone(), broker);
+            // Unlike `Unreachable`, this is not tried again here.
+            return Err(OffsetFailure::Refused(OffsetFailure::RETRY));
+        };
         let connection = lane.connect(TIMEOUT).await.ok_or(OffsetFailure::Unreachable)?;
         // Another cluster may have taken over the address, and old versions have no topic ids.
         check_cluster(host, &shared.name, lane.cluster_id())

@@ -8,7 +8,6 @@ pub(super) mod restoration;
 pub(super) mod retried;
 pub(super) mod scan;
 pub(super) mod stranded;
-pub(super) mod tombstones;
 pub(crate) mod transactions;
 
 use std::rc::Rc;
@@ -225,9 +224,6 @@ async fn scan_partition(partition: &mut PartitionPair, ends: &SourceEnds) -> Res
         partition.failover.time_ms.is_some_and(|time_ms| scan.newest_foreign_ms > Some(time_ms));
     checkpoint.was_source_in_use |= totals.is_source_in_use;
     partition.stranded = Rc::new(stranded);
-    let next = checkpoint.next.max(checkpoint.start);
-    partition.lost_tombstones =
-        Rc::new(Box::pin(tombstones::find(partition, next, stable_end)).await?);
     partition.completed = Box::pin(completed::find(partition, stable_end)).await?;
     partition.totals.in_open_transactions =
         Box::pin(exports::save_open_transactions(partition, &mut Discard)).await?;

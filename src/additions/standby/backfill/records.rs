@@ -8,7 +8,7 @@ pub(super) mod steps;
 pub(super) mod window;
 pub(super) mod writer;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use std::rc::Rc;
 use client::topic::{Isolation, LogMark, PartitionReader, ReadSlot};
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
-use protocol::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use protocol::ids::{ProducerEpoch, ProducerId, Sequence};
 use protocol::record::{Record, Records};
 
 use super::checkpoint::{Checkpoint, Retried};
@@ -32,9 +32,6 @@ const ALL_CHUNKS_BYTES: i32 = 36 << 20;
 /// Upper limits for the lengths and deltas of an encoded record, and of one of its headers.
 const RECORD_OVERHEAD: usize = 36;
 const HEADER_OVERHEAD: usize = 10;
-
-/// The keys of tombstones that neither cluster still has, by their offsets on the standby.
-pub type LostTombstones = BTreeMap<StandbyOffset, bytes::Bytes>;
 
 /// A record, and the compression that its producer chose.
 pub struct LocalRecord {
@@ -92,9 +89,6 @@ pub struct Chunks {
     stranded: Rc<BTreeSet<StandbyOffset>>,
     retried: Vec<Retried>,
     batch: Option<OpenBatch>,
-    /// The tombstones that the log no longer has, and the log's record that follows the first.
-    tombstones: VecDeque<LocalRecord>,
-    postponed: Option<LocalRecord>,
 }
 
 /// The records of a fetched batch that are not in a chunk yet.
@@ -121,21 +115,7 @@ impl Chunks {
             stranded: Rc::clone(stranded),
             retried: checkpoint.retried.clone(),
             batch: None,
-            tombstones: VecDeque::new(),
-            postponed: None,
         }
-    }
-
-    /// Also returns these tombstones, each at its offset.
-    pub fn with_tombstones(self, lost: &LostTombstones, timestamp: TimestampMs) -> Chunks {
-        let wanted = lost.iter().filter(|(offset, _)| self.offsets.contains(*offset));
-        let tombstones = wanted.map(|(offset, key)| {
-            let offset = (*offset).into();
-            let key = Some(key.clone());
-            let record = Record { offset, timestamp, key, value: None, headers: Vec::new() };
-            LocalRecord { record, compression: Compression::None }
-        });
-        Chunks { tombstones: tombstones.collect(), ..self }
     }
 
     fn is_wanted(&self, offset: StandbyOffset) -> bool {
@@ -186,16 +166,6 @@ impl Chunks {
 
     /// The next record; `None` at the end.
     pub async fn next_record(&mut self) -> Result<Option<LocalRecord>> {
-        if self.postponed.is_none() {
-            self.postponed = self.next_in_log().await?;
-        }
-        let next = self.postponed.as_ref().map(LocalRecord::offset);
-        let is_due =
-            |tombstone: &mut LocalRecord| next.is_none_or(|next| tombstone.offset() < next);
-        Ok(self.tombstones.pop_front_if(is_due).or_else(|| self.postponed.take()))
-    }
-
-    async fn next_in_log(&mut self) -> Result<Option<LocalRecord>> {
         loop {
             while let Some(record) = self.next_in_batch()? {
                 if self.is_wanted(record.offset()) {

@@ -16,6 +16,8 @@ pub enum Error {
     Unreadable { offset: i64 },
     #[error("the source's leader has changed during each of several comparisons")]
     LeaderChanged,
+    #[error("its keys seem to differ, but it grows faster than it is read: raise --rate")]
+    Outpaced,
     #[error("the keys cannot be sorted in a temporary file: {0}. TMPDIR names its directory")]
     Sort(#[from] std::io::Error),
     #[error(

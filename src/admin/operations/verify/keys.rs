@@ -15,11 +15,6 @@ use super::difference::Location;
 /// Other partitions get a turn after this many keys.
 const KEYS_PER_TURN: usize = 50_000;
 
-/// A table that uses the directory for temporary files once it outgrows its memory.
-pub fn new_key_table() -> KeyTable {
-    KeyTable::new(SortSpace::new(tempfile::tempfile))
-}
-
 /// The committed records of both sides.
 pub(super) struct ComparedKeys {
     table: KeyTable,
@@ -29,7 +24,9 @@ pub(super) struct ComparedKeys {
 
 impl ComparedKeys {
     pub(super) fn new() -> ComparedKeys {
-        ComparedKeys { table: new_key_table(), on_one_side: 0 }
+        // It uses the directory for temporary files once it outgrows its memory.
+        let table = KeyTable::new(SortSpace::new(tempfile::tempfile));
+        ComparedKeys { table, on_one_side: 0 }
     }
 
     pub(super) fn add(&mut self, location: Location, record: &Record) -> io::Result<()> {
@@ -41,7 +38,7 @@ impl ComparedKeys {
     }
 
     /// The first value among the `compared` offsets that is the newest of its key on one side,
-    /// but not on the other. Later records of both sides must be added up to their highest ends.
+    /// but not on the other. It is certain only if both sides were added up to their highest ends.
     pub(super) async fn first_difference(
         &mut self,
         compared: Range<i64>,

@@ -25,6 +25,8 @@ const ATTEMPTS: u32 = 3;
 const PAUSE: Duration = Duration::from_secs(1);
 /// With more offsets than this, a partition will probably need a read slot.
 const FEW_OFFSETS: i64 = 2_000;
+/// A read that follows a log's end may go this far beyond it, or as far as the log was long.
+const FOLLOWED_OFFSETS_MIN: i64 = 1_000_000;
 /// Interval between updates of the progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(200);
 
@@ -73,6 +75,14 @@ struct Bounds {
     destination_end: i64,
 }
 
+/// How far the keys of a compacted partition are read.
+#[derive(Clone, Copy)]
+enum KeysUpTo {
+    /// This shows that the sides are equal, but a difference may be due to a newer record.
+    PresentEnd,
+    HighestEnd,
+}
+
 /// How far a pass came, and why it ended.
 struct Pass {
     /// The first offset that is not known to be equal.
@@ -114,7 +124,9 @@ impl Pair {
             let expired = next.unwrap_or(source_start.min(destination_start))..from;
             add(&mut findings.expired, expired);
             let range = from..source_end.min(destination_end).max(from);
-            let mut pass = self.pass(partition, range, slot, progress).await?;
+            let is_last = attempts + 1 == ATTEMPTS;
+            let up_to = if is_last { KeysUpTo::HighestEnd } else { KeysUpTo::PresentEnd };
+            let mut pass = self.pass(partition, range, up_to, slot, progress).await?;
             let rest = source_end.max(destination_start)..destination_end;
             if matches!(pass.ended, PassEnd::Complete)
                 && let Some(difference) = self.only_at_destination(partition, rest, slot).await?
@@ -205,6 +217,7 @@ impl Pair {
         &self,
         partition: i32,
         range: Range<i64>,
+        up_to: KeysUpTo,
         slot: &ReadSlot,
         progress: &mut Reporter<'_>,
     ) -> Result<Pass, Error> {
@@ -222,7 +235,8 @@ impl Pair {
         let mut ended =
             compare_records(source, destination, &mut reached, &mut keys, progress).await;
         if matches!(ended, Ok(None)) && keys.on_one_side > 0 {
-            ended = Box::pin(self.compare_keys(partition, range.clone(), slot, &mut keys)).await;
+            let comparing = self.compare_keys(partition, range.clone(), up_to, slot, &mut keys);
+            ended = Box::pin(comparing).await;
         }
         if self.source.leadership(partition).await? != leader {
             return Ok(Pass { end: range.start, compacted: 0, ended: PassEnd::LeaderChanged });
@@ -236,14 +250,22 @@ impl Pair {
         &self,
         partition: i32,
         compared: Range<i64>,
+        up_to: KeysUpTo,
         slot: &ReadSlot,
         keys: &mut ComparedKeys,
     ) -> Result<Option<Difference>, Error> {
         for location in [Location::Source, Location::Destination] {
             let end = self.side(location).0.end(partition, Isolation::Committed).await?;
-            let mut rest =
-                self.read(location, partition, compared.end..end, slot).up_to_highest_end();
+            let limit = end + (end - compared.start).max(FOLLOWED_OFFSETS_MIN);
+            let rest = self.read(location, partition, compared.end..end, slot);
+            let mut rest = match up_to {
+                KeysUpTo::PresentEnd => rest,
+                KeysUpTo::HighestEnd => rest.up_to_highest_end(),
+            };
             while let Some(record) = rest.record().await? {
+                if record.offset.0 > limit {
+                    return Err(Error::Outpaced);
+                }
                 keys.add(location, record)?;
                 rest.skip_record();
             }

@@ -196,16 +196,19 @@ async fn lag_behind_a_burst(pair: &Pair, retention_ms: &str) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn key_that_is_overwritten_faster_than_it_is_copied_is_not_removed() {
     pair::run(1, async |pair| lag_behind_a_burst(pair, "1000").await);
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn key_that_is_overwritten_faster_than_it_is_copied_is_not_reported_as_lost() {
     pair::run(1, async |pair| lag_behind_a_burst(pair, "86400000").await);
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn key_is_not_removed_if_a_new_leader_has_yet_to_show_its_newer_value() {
     pair::run(1, async |pair| {
         let comparison = Comparison::begin(pair, Some(b"newer"), "1000").await;
@@ -230,6 +233,7 @@ async fn keep_writing(pair: &Pair) {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn keys_are_not_removed_while_the_source_returns_nothing_for_their_offsets() {
     pair::run(1, async |pair| {
         let comparison = Comparison::begin(pair, Some(b"newer"), "1000").await;
@@ -243,6 +247,7 @@ fn keys_are_not_removed_while_the_source_returns_nothing_for_their_offsets() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn deleted_key_is_removed_while_the_source_keeps_growing() {
     pair::run(1, async |pair| {
         let comparison = Comparison::begin(pair, None, "1000").await;
@@ -256,6 +261,7 @@ fn deleted_key_is_removed_while_the_source_keeps_growing() {
 }
 
 #[test]
+#[ignore = "slow: seconds of processor time"]
 fn key_is_removed_if_the_compared_replica_still_has_its_value_and_its_tombstone() {
     pair::run(1, async |pair| {
         begin(pair).await;

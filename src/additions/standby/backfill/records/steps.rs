@@ -5,7 +5,6 @@
 //! each step assumes that the unconfirmed writes before it will land where they should.
 
 use client::topic::ReadSlot;
-use protocol::ids::TimestampMs;
 
 use super::estimate;
 use super::meter::Meter;
@@ -72,8 +71,6 @@ impl Steps {
         partition.checkpoint.next = partition.checkpoint.next.max(log_start);
         let offsets = partition.checkpoint.next..end;
         let chunks = partition.chunks(offsets).with_slot(slot).after(partition.checkpoint.read);
-        let now = TimestampMs(partition.topic.now_ms());
-        let chunks = chunks.with_tombstones(&partition.lost_tombstones, now);
         Ok(Steps { state: State::Records, end, chunks, chunk: Vec::new() })
     }
 

@@ -31,10 +31,6 @@ impl<const ON_STANDBY: bool> BackfillLog<ON_STANDBY> {
         self.topic.end_after_writes(self.index).await.map(LogOffset::new)
     }
 
-    pub async fn leadership(&self) -> Result<(i32, i32)> {
-        self.topic.leadership(self.index).await
-    }
-
     pub async fn epoch_end(&self, epoch: i32) -> Result<Option<(i32, LogOffset<ON_STANDBY>)>> {
         let found = self.topic.epoch_end(self.index, epoch).await?;
         Ok(found.map(|(epoch, end)| (epoch, LogOffset::new(end))))

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
-use mirror::problem::Problem;
 use mirror::standby::backfill::BackfillPhase;
 use operations::rows::{Failover, PartitionRow};
 use protocol::batch::BatchHeader;
@@ -23,7 +22,7 @@ use crate::backfill::error::Result;
 use crate::backfill::groups::translate::Lookups;
 use crate::backfill::offsets::{SourceOffset, StandbyOffset};
 use crate::backfill::records::meter::Meter;
-use crate::backfill::records::{BatchSize, Chunks, LostTombstones};
+use crate::backfill::records::{BatchSize, Chunks};
 use crate::codes::FailbackFailure;
 
 /// What this run has done in a partition, or would do.
@@ -80,9 +79,6 @@ pub struct PartitionPair {
     pub is_frozen: bool,
     /// Whether the log lacks records that the source deleted before they were mirrored.
     has_gaps: bool,
-    /// Whether the log got a record of every key that was live at its last mirrored offset. A
-    /// copy with holes may lack those that the source had compacted for later ones.
-    pub has_all_keys: bool,
     /// Why the lost records cannot be restored, according to the last comparison.
     pub obstacle: Option<RestorationObstacle>,
     /// The leader epoch of the last mirrored batch, if there is one.
@@ -98,7 +94,6 @@ pub struct PartitionPair {
     pub spanning: SpanningTransactions,
     /// The offsets below the checkpoint's start that this run has to backfill.
     pub stranded: Rc<BTreeSet<StandbyOffset>>,
-    pub lost_tombstones: Rc<LostTombstones>,
     /// The transactions whose commit the failover has completed, by producer id.
     pub completed: BTreeMap<i64, CompletedPart>,
     pub retries: RetrySearch,
@@ -129,8 +124,6 @@ impl PartitionPair {
             topic,
             is_frozen,
             has_gaps: row.destination.gaps.is_some(),
-            has_all_keys: row.destination.gaps.is_none()
-                && !row.topic_status.problems.contains(&Problem::MayLackTombstones),
             obstacle: None,
             last_mirrored_epoch: row.stop.last_mirror_epoch,
             mirrored_end: StandbyOffset::new(row.stop.mirrored_end()),
@@ -143,7 +136,6 @@ impl PartitionPair {
             aborted_producers: row.stop.aborted_producers.clone(),
             spanning: SpanningTransactions::default(),
             stranded: Rc::default(),
-            lost_tombstones: Rc::default(),
             completed: BTreeMap::new(),
             retries: RetrySearch::default(),
             disagreements: Vec::new(),
