@@ -26,6 +26,7 @@ mod contact;
 mod failures;
 mod gap;
 mod history_check;
+mod id;
 mod lost_request;
 mod offset_topics;
 mod oversized;
@@ -45,7 +46,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chaos_api::ActorKind;
 use config::MirrorFetchConfig;
 use mirror::{FetchEvent, SourceError};
 use net::Client;
@@ -76,6 +76,7 @@ use crate::supervision::worker::{Worker, WorkerActor};
 use appends::{Outstanding, Receipt};
 use contact::ContactReports;
 use history_check::{Continuation, HistoryCheck, HistoryQueries};
+pub use id::FetcherId;
 use lost_request::LostRequest;
 use offset_topics::{AwaitedLimit, OffsetTopics};
 use oversized::OversizedRetries;
@@ -384,26 +385,6 @@ enum Fault {
 enum Retry {
     AtOnce,
     AfterPause,
-}
-
-/// Identifies one fetcher of a mirror.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FetcherId {
-    /// The broker of the source.
-    pub broker: i32,
-    /// Which of the fetchers for that broker, from 0.
-    pub index: u8,
-    /// Whether it has the throttled partitions: they share no request with others.
-    pub throttled: bool,
-}
-
-impl FetcherId {
-    /// The name of its actor in the supervision tree.
-    pub(super) fn actor_name(self, mirror: &str) -> String {
-        let FetcherId { broker, index, throttled } = self;
-        let suffix = if throttled { "-throttled" } else { "" };
-        ActorKind::MirrorFetcher.named(format_args!("{mirror}-{broker}-{index}{suffix}"))
-    }
 }
 
 /// A partition for a fetcher.

@@ -380,8 +380,8 @@ impl Remedy {
                 storage::Error::UnsupportedMagic { .. } => {
                     Remedy::End(SourceEvent::Failed(SourceError::OldFormat).into())
                 }
-                // The first batch lies over the end of the copy. A comparison finds out whether the
-                // source has lost records there.
+                // The first batch lies over the end of the copy. A comparison finds out whether
+                // the source has lost records there.
                 storage::Error::NotContiguous { log_end, .. } if *log_end == fetched_from => {
                     Remedy::End(FetchEvent::Diverged.into())
                 }

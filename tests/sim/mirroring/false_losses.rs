@@ -1,5 +1,5 @@
-//! A source that has lost nothing, although its answers resemble a loss. The copy continues without
-//! an operator.
+//! A source that has lost nothing, although its answers resemble a loss. The copy continues
+//! without an operator.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -22,9 +22,9 @@ use crate::harness::mirroring::tool::{QUIET_PERIOD, Tool};
 const SEED: u64 = 5;
 
 /// Refuses ListOffsets with a replica id, as Kafka 4.5 does.
-struct Refusal;
+struct InspectorRefusal;
 
-impl Rewriter for Refusal {
+impl Rewriter for InspectorRefusal {
     fn concerns(&self, key: ApiKey) -> bool {
         key == ApiKey::ListOffsets
     }
@@ -39,7 +39,7 @@ impl Rewriter for Refusal {
 
 async fn start(pair: &mut Pair) -> Arc<RequestFaults> {
     let faults = RequestFaults::new(pair.random.clone(), &pair.standby.cluster.trace);
-    let faults = Arc::new(faults.with_rewriter(Arc::new(Refusal)));
+    let faults = Arc::new(faults.with_rewriter(Arc::new(InspectorRefusal)));
     let proxy = Proxy { poses_as_kafka: true, faults: Some(Arc::clone(&faults)) };
     pair.standby.cluster.to_source.pass_through(proxy);
     pair.standby.cluster.to_source.close_connections();

@@ -392,9 +392,9 @@ async fn read_start(
     Ok(last.await?.unwrap_or(spec.offset))
 }
 
-/// Whether a follower is taken to have this damaged log's records. Its newest epoch began after the
-/// stop, so no other cluster has written in it. Or it has only committed records and has missed no
-/// truncation, and is eligible to lead or may have the last copy of the damaged ones.
+/// Whether a follower is taken to have this damaged log's records. Its newest epoch began after
+/// the stop, so no other cluster has written in it. Or it has only committed records, has missed
+/// no truncation, and is eligible to lead or may have the last copy of the damaged ones.
 fn is_known_to_agree(
     image: &MetadataImage,
     id: TopicIdPartition,

@@ -72,9 +72,9 @@ impl TwoLogs for Model {
     async fn compare(&self, probe: Probe) -> Result<Option<ProbeSample>, Infallible> {
         let offsets = probe.from..probe.offsets.end;
         let overlap =
-            records(self.theirs).filter(|(at, ..)| offsets.contains(at)).find_map(|it| {
-                let ours = records(self.ours).find(|(at, ..)| *at == it.0)?;
-                Some(if ours == it { Overlap::Same } else { Overlap::Different })
+            records(self.theirs).filter(|(at, ..)| offsets.contains(at)).find_map(|theirs| {
+                let ours = records(self.ours).find(|(at, ..)| *at == theirs.0)?;
+                Some(if ours == theirs { Overlap::Same } else { Overlap::Different })
             });
         let overlap = overlap.unwrap_or(Overlap::Nothing);
         let is_inside = (Offset(self.their_start)..=end(self.theirs)).contains(&probe.from);

@@ -23,8 +23,8 @@ pub enum PartitionFailure {
     },
     /// A permission is missing. Retried every 60 s without limit; stored as attempt 0.
     NotAuthorized,
-    /// The source refuses the login, or cannot be trusted. Probed without limit, and soon at first,
-    /// because it may only have limited the rate of logins. Stored as attempt 0.
+    /// The source refuses the login, or cannot be trusted. Probed without limit, and soon at
+    /// first, because it may only have limited the rate of logins. Stored as attempt 0.
     NotAuthenticated {
         /// Probes so far, in memory only.
         probes: u32,

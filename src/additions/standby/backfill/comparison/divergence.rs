@@ -22,7 +22,8 @@ pub async fn find(partition: &PartitionPair, source_end: SourceOffset) -> Result
     };
     let (our_start, their_start) =
         tokio::join!(Box::pin(partition.standby.start()), Box::pin(partition.source.start()));
-    let (our_start, their_start) = (our_start?, their_start?);
+    let our_start = our_start?;
+    let their_start = their_start?;
 
     let logs = BothLogs { partition, source_start: their_start, source_end };
     let offsets = our_start.into()..end.into();
