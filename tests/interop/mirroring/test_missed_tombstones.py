@@ -188,7 +188,8 @@ def test_records_whose_abort_was_missed_are_removed():
         def has_only_the_commit_marker():
             table.write(**{FILLER: "."})
             batches = segments.replicas(source.data(), "users", 0)[0]
-            return sum(batch.is_control for batch in batches) == 1
+            # The abort is at offset 4, and is alone too until the commit is written.
+            return [batch.base_offset > 4 for batch in batches if batch.is_control] == [True]
         harness.eventually(has_only_the_commit_marker, 60, interval=0.15)
         table.resume()
 
