@@ -74,3 +74,97 @@ fn check_report(
     let is_too_low = loss.records < lost && !loss.is_minimum;
     (is_too_low || is_too_high).then_some("records/loss-miscounted")
 }
+
+#[cfg(test)]
+mod tests {
+    use mirror::MirroringState;
+    use protocol::ids::TopicId;
+
+    use super::*;
+    use crate::lifecycle::names::{Cluster, Group, Partition};
+    use crate::lifecycle::observation::{ClusterView, Log, Outcome, SentRecord, StoredRecord};
+
+    const PARTITION: Partition = Partition::Orders0;
+
+    fn view(end: u32, state: Option<MirroringState>) -> PartitionView {
+        let record = |id| StoredRecord {
+            id,
+            key: id,
+            is_tombstone: false,
+            is_aborted: false,
+            has_own_value: true,
+            timestamp: 0,
+            leader_epoch: 0,
+        };
+        let records = (0..end).map(|offset| (offset.into(), record(offset.into()))).collect();
+        PartitionView {
+            topic_id: TopicId::ZERO,
+            settings: [("cleanup.policy".to_owned(), "delete".to_owned())].into(),
+            readers: [].into(),
+            offsets: [].into(),
+            state,
+            reason: None,
+            lag: None,
+            listed_end: None,
+            log: Log { start: 0, stable_end: end.into(), end: end.into(), records },
+            followers: Vec::new(),
+        }
+    }
+
+    /// A copy of five records that reports this many as lost.
+    fn failed(records: i64) -> PartitionView {
+        let reason = Some(Problem::Diverged { offset: 3, records, minimum: false });
+        PartitionView { reason, ..view(5, Some(MirroringState::Failed)) }
+    }
+
+    /// Judges a change of a copy whose source has three records.
+    fn judge(before: PartitionView, after: PartitionView, follows: bool) -> Option<String> {
+        let cluster = |view| ClusterView {
+            now: 0,
+            partitions: [(PARTITION, view)].into(),
+            mirror: Some([("mirror.follow.truncation".to_owned(), follows.to_string())].into()),
+        };
+        let [before, after] = [before, after].map(|copy| Observation {
+            clusters: [(Cluster::A, cluster(view(3, None))), (Cluster::B, cluster(copy))].into(),
+            ..Observation::default()
+        });
+
+        let mut ledger = Ledger::default();
+        for id in 0..5 {
+            let record = SentRecord {
+                id,
+                partition: PARTITION,
+                key: id,
+                is_tombstone: false,
+                timestamp: 0,
+            };
+            ledger.records.insert(id, record);
+        }
+        let event = Event {
+            step: &HistoryStep::Check,
+            is_advised: false,
+            outcome: &Outcome::Done,
+            before: &before,
+            after: &after,
+        };
+        check(&event, &ledger).map(|violation| violation.kind)
+    }
+
+    #[test]
+    fn wrong_count_and_ignored_consent_are_violations() {
+        let report = |records, follows| {
+            judge(view(5, Some(MirroringState::Mirroring)), failed(records), follows)
+        };
+        assert_eq!(report(2, false), None);
+        assert_eq!(report(1, false).unwrap(), "records/loss-miscounted");
+        assert_eq!(report(3, false).unwrap(), "records/loss-miscounted");
+        assert_eq!(report(2, true).unwrap(), "records/truncation-not-followed");
+    }
+
+    #[test]
+    fn offset_that_is_copied_after_a_loss_is_a_violation() {
+        let copied = PartitionView { offsets: [(Group::Billing, 1)].into(), ..failed(2) };
+        assert_eq!(judge(failed(2), failed(2), false), None);
+        assert_eq!(judge(failed(2), copied, false).unwrap(), "records/follows-source-after-loss");
+    }
+}
