@@ -185,7 +185,8 @@ def test_scenarios_use_every_method_and_option_of_the_python_package():
     # The exceptions depend on a language's Kafka client, or on having a process.
     assert methods - {step["call"] for step in STEPS} == {"client_config", "command"}
     used = {option for step in STEPS if step["on"] == "new" for option in step["options"]}
-    assert options - used == {"arguments", "timeout"}
+    # A scenario cannot name a free port; test_packages.py covers that option.
+    assert options - used == {"arguments", "port", "timeout"}
 
 
 @pytest.mark.parametrize("query", ["events", "requests"])
