@@ -99,16 +99,18 @@ def test_groups_topics_and_settings_of_an_old_source_are_synced(old, synced, uni
 
 
 def test_older_clients_of_the_source_are_noted_by_create_and_under_all(old, unique, tmp_path):
-    def count(*arguments):
+    def count(*arguments, code=0):
         text = Terminal(harness.heliograph_binary(), "standby", *arguments,
-                        XDG_CONFIG_HOME=str(tmp_path)).finish()
+                        XDG_CONFIG_HOME=str(tmp_path)).finish(code)
         return " ".join(text.split()).count("the protocol from before Kafka 2.1")
 
     topic = harness.eventually(lambda: harness.create_topic(old, unique("noted"), 1), 60)
     with harness.Heliograph(1) as standby:
         assert count("create", "--from", old.bootstrap, "--on", standby.bootstrap,
                      "--topics", topic, "--yes") == 1
-        assert (count("status"), count("status", "--all")) == (0, 1)
+        # Before 3.0, some checks cannot run, so the standby is NOT READY.
+        code = 2 if old.version < "3" else 0
+        assert (count("status", code=code), count("status", "--all", code=code)) == (0, 1)
 
 
 def test_future_timestamps_that_an_old_source_accepts_are_accepted_locally(old, destination,
@@ -224,6 +226,8 @@ def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, versi
         wait_copied(cli, mirror, kept, 30)
         [row] = cli.wait_state(mirror, replaced, "FAILED", timeout=120)
         assert row["destinationOffset"] == 10, row
+        # Offsets wait for a topic that has failed.
+        cli.must("--stop", "--mirror", mirror, "--topics", replaced)
 
         consume(kafka, kept, group, 7)
         harness.eventually(lambda: committed(synced, kept, group) == 7, 60, "the group's offset")
