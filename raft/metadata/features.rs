@@ -43,8 +43,12 @@ pub const HELIOGRAPH_VERSION: &str = "heliograph.version";
 /// The level of [`HELIOGRAPH_VERSION`] that adds what the protections of mirrors store.
 const MIRROR_PROTECTION_FORMATS: i16 = 2;
 
+/// The level of [`HELIOGRAPH_VERSION`] that records what belongs to a mirror's destination, and
+/// what its source has asked for.
+const MIRROR_OWNERSHIP_FORMATS: i16 = 3;
+
 /// The highest level of [`HELIOGRAPH_VERSION`] that this release reads. It reads all lower ones.
-const FORMATS_MAX: i16 = MIRROR_PROTECTION_FORMATS;
+const FORMATS_MAX: i16 = MIRROR_OWNERSHIP_FORMATS;
 
 /// See [`act_as_next_release`].
 static IS_NEXT_RELEASE: AtomicBool = AtomicBool::new(false);
@@ -165,6 +169,11 @@ impl MetadataImage {
     /// any node may still run the first release, or be rolled back to it.
     pub fn has_mirror_protection_formats(&self) -> bool {
         self.feature_level(HELIOGRAPH_VERSION) >= MIRROR_PROTECTION_FORMATS
+    }
+
+    /// Whether the cluster may write the formats of level 3 of [`HELIOGRAPH_VERSION`].
+    pub fn has_mirror_ownership_formats(&self) -> bool {
+        self.feature_level(HELIOGRAPH_VERSION) >= MIRROR_OWNERSHIP_FORMATS
     }
 
     /// Whether a broker that is in service runs the first release.
