@@ -2,27 +2,29 @@
 //!
 //! | Step | Function | Its details, in `mirror_fetcher/` |
 //! |---|---|---|
-//! | 1. Choose partitions | `choose` | `positions`, `history_check`, `sizing`, `splitting` |
+//! | 1. Choose partitions | `choose` | `sizing`, `splitting` |
 //! | 2. Send | `send` | `sending`, `request`, `parallel`, `lost_request` |
 //! | 3. Receive | `receive` | `responses` |
 //! | 4. Hand to the partition | `hand_over` | `appends`, `gap`, `offset_topics`, `contact` |
 //! | 5. Handle what went wrong | `recover` | `failures`, `redirects`, `oversized`, `stalls` |
 //! | 6. Wait | `wait` | `pacing` |
 //!
+//! The state of each partition belongs to the pure engine in `src/broker/mirror/fetching.rs`.
+//! `effects` carries out its decisions, such as the comparison in `history_check`.
+//!
 //! The steps come first in this file, and then the actor that runs them. It never blocks: where
 //! the loop has to wait, [`Stage`] says for what, and a message continues it.
 //!
 //! The next request goes out as soon as a response arrives, from the positions after it, while its
 //! batches are appended. A response that arrives before those appends finish waits for them, so
-//! that a partition's appends keep their order and at most two responses are in memory. After a
-//! failed append the position is read from the partition's log again, and responses to earlier
-//! requests are ignored.
+//! that a partition's appends keep their order and at most two responses are in memory.
 //!
 //! A fetcher holds no log and leaves state changes to others: it reports events to the partition,
 //! or to its mirror if a leader has to be found.
 
 mod appends;
 mod contact;
+mod effects;
 mod failures;
 mod gap;
 mod history_check;
@@ -32,7 +34,6 @@ mod offset_topics;
 mod oversized;
 mod pacing;
 mod parallel;
-mod positions;
 mod redirects;
 mod request;
 mod responses;
@@ -47,20 +48,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::MirrorFetchConfig;
-use mirror::{FetchEvent, SourceError};
+use mirror::SourceError;
+use mirror::fetching::{Event, FetchEngine, SourceLeader, Ticket};
 use net::Client;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
-use storage::epochs::EpochStart;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::CallError;
-use super::source::scan::SourceLeader;
 use crate::error::Error;
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
@@ -73,28 +72,22 @@ use crate::runtime::retries::Retries;
 use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
-use appends::{Outstanding, Receipt};
+use appends::Outstanding;
 use contact::ContactReports;
-use history_check::{Continuation, HistoryCheck, HistoryQueries};
+use effects::Answer;
+use history_check::IdleComparisons;
 pub use id::FetcherId;
 use lost_request::LostRequest;
-use offset_topics::{AwaitedLimit, OffsetTopics};
+use offset_topics::OffsetTopics;
 use oversized::OversizedRetries;
 use pacing::Pacing;
 use parallel::Parallel;
 use parallel::plan::Backlogs;
 use request::{Discard, SourceResponse};
-use responses::Delivery;
 use sending::Choice;
 use sizing::Sizing;
 use stalls::{LocalStarts, Stalls};
 use standby::{FetchedPartitionStandby, FetcherStandby, FetcherStandbyMsg};
-
-/// Pauses after failed appends to a partition.
-const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
-
-/// How long the waits stay short after partitions have changed.
-const SHORT_WAITS_FOR: Duration = Duration::from_secs(2);
 
 impl MirrorFetcherState {
     /// Begins a turn of the loop.
@@ -127,19 +120,19 @@ impl MirrorFetcherState {
     /// Step 2: sends the request from a task, whose result goes to `receive`.
     fn send(&mut self, choice: Choice) {
         let fetch = self.build_fetch(choice);
-        let number = self.number;
+        let ticket = self.ticket;
         let short = !fetch.is_long_poll;
 
         let task = self.tasks.spawn(async move {
             let outcome = Box::pin(fetch.run()).await;
-            MirrorFetcherMsg::Responded { number, outcome }
+            MirrorFetcherMsg::Responded { ticket, outcome }
         });
         self.stage = Stage::Fetching { short, _task: AbortOnDrop::new(task) };
     }
 
     /// Step 3: receives the result of a request, unless that was abandoned.
-    fn receive(&mut self, number: u64, outcome: Result<SourceResponse, CallError>) {
-        if number != self.number || !matches!(self.stage, Stage::Fetching { .. }) {
+    fn receive(&mut self, ticket: Ticket, outcome: Result<SourceResponse, CallError>) {
+        if ticket != self.ticket || !matches!(self.stage, Stage::Fetching { .. }) {
             return;
         }
         let response = match outcome {
@@ -171,15 +164,7 @@ impl MirrorFetcherState {
 
         self.continue_session(&response);
         for (id, data) in self.take_partitions(&mut response) {
-            if !self.is_awaited(id) {
-                continue;
-            }
-            self.note_copy_start(id, &data);
-            if failures::has_failed(&data) {
-                self.on_partition_failed(id, &data);
-            } else {
-                self.hand_over_records(id, data);
-            }
+            self.hand_over_partition(id, self.ticket, data);
         }
 
         self.adapt_connections(&response);
@@ -191,63 +176,43 @@ impl MirrorFetcherState {
         self.fetch_next();
     }
 
-    /// Starts to append one partition's records. The result goes to `on_appended`.
-    fn hand_over_records(&mut self, id: TopicIdPartition, data: PartitionData) {
-        let Some(Delivery { append, receipt }) = self.accept_records(id, data) else { return };
-        let Some(append) = append else {
-            return self.confirm(id, receipt, None);
+    /// Gives the engine one partition's share of a response, from any connection.
+    fn hand_over_partition(&mut self, id: TopicIdPartition, ticket: Ticket, data: PartitionData) {
+        if !self.engine.awaits(id, ticket) {
+            return;
+        }
+        self.note_copy_start(id, &data);
+        let outcome = if failures::has_failed(&data) {
+            Some(self.on_partition_failed(id, &data))
+        } else {
+            self.accept_records(id, data)
         };
-
-        standby::on_records(self, id, &append.batches);
-        let outstanding = Outstanding::start(self, id, append, receipt);
-        self.outstanding.insert(id, outstanding);
+        if let Some(outcome) = outcome {
+            self.step(id, Event::Finished(ticket, outcome));
+        }
     }
 
-    fn on_appended(&mut self, id: TopicIdPartition, result: Result<FollowerPosition, Error>) {
+    fn on_appended(
+        &mut self,
+        id: TopicIdPartition,
+        ticket: Ticket,
+        result: Result<FollowerPosition, Error>,
+    ) {
         let Some(outstanding) = self.outstanding.remove(&id) else { return };
-        let receipt = outstanding.finish();
-
-        match self.partitions.get(&id).map(|assigned| assigned.valid_from) {
-            Some(valid_from) if valid_from <= receipt.number => match result {
-                Ok(position) => self.confirm(id, receipt, Some(position.log_end)),
-                Err(error) => self.on_append_failed(id, &error, &receipt),
-            },
-            // It was reassigned in the meantime: only now is its log end known.
-            Some(_) => self.reset_position(id),
-            None => {}
-        }
+        outstanding.finish();
+        let result = result.map(|position| position.log_end).map_err(|error| {
+            tracing::debug!(mirror = %self.shared.name, partition = %id, %error, "append failed");
+            appends::fault_of(&error)
+        });
+        self.step(id, Event::Appended(ticket, result));
 
         if self.outstanding.is_empty() {
             self.on_appends_done();
         }
     }
 
-    /// Tells a partition of a successful fetch, once its batches are in the log.
-    fn confirm(&mut self, id: TopicIdPartition, receipt: Receipt, log_end: Option<Offset>) {
-        self.record_lag(id, &receipt, log_end);
-
-        let Receipt { high_watermark, epoch, halt, .. } = receipt;
-        let Some(assigned) = self.partitions.get_mut(&id) else { return };
-        assigned.retries.reset();
-        let leader_epoch = assigned.leader_epoch;
-        let is_first_success = !std::mem::replace(&mut assigned.success_reported, true);
-        let is_new_epoch = epoch > assigned.reported_epoch;
-        assigned.reported_epoch = assigned.reported_epoch.max(epoch);
-
-        if is_first_success {
-            self.running.notify(id, leader_epoch, FetchEvent::Succeeded);
-            standby::on_first_success(self, id, high_watermark);
-        }
-        if is_new_epoch {
-            self.running.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });
-        }
-        if let Some(event) = halt {
-            self.end(id, event);
-        }
-    }
-
     /// Step 5: handles a request that has brought nothing usable. A fault of one partition does
-    /// not get here: `on_partition_failed` and `on_append_failed` take only that out of the loop.
+    /// not get here: the engine takes only that partition out of the loop.
     fn recover(&mut self, fault: Fault) {
         let retry = match fault {
             Fault::NoResponse(why) => self.on_link_failed(&why),
@@ -268,7 +233,7 @@ impl MirrorFetcherState {
     /// Step 6: waits without a request, and leaves its memory to other fetchers. One of the next
     /// four functions continues the loop.
     fn wait(&mut self, wait: Wait) {
-        let timeout = MirrorFetcherMsg::BackoffTimeout(self.number);
+        let timeout = MirrorFetcherMsg::BackoffTimeout(self.ticket);
         match wait {
             Wait::Partitions => {
                 self.stage = Stage::Idle;
@@ -298,9 +263,9 @@ impl MirrorFetcherState {
         self.release_memory();
     }
 
-    fn on_wait_over(&mut self, number: u64) {
+    fn on_wait_over(&mut self, ticket: Ticket) {
         let waits = matches!(self.stage, Stage::BackingOff | Stage::Throttled { .. });
-        if number == self.number && waits {
+        if ticket == self.ticket && waits {
             self.fetch_next();
         }
     }
@@ -426,38 +391,18 @@ pub enum MirrorFetcherMsg {
     Release(TopicIdPartition, RpcReplyPort<()>),
     /// A request is over.
     Responded {
-        /// Which request.
-        number: u64,
+        ticket: Ticket,
         /// The response, or why there is none.
         outcome: Result<SourceResponse, CallError>,
     },
     /// An append is over.
-    Appended(TopicIdPartition, Result<FollowerPosition, Error>),
-    /// The start of a partition's log at the source was looked up.
-    LogStartFound {
-        partition: TopicIdPartition,
-        /// The `valid_from` of the assignment it belongs to.
-        valid_from: u64,
-        /// The first offset, and its leader epoch.
-        start: Result<EpochStart, CallError>,
-    },
-    /// A partition's log was compared with the source's.
-    HistoryCompared {
-        partition: TopicIdPartition,
-        /// The number of the query; the result of an earlier one is ignored.
-        query: u64,
-        result: Result<Continuation, CallError>,
-    },
-    /// A comparison of logs has found that another broker leads the partition now.
-    LeaderReplaced { partition: TopicIdPartition, query: u64, leader: SourceLeader },
+    Appended(TopicIdPartition, Ticket, Result<FollowerPosition, Error>),
+    /// A query or a timer of one partition is over.
+    Answered(TopicIdPartition, Ticket, Answer),
     /// The source has said where the local logs of stalled partitions begin.
     LocalStartsFound(LocalStarts),
     /// The pause after a request is over.
-    BackoffTimeout(u64),
-    /// A partition's pause is over.
-    PartitionTimeout(TopicIdPartition, u64),
-    /// A partition's copy limit may have risen.
-    CopyLimitTimeout(AwaitedLimit),
+    BackoffTimeout(Ticket),
     /// Something that only concerns a standby.
     Standby(FetcherStandbyMsg),
 }
@@ -530,6 +475,8 @@ pub struct MirrorFetcherState {
     backlogs: Backlogs,
     /// The ids of the topics here by the source's ids, where the two differ.
     local_ids: BTreeMap<TopicId, TopicId>,
+    engine: FetchEngine,
+    /// The partitions that the engine is fetching, and what the broker knows of them.
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
@@ -540,12 +487,14 @@ pub struct MirrorFetcherState {
     /// The appends in progress.
     outstanding: BTreeMap<TopicIdPartition, Outstanding>,
     stage: Stage,
-    /// The number of the last request.
-    number: u64,
+    /// The ticket of the last request.
+    ticket: Ticket,
+    /// How many requests were sent.
+    requests: u64,
     contacts: ContactReports,
     /// Requests other than fetches.
     tasks: Tasks<MirrorFetcherMsg>,
-    history: HistoryQueries,
+    idle_comparisons: IdleComparisons,
     stalls: Stalls,
     offset_topics: OffsetTopics,
     standby: FetcherStandby,
@@ -562,6 +511,8 @@ struct Link {
     failing: bool,
     /// Whether the connection or the session was lost since the last response.
     was_interrupted: bool,
+    /// When a request has last got no response.
+    failed_at: Ticket,
     /// Whether the broker has ever named a follower instead of sending records.
     was_redirected: bool,
     /// The request in flight, or during an interruption the first one that failed.
@@ -578,6 +529,7 @@ impl Link {
             retries: pacing::link_retries(config),
             failing: false,
             was_interrupted: false,
+            failed_at: Ticket::default(),
             was_redirected: false,
             lost_request: None,
             last_response: SharedMoment::default(),
@@ -586,41 +538,14 @@ impl Link {
     }
 }
 
-/// A partition of this fetcher.
+/// What the actor keeps of a partition, beside its state in the engine.
 #[derive(Debug)]
 struct AssignedPartition {
     partition: SourcePartition,
-    leader_epoch: LeaderEpoch,
-    source_epoch: LeaderEpoch,
-    /// Whether this log's history was compared with that of the source's current leader.
-    history: HistoryCheck,
-    /// An epoch of this log that the leader has forgotten; otherwise `NONE`.
-    forgotten_epoch: LeaderEpoch,
-    /// The last request after which it got records, or its history was compared.
-    changed_in: u64,
-    /// The task of a running comparison, which ends with the assignment.
-    comparison: Option<AbortOnDrop>,
-    /// The first request with this assignment's position. Responses to earlier ones are ignored.
-    valid_from: u64,
-    /// Not fetched until it is assigned again.
-    parked: bool,
-    success_reported: bool,
-    reported_epoch: LeaderEpoch,
-    /// Consecutive failed appends.
-    retries: Retries,
+    /// The task of the query with this ticket.
+    query: Option<(Ticket, AbortOnDrop)>,
     oversized: OversizedRetries,
-    /// Set while it is fetched from above its log end.
-    gap: Option<gap::PendingGap>,
-    /// Whether it is fetched outside the session, over a connection of its own.
-    has_own_reader: bool,
     standby: FetchedPartitionStandby,
-}
-
-impl AssignedPartition {
-    /// Whether its fetches name the source's leader epoch, so that any later leader refuses them.
-    fn is_fenced(&self) -> bool {
-        self.source_epoch != LeaderEpoch::NONE
-    }
 }
 
 impl Worker for MirrorFetcherState {
@@ -650,12 +575,14 @@ impl Worker for MirrorFetcherState {
             client,
             id,
             client_id,
+            engine: FetchEngine::new(id.broker),
             session: FetchSession::default(),
             needs_new_session: false,
             partitions: BTreeMap::new(),
             outstanding: BTreeMap::new(),
             stage: Stage::Idle,
-            number: 0,
+            ticket: Ticket::default(),
+            requests: 0,
             config,
             sizing: Sizing::default(),
             parallel: Parallel::default(),
@@ -663,7 +590,7 @@ impl Worker for MirrorFetcherState {
             local_ids: BTreeMap::new(),
             contacts: ContactReports::default(),
             tasks,
-            history: HistoryQueries::new(),
+            idle_comparisons: IdleComparisons::new(),
             stalls: Stalls::default(),
             offset_topics: OffsetTopics::default(),
             standby: FetcherStandby::default(),
@@ -671,39 +598,29 @@ impl Worker for MirrorFetcherState {
     }
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
-        match message {
-            MirrorFetcherMsg::Assign(assignment) => self.on_assign(assignment),
-            MirrorFetcherMsg::Release(id, reply) => self.on_release(id, reply),
-            MirrorFetcherMsg::Responded { number, outcome } => self.receive(number, outcome),
-            MirrorFetcherMsg::Appended(id, result) => self.on_appended(id, result),
-            MirrorFetcherMsg::LogStartFound { partition, valid_from, start } => {
-                self.on_log_start_found(partition, valid_from, start);
-            }
-            MirrorFetcherMsg::LeaderReplaced { partition, query, leader } => {
-                self.on_leader_replaced(partition, query, leader);
-            }
-            MirrorFetcherMsg::HistoryCompared { partition, query, result } => {
-                self.on_history_compared(partition, query, result);
-            }
-            MirrorFetcherMsg::LocalStartsFound(starts) => {
-                stalls::on_local_starts_found(self, starts)
-            }
-            MirrorFetcherMsg::BackoffTimeout(number) => self.on_wait_over(number),
-            MirrorFetcherMsg::PartitionTimeout(id, valid_from) => {
-                self.on_partition_timeout(id, valid_from);
-            }
-            MirrorFetcherMsg::CopyLimitTimeout(awaited) => {
-                offset_topics::on_copy_limit_timeout(self, awaited);
-            }
-            MirrorFetcherMsg::Standby(message) => standby::on_message(self, message),
-        }
-
-        standby::after_message(self);
+        self.on_message(message);
         Ok(())
     }
 }
 
 impl MirrorFetcherState {
+    fn on_message(&mut self, message: MirrorFetcherMsg) {
+        match message {
+            MirrorFetcherMsg::Assign(assignment) => self.on_assign(assignment),
+            MirrorFetcherMsg::Release(id, reply) => self.on_release(id, reply),
+            MirrorFetcherMsg::Responded { ticket, outcome } => self.receive(ticket, outcome),
+            MirrorFetcherMsg::Appended(id, ticket, result) => self.on_appended(id, ticket, result),
+            MirrorFetcherMsg::Answered(id, ticket, answer) => self.on_answer(id, ticket, answer),
+            MirrorFetcherMsg::LocalStartsFound(starts) => {
+                stalls::on_local_starts_found(self, starts);
+            }
+            MirrorFetcherMsg::BackoffTimeout(ticket) => self.on_wait_over(ticket),
+            MirrorFetcherMsg::Standby(message) => standby::on_message(self, message),
+        }
+
+        standby::after_message(self);
+    }
+
     fn on_assign(&mut self, assignment: Assignment) {
         let Assignment { partition, leader_epoch, source_epoch } = assignment;
         let id = partition.id();
@@ -713,27 +630,12 @@ impl MirrorFetcherState {
             self.local_ids.insert(partition.source_id, id.topic_id);
         }
 
-        let first_check =
+        let is_compared =
             self.standby.staging.on_assign(&partition, source_epoch, &self.host.image());
-        let before = self.partitions.get(&id).filter(|before| !before.parked);
-        let same_leader =
-            before.filter(|before| before.is_fenced() && before.source_epoch == source_epoch);
         let assigned = AssignedPartition {
             partition,
-            leader_epoch,
-            source_epoch,
-            history: same_leader.map_or(first_check, |before| before.history),
-            forgotten_epoch: same_leader.map_or(LeaderEpoch::NONE, |same| same.forgotten_epoch),
-            changed_in: same_leader.map_or(self.number, |before| before.changed_in),
-            comparison: None,
-            valid_from: self.number + 1,
-            parked: false,
-            success_reported: false,
-            reported_epoch: LeaderEpoch::NONE,
-            retries: APPEND_RETRIES,
+            query: None,
             oversized: OversizedRetries::default(),
-            gap: None,
-            has_own_reader: false,
             standby: FetchedPartitionStandby::default(),
         };
         self.partitions.insert(id, assigned);
@@ -745,8 +647,8 @@ impl MirrorFetcherState {
         }
 
         self.needs_new_session |= self.session.has_sent(id);
-        self.reset_position(id);
-        self.pacing.short_until = Instant::now() + SHORT_WAITS_FOR;
+        self.step(id, Event::Assigned { leader_epoch, source_epoch, is_compared });
+        self.pacing.shorten_waits();
         self.wake();
     }
 
@@ -755,10 +657,8 @@ impl MirrorFetcherState {
             // The session would ask the source to forget an id that it does not know, or one that
             // the partition's successor uses too.
             self.needs_new_session |= id.topic_id != assigned.partition.source_id;
-            standby::staging::on_release(self, &assigned);
-            self.sizing.clear_behind(id);
-            self.backlogs.remove(id);
-            self.session.remove(id);
+            standby::staging::on_release(self, &assigned.partition);
+            self.step(id, Event::Released);
             self.shared.offsets.release(id, &self.link.last_response);
         }
         match self.outstanding.get_mut(&id) {

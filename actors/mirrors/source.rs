@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mirror::SourceError;
 use mirror::empty_fetch::{Cause, EmptyFetch};
+use mirror::fetching::SourceLeader;
 use mirror::problem::Problem;
 use net::{
     BudgetOwner, Client, ClientOptions, ResponseLimits, SecretAccess, TcpConnector, TlsConnector,
@@ -34,9 +35,7 @@ use protocol::messages::{
 use protocol::queries::{EARLIEST, LATEST};
 use storage::epochs::EpochStart;
 
-use self::scan::{
-    MetadataScan, SourceLeader, SourceMirrors, metadata_request, mirrors_copying_from,
-};
+use self::scan::{MetadataScan, SourceMirrors, metadata_request, mirrors_copying_from};
 pub use self::topic_settings::{SourceSettings, TopicSettings, mirrored_configs, topic_configs};
 use crate::host::Host;
 use crate::host::faults::Party;

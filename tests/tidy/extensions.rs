@@ -13,10 +13,9 @@ const STANDBY: &str = "src/additions/standby/";
 const STANDBY_FILES_MAX: usize = 3;
 
 /// The types that were larger when this limit came. They may shrink, but not grow.
-const LARGER_TYPES: [(&str, usize); 9] = [
+const LARGER_TYPES: [(&str, usize); 8] = [
     ("MetadataImage", 49),
     ("GroupMachine", 20),
-    ("MirrorFetcherState", 9),
     ("PartitionState", 11),
     ("Groups", 12),
     ("Admin", 11),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::fetching::SourceLeader;
 use mirror::{FetchEvent, SourceError, SourceEvent};
 use protocol::ids::{
     LeaderEpoch, PartitionIndex, TimestampMs, TopicId, TopicIdPartition, TopicName,
@@ -20,7 +21,7 @@ use super::MirrorState;
 use crate::mirrors::mirror_fetcher::{
     Assignment, FetcherId, FetcherReport, MirrorFetcher, MirrorFetcherArgs, MirrorFetcherHandle,
 };
-use crate::mirrors::source::scan::{SourceLeader, TopicFault};
+use crate::mirrors::source::scan::TopicFault;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::respond;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use mirror::fetching::State;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use raft::{MirrorEventKind, MirrorHistory};
 
@@ -24,6 +25,13 @@ pub(super) struct ContactReports {
     /// When the next check is due, on the monotonic clock; `None` for at once.
     due_at: Option<TimestampMs>,
     task: Option<AbortOnDrop>,
+}
+
+impl ContactReports {
+    /// A partition is fetched again after a comparison: the next response ends an interruption.
+    pub(super) fn check_soon(&mut self) {
+        self.due_at = None;
+    }
 }
 
 /// Whether a fetch at the wall time `now` is the first since the start, or the last recorded one
@@ -59,10 +67,12 @@ impl MirrorFetcherState {
         let wall_time = self.host.clock.wall_time();
         let mut events = Vec::new();
         for (id, assigned) in &self.partitions {
-            let is_fetched = self.session.is_fetching(*id) || assigned.has_own_reader;
+            let Some(fetched) = self.engine.partition(*id) else { continue };
+            let is_fetched =
+                self.session.is_fetching(*id) || matches!(fetched.state(), State::ReadingAhead(_));
             let config = settings.topic(&assigned.partition.topic);
             if is_fetched
-                && assigned.success_reported
+                && fetched.has_succeeded()
                 && source_may_compact(config)
                 && let Some(partition) = image.logs().partition(*id)
             {
@@ -77,11 +87,6 @@ impl MirrorFetcherState {
             let report = history::report(Arc::clone(&self.host), events);
             self.contacts.task = Some(AbortOnDrop::new(self.tasks.spawn_background(report)));
         }
-    }
-
-    /// A partition is fetched again after a comparison: the next response ends an interruption.
-    pub(super) fn check_contacts_soon(&mut self) {
-        self.contacts.due_at = None;
     }
 }
 

@@ -22,18 +22,17 @@ use std::time::Duration;
 
 use client::divergence::{self, TwoLogs};
 use mirror::FetchEvent;
+use mirror::fetching::{Continuation, SourceLeader};
 use net::Dialect;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::Instant;
 
-use super::{AssignedPartition, MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
+use super::MirrorFetcherState;
+use super::effects::Answer;
 use crate::mirrors::source::comparison::Comparison;
 use crate::mirrors::source::partition_log::{SourcePartitionLog, has_large_batch};
-use crate::mirrors::source::scan::SourceLeader;
 use crate::mirrors::source::{CallError, find_newer_leader};
-use crate::runtime::tasks::AbortOnDrop;
 
 /// Timeout for each query.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,133 +41,48 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// busy, but leaves only a short queue in front of a partition with new records.
 const IDLE_COMPARISONS_MAX: usize = 16;
 
-/// The progress of the comparison with the source's current leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum HistoryCheck {
-    /// The comparison has not begun.
-    Due,
-    /// Waiting for the result of the query with this number.
-    Running(u64),
-    /// The source's log continues ours.
-    Done,
-}
-
-/// The result of a comparison.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Continuation {
-    /// The source's log continues ours. Its leader may have forgotten our last epoch; otherwise
-    /// that field is `NONE`.
-    Possible { forgotten_epoch: LeaderEpoch },
-    /// Our log cannot be continued, for this reason.
-    Impossible(FetchEvent),
-}
-
-/// The state shared by the comparisons of one fetcher.
+/// A fetcher's permits for comparisons of large batches that no new records wait for.
 #[derive(Debug)]
-pub(super) struct HistoryQueries {
-    /// The number of the last query about a partition's history.
-    last_query: u64,
-    /// Permits for comparisons of large batches that no new records wait for.
-    idle_comparisons: Arc<Semaphore>,
-}
+pub(super) struct IdleComparisons(Arc<Semaphore>);
 
-impl HistoryQueries {
-    pub(super) fn new() -> HistoryQueries {
-        let idle_comparisons = Arc::new(Semaphore::new(IDLE_COMPARISONS_MAX));
-        HistoryQueries { last_query: 0, idle_comparisons }
+impl IdleComparisons {
+    pub(super) fn new() -> IdleComparisons {
+        IdleComparisons(Arc::new(Semaphore::new(IDLE_COMPARISONS_MAX)))
     }
 }
 
-impl MirrorFetcherState {
-    /// Whether a partition may be fetched from its log end on. If not, the source is queried
-    /// first, and the partition is positioned again afterwards.
-    pub(super) fn may_continue(&mut self, id: TopicIdPartition, view: &Arc<ReadView>) -> bool {
-        let mut reaches = view.compaction_above(view.log_end());
-        reaches.retain(CompactionReach::is_comparable);
-        let Some(assigned) = self.partitions.get_mut(&id) else {
-            return false;
-        };
-        if reaches.is_empty() && view.log_start() == view.log_end() {
-            assigned.history = HistoryCheck::Done;
-        }
-        if assigned.history == HistoryCheck::Done {
-            return true;
-        }
-        self.history.last_query += 1;
-        let query = self.history.last_query;
-        assigned.history = HistoryCheck::Running(query);
-        let source = SourcePartitionLog {
-            client: self.client.clone(),
-            partition: assigned.partition.clone(),
-            leader: self.id.broker,
-            timeout: TIMEOUT,
-            samples: Arc::clone(&self.host.mirror_permits.source_samples),
-        };
-        let source_epoch = assigned.source_epoch;
-        let view = Arc::clone(view);
-        let permits = Arc::clone(&self.history.idle_comparisons);
-        let task = self.tasks.spawn(async move {
-            if let Some(leader) = successor(&source, source_epoch, &view).await {
-                MirrorFetcherMsg::LeaderReplaced { partition: id, query, leader }
-            } else {
-                let _permit = wait_for_turn(&source, &view, &permits).await;
-                let result = Box::pin(compare(&source, source_epoch, &view, &reaches)).await;
-                MirrorFetcherMsg::HistoryCompared { partition: id, query, result }
-            }
-        });
-        assigned.comparison = Some(AbortOnDrop::new(task));
-        false
-    }
+/// How far beyond the end of a log the source's compaction has read, in each epoch.
+pub(super) fn reaches(view: &ReadView) -> Vec<CompactionReach> {
+    let mut reaches = view.compaction_above(view.log_end());
+    reaches.retain(CompactionReach::is_comparable);
+    reaches
+}
 
-    pub(super) fn on_history_compared(
-        &mut self,
-        id: TopicIdPartition,
-        query: u64,
-        result: Result<Continuation, CallError>,
-    ) {
-        let number = self.number;
-        let Some(assigned) = self.end_comparison(id, query) else {
-            return;
-        };
-        match result {
-            Ok(Continuation::Possible { forgotten_epoch }) => {
-                assigned.forgotten_epoch = forgotten_epoch;
-                assigned.history = HistoryCheck::Done;
-                assigned.changed_in = number;
-                self.restart_partition(id);
-                self.pacing.short_until = Instant::now() + SHORT_WAITS_FOR;
-                self.check_contacts_soon();
-                self.wake();
-            }
-            Ok(Continuation::Impossible(event)) => self.end(id, event),
-            Err(failure) => self.on_query_failed(id, failure),
-        }
-    }
+/// The comparison of a partition's log, unless that is closed.
+pub(super) fn query(
+    fetcher: &MirrorFetcherState,
+    id: TopicIdPartition,
+) -> Option<impl Future<Output = Answer> + Send + use<>> {
+    let view = fetcher.view(id)?;
+    let reaches = reaches(&view);
+    let source_epoch = fetcher.engine.partition(id)?.source_epoch();
+    let permits = Arc::clone(&fetcher.idle_comparisons.0);
+    let source = SourcePartitionLog {
+        client: fetcher.client.clone(),
+        partition: fetcher.partitions.get(&id)?.partition.clone(),
+        leader: fetcher.id.broker,
+        timeout: TIMEOUT,
+        samples: Arc::clone(&fetcher.host.mirror_permits.source_samples),
+    };
 
-    pub(super) fn on_leader_replaced(
-        &mut self,
-        id: TopicIdPartition,
-        query: u64,
-        leader: SourceLeader,
-    ) {
-        if self.end_comparison(id, query).is_some() {
-            self.follow(id, Some(leader));
+    Some(async move {
+        if let Some(leader) = successor(&source, source_epoch, &view).await {
+            return Answer::LeaderReplaced(leader);
         }
-    }
-
-    /// Returns the partition, unless the result of this query is obsolete.
-    fn end_comparison(
-        &mut self,
-        id: TopicIdPartition,
-        query: u64,
-    ) -> Option<&mut AssignedPartition> {
-        let assigned = self.partitions.get_mut(&id)?;
-        if assigned.parked || assigned.history != HistoryCheck::Running(query) {
-            return None;
-        }
-        assigned.comparison = None;
-        Some(assigned)
-    }
+        let _permit = wait_for_turn(&source, &view, &permits).await;
+        let result = Box::pin(compare(&source, source_epoch, &view, &reaches)).await;
+        result.map_or_else(Answer::QueryFailed, Answer::Compared)
+    })
 }
 
 /// The leader that has replaced the one of `epoch`, if our log suggests that there is one.

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join;
+use mirror::fetching::Ticket;
 use net::Connection;
 use protocol::api::{Request, Response};
 use protocol::messages::FetchRequest;
@@ -18,23 +19,23 @@ use protocol::messages::FetchRequest;
 pub(super) struct LostRequest {
     session_id: i32,
     session_epoch: i32,
-    /// The request's number among the fetcher's requests.
-    number: u64,
+    /// The ticket of the request before it.
+    previous: Ticket,
 }
 
 impl LostRequest {
     /// `None` if the request continues no session.
-    pub(super) fn of(request: &FetchRequest, number: u64) -> Option<LostRequest> {
+    pub(super) fn of(request: &FetchRequest, previous: Ticket) -> Option<LostRequest> {
         let FetchRequest { session_id, session_epoch, .. } = *request;
         let is_incremental = (1..i32::MAX).contains(&session_epoch);
-        is_incremental.then_some(LostRequest { session_id, session_epoch, number })
+        is_incremental.then_some(LostRequest { session_id, session_epoch, previous })
     }
 
-    /// Whether the session's survival proves that the broker still has what it sent in response to
-    /// the request `number`. The broker is only known to remember the request before the lost one,
-    /// so a snapshot could be older than the last response.
-    pub(super) fn covers(self, number: u64) -> bool {
-        number + 1 < self.number
+    /// The session's survival proves that the broker still has what it had sent before this. The
+    /// broker is only known to remember the request before the lost one, so a snapshot could be
+    /// older than the last response.
+    pub(super) fn proven_before(self) -> Ticket {
+        self.previous
     }
 
     /// Whether the broker expects either this request or the next one. The session cannot be used
@@ -85,7 +86,7 @@ mod tests {
         let client = fake_source::start(|_| unreachable!(), respond).await;
         client.refresh(WAIT_TIMEOUT).await.unwrap();
         let connection = client.reconnecting(BROKER, 1).connection(WAIT_TIMEOUT).await.unwrap();
-        let lost = LostRequest { session_id: 3, session_epoch: 5, number: 9 };
+        let lost = LostRequest { session_id: 3, session_epoch: 5, previous: Ticket::default() };
         lost.has_session_survived(&connection, "test", WAIT_TIMEOUT).await.unwrap()
     }
 

@@ -6,11 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::fetching::{Event, Outcome, Ticket};
 use mirror::patterns::PatternSet;
 use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use tokio::time::Instant;
 
+use super::effects::Answer;
 use super::{MirrorFetcherMsg, MirrorFetcherState};
 use crate::host::Host;
 
@@ -46,9 +48,6 @@ impl OffsetTopics {
 /// A partition whose next batch lies above its copy limit.
 #[derive(Debug, Clone, Copy)]
 pub struct AwaitedLimit {
-    partition: TopicIdPartition,
-    /// Identifies the partition's assignment, so that timers of earlier assignments are ignored.
-    valid_from: u64,
     /// The limit that was too low.
     limit: Offset,
     /// When the partition began to wait.
@@ -73,23 +72,28 @@ pub fn copy_limit(fetcher: &MirrorFetcherState, id: TopicIdPartition) -> Option<
     Some(running.map_or(Offset::ZERO, |running| running.shared().copy_limit.get()))
 }
 
-/// Removes the batches above the partition's limit. Returns true if any were removed. The
-/// partition then leaves the fetch session and waits for a higher limit.
+/// Removes the batches above the partition's limit. Returns the limit if there were any.
 pub fn apply_copy_limit(
-    fetcher: &mut MirrorFetcherState,
+    fetcher: &MirrorFetcherState,
     id: TopicIdPartition,
     records: &mut Bytes,
-) -> bool {
-    let Some(limit) = copy_limit(fetcher, id) else { return false };
-    let Some(assigned) = fetcher.partitions.get(&id) else { return false };
-    let Some(length) = first_batch_above(records, limit) else { return false };
-    let valid_from = assigned.valid_from;
-    let since = Instant::now();
-    fetcher.session.hold(id);
-    fetcher.pacing.short_until = fetcher.pacing.short_until.max(since + SHORT_WAITS_FOR);
-    check_limit_soon(fetcher, AwaitedLimit { partition: id, valid_from, limit, since });
+) -> Option<Offset> {
+    let limit = copy_limit(fetcher, id)?;
+    let length = first_batch_above(records, limit)?;
     records.truncate(length);
-    true
+    Some(limit)
+}
+
+/// Begins to wait for a higher limit.
+pub fn watch(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    ticket: Ticket,
+    limit: Offset,
+) {
+    let since = Instant::now();
+    fetcher.pacing.short_until = fetcher.pacing.short_until.max(since + SHORT_WAITS_FOR);
+    check_soon(fetcher, id, ticket, AwaitedLimit { limit, since });
 }
 
 /// Reports a partition as caught up if an append has just reached its limit: it may go no further.
@@ -106,23 +110,28 @@ pub fn on_appended(
     }
 }
 
-fn check_limit_soon(fetcher: &MirrorFetcherState, awaited: AwaitedLimit) {
-    fetcher.tasks.send_after(CHECK_PAUSE, MirrorFetcherMsg::CopyLimitTimeout(awaited));
+fn check_soon(
+    fetcher: &MirrorFetcherState,
+    id: TopicIdPartition,
+    ticket: Ticket,
+    awaited: AwaitedLimit,
+) {
+    let check = MirrorFetcherMsg::Answered(id, ticket, Answer::LimitCheck(awaited));
+    fetcher.tasks.send_after(CHECK_PAUSE, check);
 }
 
-pub(super) fn on_copy_limit_timeout(fetcher: &mut MirrorFetcherState, awaited: AwaitedLimit) {
-    let id = awaited.partition;
-    let assigned = fetcher.partitions.get(&id);
-    if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {
-        return;
-    }
-
+pub(super) fn on_limit_check(
+    fetcher: &mut MirrorFetcherState,
+    id: TopicIdPartition,
+    ticket: Ticket,
+    awaited: AwaitedLimit,
+) {
     let is_unchanged = copy_limit(fetcher, id) == Some(awaited.limit);
     if is_unchanged && awaited.since.elapsed() < REFETCH_INTERVAL {
-        return check_limit_soon(fetcher, awaited);
+        return check_soon(fetcher, id, ticket, awaited);
     }
 
-    fetcher.session.release(id);
+    fetcher.step(id, Event::Finished(ticket, Outcome::PauseOver));
     fetcher.wake_if_idle();
 }
 

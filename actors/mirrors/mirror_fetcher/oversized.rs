@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use mirror::fetching::{Event, Outcome};
 use mirror::problem::Problem;
 use protocol::fetch_head::LargeRecords;
 use protocol::ids::{Offset, TopicIdPartition};
@@ -38,7 +39,8 @@ pub(super) fn on_too_large(
         return Retry::AfterPause;
     };
 
-    hold_back(fetcher, id, offset, source::oversized_batch(records.bytes, limit));
+    let outcome = hold_back(fetcher, id, offset, source::oversized_batch(records.bytes, limit));
+    fetcher.step(id, Event::Finished(fetcher.ticket, outcome));
     Retry::AtOnce
 }
 
@@ -48,9 +50,9 @@ pub(super) fn on_comparison_too_large(
     fetcher: &mut MirrorFetcherState,
     id: TopicIdPartition,
     problem: Problem,
-) {
-    let view = fetcher.running.get(&id).and_then(|partition| partition.shared().view());
-    hold_back(fetcher, id, view.map_or(Offset::ZERO, |view| view.log_end()), problem);
+) -> Outcome {
+    let log_end = fetcher.view(id).map_or(Offset::ZERO, |view| view.log_end());
+    hold_back(fetcher, id, log_end, problem)
 }
 
 fn hold_back(
@@ -58,16 +60,17 @@ fn hold_back(
     id: TopicIdPartition,
     offset: Offset,
     problem: Problem,
-) {
+) -> Outcome {
+    let mut pause = Duration::ZERO;
     if let Some(assigned) = fetcher.partitions.get_mut(&id) {
         tracing::warn!(
             mirror = %fetcher.shared.name, topic = %assigned.partition.topic,
             partition = %id.partition, %offset, %problem, "a batch cannot be copied"
         );
-        let pause = assigned.oversized.next_pause(offset);
-        fetcher.hold_back_for(id, pause);
+        pause = assigned.oversized.next_pause(offset);
     }
     fetcher.shared.offsets.record_blocked_offset(id, offset, problem);
+    Outcome::Unknown(pause)
 }
 
 /// The partition of these records and their offset, unless its position has changed since the
@@ -85,8 +88,7 @@ fn requested_position(
         };
         is_same_topic
             && id.partition == records.partition
-            && assigned.valid_from <= fetcher.number
-            && fetcher.session.is_wanted(**id)
+            && fetcher.engine.awaits(**id, fetcher.ticket)
     })?;
     Some((*id, fetcher.session.position(*id)?.offset))
 }

@@ -23,6 +23,9 @@ const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The first pause after a failed request; it doubles up to `mirror.fetch.backoff.ms`.
 const LINK_BACKOFF_MIN_MS: i64 = 50;
 
+/// How long the waits stay short after partitions have changed.
+const SHORT_WAITS_FOR: Duration = Duration::from_secs(2);
+
 /// The state that delays a fetcher's requests, or limits their size and their wait.
 #[derive(Debug)]
 pub(super) struct Pacing {
@@ -40,6 +43,11 @@ impl Pacing {
     pub(super) fn new(seats: [Seat; 2], rate: Arc<ThrottledRate>) -> Pacing {
         let now = Instant::now();
         Pacing { seats, rate, quota_until: now, short_until: now }
+    }
+
+    /// Expects that more partitions will come or go, which a long wait would hold up.
+    pub(super) fn shorten_waits(&mut self) {
+        self.short_until = Instant::now() + SHORT_WAITS_FOR;
     }
 }
 

@@ -4,22 +4,15 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use mirror::fetching::{Append, Delivery, Event, Outcome, Receipt};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
 
-use super::appends::{Append, Receipt};
+use super::lost_request::LostRequest;
 use super::{MirrorFetcherState, SourceResponse, gap, offset_topics};
 use crate::mirrors::batches::{self, Inspection};
-use crate::partition::{SourceBounds, same_epochs};
-use crate::replicas::fetch_session::FetchPosition;
-
-/// One partition's share of a response.
-pub(super) struct Delivery {
-    /// `None` if its log would not change.
-    pub(super) append: Option<Append>,
-    pub(super) receipt: Receipt,
-}
+use crate::partition::same_epochs;
 
 impl MirrorFetcherState {
     /// Notes that the broker works, whatever becomes of its response.
@@ -42,7 +35,13 @@ impl MirrorFetcherState {
         self.session.on_response(response.body.session_id);
 
         if std::mem::take(&mut self.link.was_interrupted) {
-            self.compare_again(self.link.lost_request.filter(|_| response.has_session_survived));
+            self.contacts.check_soon();
+            let lost = self.link.lost_request.filter(|_| response.has_session_survived);
+            let proven_before = lost.map(LostRequest::proven_before);
+            let failed_at = self.link.failed_at;
+            for id in self.partitions.keys().copied().collect::<Vec<_>>() {
+                self.step(id, Event::Interrupted { failed_at, proven_before });
+            }
         }
     }
 
@@ -83,12 +82,6 @@ impl MirrorFetcherState {
         partitions
     }
 
-    /// Whether the last request had the partition's present position.
-    pub(super) fn is_awaited(&self, id: TopicIdPartition) -> bool {
-        let assigned = self.partitions.get(&id);
-        assigned.is_some_and(|assigned| !assigned.parked && assigned.valid_from <= self.number)
-    }
-
     /// Tells a partition if its source is a copy that began later than the original.
     pub(super) fn note_copy_start(&self, id: TopicIdPartition, data: &PartitionData) {
         if (data.copy_start > 0 || data.is_copy_start)
@@ -98,40 +91,34 @@ impl MirrorFetcherState {
         }
     }
 
-    /// Trims a partition's records to the batches that may be appended, and moves its position
-    /// past them. Returns `None` if it is no longer fetched.
+    /// Trims a partition's records to the batches that may be appended. Returns `None` if it is
+    /// not being fetched.
     pub(super) fn accept_records(
         &mut self,
         id: TopicIdPartition,
         data: PartitionData,
-    ) -> Option<Delivery> {
-        let assigned = self.partitions.get(&id)?;
-        let leader_epoch = assigned.leader_epoch;
-        let source_epoch = assigned.source_epoch;
-        let position = self.session.position(id)?.clone();
+    ) -> Option<Outcome> {
+        let fetched = self.engine.partition(id)?;
+        let leader_epoch = fetched.leader_epoch();
+        let position = fetched.position()?;
         let high_watermark = Offset(data.high_watermark);
 
         let (_, mut records) =
             same_epochs::split_at(&data.records.unwrap_or_default(), position.offset);
-        let is_limited = offset_topics::apply_copy_limit(self, id, &mut records);
+        let exceeded_limit = offset_topics::apply_copy_limit(self, id, &mut records);
         let gap_start = gap::cross(self, id, &mut records, high_watermark);
         let fetched_from = gap_start.unwrap_or(position.offset);
         let Inspection { append: batches, next, epoch, has_holes, halt } =
             batches::inspect(&records, fetched_from, leader_epoch);
 
-        if let Some((offset, last_fetched_epoch)) = next {
-            self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
+        if next.is_some() {
             self.session.mark_served(id);
-            self.partitions.entry(id).and_modify(|assigned| assigned.changed_in = self.number);
         }
 
         let reached = next.map_or(fetched_from, |(offset, _)| offset);
-        self.sizing.set_behind(id, reached < high_watermark && !is_limited);
+        self.sizing.set_behind(id, reached < high_watermark && exceeded_limit.is_none());
         if self.sizing.distant_round_trip().is_some() {
-            self.backlogs.record(id, &batches, high_watermark.since(reached), self.number);
-        }
-        if halt.is_some() {
-            self.park(id);
+            self.backlogs.record(id, &batches, high_watermark.since(reached), self.requests);
         }
 
         let mut log_start = Offset::ZERO;
@@ -146,36 +133,34 @@ impl MirrorFetcherState {
 
         let changes_log = has_start_moved || !batches.is_empty();
         let append = Append {
-            leader_epoch,
             fetched_from,
             batches,
-            source: SourceBounds { log_start, high_watermark, leader_epoch: source_epoch },
+            log_start,
+            high_watermark,
             holes_end: has_holes.then_some(reached),
             is_source_suspected: data.may_keep_deleted_keys,
         };
-        let receipt = Receipt { number: self.number, fetched_from, high_watermark, epoch, halt };
-        Some(Delivery { append: changes_log.then_some(append), receipt })
+        let receipt = Receipt { fetched_from, high_watermark, epoch, halt };
+        let append = changes_log.then_some(append);
+        Some(Outcome::Fetched(Delivery { append, next, exceeded_limit, receipt }))
     }
 
     /// Records how far a partition lags. `log_end` is the result of its append, if it had one.
     pub(super) fn record_lag(
         &self,
         id: TopicIdPartition,
-        receipt: &Receipt,
+        high_watermark: Offset,
+        epoch: LeaderEpoch,
         log_end: Option<Offset>,
     ) {
         if let Some(log_end) = log_end {
-            offset_topics::on_appended(self, id, log_end, receipt.epoch);
+            offset_topics::on_appended(self, id, log_end, epoch);
         }
 
-        let log_end = log_end.or_else(|| {
-            let view = self.running.get(&id)?.shared().view()?;
-            Some(view.log_end())
-        });
-        if let Some(log_end) = log_end {
+        if let Some(log_end) = log_end.or_else(|| Some(self.view(id)?.log_end())) {
             let now = self.host.clock.now();
             let last_response = &self.link.last_response;
-            self.shared.offsets.observe(id, receipt.high_watermark, log_end, now, last_response);
+            self.shared.offsets.observe(id, high_watermark, log_end, now, last_response);
         }
     }
 }

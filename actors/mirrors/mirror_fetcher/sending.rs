@@ -25,7 +25,7 @@ pub(super) struct Choice {
 }
 
 impl MirrorFetcherState {
-    /// Builds the request with the next number.
+    /// Builds the request with a new ticket.
     pub(super) fn build_fetch(&mut self, choice: Choice) -> Fetch {
         let Choice { mut limits, parts, is_watched } = choice;
         if self.link.was_interrupted {
@@ -39,11 +39,12 @@ impl MirrorFetcherState {
         let is_short = self.sizing.is_behind() || limits.wait_max_ms <= SHORT_WAIT_MS;
         let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
 
-        self.number += 1;
+        let previous = std::mem::replace(&mut self.ticket, self.engine.next_ticket());
+        self.requests += 1;
         self.link.sent_at = self.host.clock.now();
         let request = self.next_request(limits);
         if !self.link.was_interrupted {
-            self.link.lost_request = LostRequest::of(&request, self.number);
+            self.link.lost_request = LostRequest::of(&request, previous);
         }
 
         Fetch {

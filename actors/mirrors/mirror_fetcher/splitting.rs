@@ -81,15 +81,14 @@ impl MirrorFetcherState {
             part_bytes: usize::try_from(part_bytes).unwrap_or(0),
             unsplit_bytes: capacity.window_bytes,
         };
-        let plan = self.backlogs.plan(limits, self.number, |id| self.may_split(id));
+        let plan = self.backlogs.plan(limits, self.requests, |id| self.may_split(id));
         Some((plan, capacity.connections))
     }
 
     /// Only the leader epoch shows that separate responses come from the same log.
     fn may_split(&self, id: TopicIdPartition) -> bool {
-        let assigned = self.partitions.get(&id);
-        assigned.is_some_and(|assigned| {
-            assigned.source_epoch != LeaderEpoch::NONE && assigned.gap.is_none()
+        self.engine.partition(id).is_some_and(|fetched| {
+            fetched.source_epoch() != LeaderEpoch::NONE && fetched.gap().is_none()
         }) && self.session.is_wanted(id)
             && offset_topics::copy_limit(self, id).is_none()
     }

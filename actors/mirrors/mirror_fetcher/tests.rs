@@ -1,6 +1,7 @@
 //! Tests of one fetcher whose source, partition and mirror are the test: it delivers the responses
 //! and receives what the fetcher sends.
 
+use ::mirror::fetching::Continuation;
 use ::mirror::{FetchEvent, SourceEvent};
 use ::net::ClientOptions;
 use protocol::batch::BatchBuilder;
@@ -9,7 +10,6 @@ use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{
     FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
 };
-use ractor::Actor;
 use raft::MirrorName;
 use storage::{CompactionReach, Lease};
 use tokio::sync::mpsc;
@@ -20,15 +20,32 @@ use crate::mirrors::fake_source::{self, BROKER};
 use crate::partition::mirror::MirrorInput;
 use crate::partition::standby::message::PartitionStandbyMsg;
 use crate::partition::{PartitionHandle, PartitionMsg, PartitionShared};
+use crate::runtime::tasks::TaskScope;
 use crate::supervision::registry::ActorRegistry;
 use crate::test_nodes::{TestNodes, WAIT_TIMEOUT, record, stored};
 
-async fn next<M>(messages: &mut mpsc::UnboundedReceiver<M>) -> M {
-    tokio::time::timeout(WAIT_TIMEOUT, messages.recv()).await.unwrap().unwrap()
+/// The fetcher's state, which handles the results of its tasks only while a test waits.
+struct Running {
+    state: MirrorFetcherState,
+    mailbox: mpsc::UnboundedReceiver<MirrorFetcherMsg>,
+    _tasks: TaskScope,
+}
+
+impl Running {
+    async fn until<T>(&mut self, awaited: impl Future<Output = T>) -> T {
+        let mut awaited = std::pin::pin!(tokio::time::timeout(WAIT_TIMEOUT, awaited));
+        loop {
+            tokio::select! {
+                biased;
+                result = &mut awaited => return result.unwrap(),
+                Some(message) = self.mailbox.recv() => self.state.on_message(message),
+            }
+        }
+    }
 }
 
 struct Fetcher {
-    actor: ActorRef<MirrorFetcherMsg>,
+    running: Running,
     partition: SourcePartition,
     rate: Arc<ThrottledRate>,
     appends: mpsc::UnboundedReceiver<PartitionMsg>,
@@ -94,24 +111,39 @@ impl Fetcher {
             id: FetcherId { broker: BROKER, index: 0, throttled },
             host,
         };
-        let (actor, _join) = Actor::spawn(None, MirrorFetcher::default(), args).await.unwrap();
-        let fetcher = Fetcher { actor, partition, rate, appends, reports, _nodes: nodes };
+        let (actor, mailbox) = record().await;
+        let (tasks, scope) = Tasks::new(&actor);
+        let state = MirrorFetcherState::start(actor, tasks, args).await.unwrap();
+        let running = Running { state, mailbox, _tasks: scope };
+        let mut fetcher = Fetcher { running, partition, rate, appends, reports, _nodes: nodes };
         fetcher.assign();
         fetcher
     }
 
-    fn assign(&self) {
+    fn send(&mut self, message: MirrorFetcherMsg) {
+        self.running.state.on_message(message);
+    }
+
+    async fn message(&mut self) -> PartitionMsg {
+        self.running.until(self.appends.recv()).await.unwrap()
+    }
+
+    async fn report(&mut self) -> FetcherReport {
+        self.running.until(self.reports.recv()).await.unwrap()
+    }
+
+    fn assign(&mut self) {
         let partition = self.partition.clone();
         let leader_epoch = LeaderEpoch(5);
         let source_epoch = LeaderEpoch(2);
         let assignment = Assignment { partition, leader_epoch, source_epoch };
-        self.actor.cast(MirrorFetcherMsg::Assign(assignment)).unwrap();
+        self.send(MirrorFetcherMsg::Assign(assignment));
     }
 
     /// Waits for an event for the partition.
     async fn event(&mut self, expected: FetchEvent) {
         loop {
-            let message = next(&mut self.appends).await;
+            let message = self.message().await;
             if matches!(message, PartitionMsg::Standby(PartitionStandbyMsg::SourceEnd(_))) {
                 continue;
             }
@@ -124,31 +156,50 @@ impl Fetcher {
         }
     }
 
-    /// Delivers the result of a query about the partition's history.
-    fn compared(&self, query: u64, outdated: bool) {
-        let partition = self.partition.id();
-        let result = Ok(if outdated {
+    /// Ends the query or the timer that the partition waits for.
+    fn answer(&mut self, answer: Answer) {
+        let id = self.partition.id();
+        let ticket = self.running.state.engine.partition(id).unwrap().ticket();
+        self.send(MirrorFetcherMsg::Answered(id, ticket, answer));
+    }
+
+    fn compared(&mut self, outdated: bool) {
+        self.answer(Answer::Compared(if outdated {
             Continuation::Impossible(FetchEvent::Outdated)
         } else {
             Continuation::Possible { forgotten_epoch: LeaderEpoch::NONE }
-        });
-        let message = MirrorFetcherMsg::HistoryCompared { partition, query, result };
-        self.actor.cast(message).unwrap();
+        }));
+    }
+
+    fn begin_release(&mut self) -> oneshot::Receiver<()> {
+        let (reply, released) = oneshot::channel();
+        self.send(MirrorFetcherMsg::Release(self.partition.id(), reply.into()));
+        released
     }
 
     /// Releases the partition, which must not take long.
-    async fn release(&self) {
-        let handle = MirrorFetcherHandle::new(self.actor.clone());
-        let released = handle.release(self.partition.id()).unwrap();
-        tokio::time::timeout(WAIT_TIMEOUT, released).await.unwrap().unwrap();
+    async fn release(&mut self) {
+        let released = self.begin_release();
+        self.running.until(released).await.unwrap();
     }
 
-    /// Delivers the response to a request.
-    fn respond(&self, number: u64, data: PartitionData) {
-        self.respond_with(number, data, 0);
+    /// Ends the last request.
+    fn finish(&mut self, outcome: Result<SourceResponse, CallError>) {
+        let ticket = self.running.state.ticket;
+        self.send(MirrorFetcherMsg::Responded { ticket, outcome });
     }
 
-    fn respond_with(&self, number: u64, data: PartitionData, throttle_time_ms: i32) {
+    /// Loses the last request, and ends the pause before the next.
+    fn lose_request(&mut self) {
+        self.finish(Err(CallError::Link("reset".to_owned())));
+        self.send(MirrorFetcherMsg::BackoffTimeout(self.running.state.ticket));
+    }
+
+    fn respond(&mut self, data: PartitionData) {
+        self.respond_with(data, 0);
+    }
+
+    fn respond_with(&mut self, data: PartitionData, throttle_time_ms: i32) {
         let topic = FetchableTopicResponse {
             topic_id: self.partition.topic_id.0,
             partitions: vec![data],
@@ -160,16 +211,13 @@ impl Fetcher {
             throttle_time_ms,
             ..FetchResponse::default()
         };
-        let outcome = Ok(SourceResponse { body: response, by_id: true, ..Default::default() });
-        self.actor.cast(MirrorFetcherMsg::Responded { number, outcome }).unwrap();
+        self.finish(Ok(SourceResponse { body: response, by_id: true, ..Default::default() }));
     }
 
     /// Waits for an append: the first offset, and how to complete it.
     async fn append(&mut self) -> (Offset, RpcReplyPort<Result<FollowerPosition, Error>>) {
         loop {
-            if let PartitionMsg::MirrorAppend { batches, reply, .. } =
-                next(&mut self.appends).await
-            {
+            if let PartitionMsg::MirrorAppend { batches, reply, .. } = self.message().await {
                 let first = protocol::batch::split(batches).next().unwrap().unwrap();
                 return (first.header.base_offset, reply);
             }
@@ -209,10 +257,9 @@ fn appended(log_end: i64) -> Result<FollowerPosition, Error> {
 #[tokio::test]
 async fn the_next_response_waits_for_the_appends_of_the_last_one() {
     let mut fetcher = Fetcher::start().await;
-    fetcher.respond(1, records(0, 3));
+    fetcher.respond(records(0, 3));
     let (first, reply) = fetcher.append().await;
-    fetcher.respond(2, records(3, 2));
-    fetcher.respond(2, records(3, 2));
+    fetcher.respond(records(3, 2));
     tokio::task::yield_now().await;
     assert_eq!(first, Offset(0));
     assert!(fetcher.appends.try_recv().is_err(), "one append at a time");
@@ -224,11 +271,11 @@ async fn the_next_response_waits_for_the_appends_of_the_last_one() {
 async fn a_response_from_before_an_assignment_is_ignored() {
     let mut fetcher = Fetcher::start().await;
     fetcher.assign();
-    fetcher.respond(1, records(0, 3));
-    fetcher.respond(2, records(0, 4));
+    fetcher.respond(records(0, 3));
+    fetcher.respond(records(0, 4));
     let (_, reply) = fetcher.append().await;
     reply.send(appended(4)).unwrap();
-    fetcher.respond(3, records(4, 1));
+    fetcher.respond(records(4, 1));
     assert_eq!(fetcher.append().await.0, Offset(4));
 }
 
@@ -238,8 +285,8 @@ async fn a_leader_that_moved_is_reported_to_the_mirror() {
     let current_leader = LeaderIdAndEpoch { leader_id: 8, leader_epoch: 3 };
     let error_code = ErrorCode::NotLeaderOrFollower.code();
     let moved = PartitionData { error_code, current_leader, ..PartitionData::default() };
-    fetcher.respond(1, moved);
-    let report = next(&mut fetcher.reports).await;
+    fetcher.respond(moved);
+    let report = fetcher.report().await;
     let FetcherReport::Moved { partition, leader, .. } = report else {
         panic!("another report: {report:?}");
     };
@@ -251,13 +298,12 @@ async fn a_leader_that_moved_is_reported_to_the_mirror() {
 async fn error_that_may_pass_is_retried_while_the_mirror_checks_the_leader() {
     for code in [ErrorCode::UnknownServerError, ErrorCode::KafkaStorageError] {
         let mut fetcher = Fetcher::start().await;
-        fetcher.respond(1, PartitionData { error_code: code.code(), ..Default::default() });
-        let report = next(&mut fetcher.reports).await;
+        fetcher.respond(PartitionData { error_code: code.code(), ..Default::default() });
+        let report = fetcher.report().await;
         assert!(matches!(report, FetcherReport::FetchFailed), "{report:?}");
 
-        let pause_over = MirrorFetcherMsg::PartitionTimeout(fetcher.partition.id(), 1);
-        fetcher.actor.cast(pause_over).unwrap();
-        fetcher.respond(2, records(0, 3));
+        fetcher.answer(Answer::PauseOver);
+        fetcher.respond(records(0, 3));
         assert_eq!(fetcher.append().await.0, Offset(0));
     }
 }
@@ -265,36 +311,35 @@ async fn error_that_may_pass_is_retried_while_the_mirror_checks_the_leader() {
 #[tokio::test]
 async fn records_fetched_by_name_are_refused_if_the_topic_has_another_id_by_then() {
     let mut fetcher = Fetcher::start().await;
-    let respond = |fetcher: &Fetcher, number, present_id| {
+    let respond = |fetcher: &mut Fetcher, present_id| {
         let topic = "t".to_owned();
         let topic_ids = Some([(topic.clone(), present_id)].into());
         let partitions = vec![records(0, 3)];
         let responses = vec![FetchableTopicResponse { topic, partitions, ..Default::default() }];
         let body = FetchResponse { responses, ..FetchResponse::default() };
         let outcome = Ok(SourceResponse { body, topic_ids, ..Default::default() });
-        fetcher.actor.cast(MirrorFetcherMsg::Responded { number, outcome }).unwrap();
+        fetcher.finish(outcome);
     };
 
-    respond(&fetcher, 1, TopicId(Uuid::from_u128(10)));
-    assert!(matches!(next(&mut fetcher.reports).await, FetcherReport::Moved { .. }));
+    respond(&mut fetcher, TopicId(Uuid::from_u128(10)));
+    assert!(matches!(fetcher.report().await, FetcherReport::Moved { .. }));
     assert!(fetcher.appends.try_recv().is_err());
 
     fetcher.assign();
-    respond(&fetcher, 2, fetcher.partition.source_id);
+    let source_id = fetcher.partition.source_id;
+    respond(&mut fetcher, source_id);
     assert_eq!(fetcher.append().await.0, Offset(0));
 }
 
 #[tokio::test]
 async fn release_waits_for_the_append_in_flight() {
     let mut fetcher = Fetcher::start().await;
-    fetcher.respond(1, records(0, 3));
+    fetcher.respond(records(0, 3));
     let (_, reply) = fetcher.append().await;
-    let handle = MirrorFetcherHandle::new(fetcher.actor.clone());
-    let mut released = handle.release(fetcher.partition.id()).unwrap();
-    tokio::task::yield_now().await;
+    let mut released = fetcher.begin_release();
     assert!(released.try_recv().is_err());
     reply.send(appended(3)).unwrap();
-    tokio::time::timeout(WAIT_TIMEOUT, released).await.unwrap().unwrap();
+    fetcher.running.until(released).await.unwrap();
 }
 
 #[tokio::test]
@@ -302,24 +347,23 @@ async fn a_refused_login_fails_the_partitions_until_they_are_assigned_again() {
     let mut fetcher = Fetcher::start().await;
     let error = SourceError::NotAuthenticated { reason: "no such user".to_owned() };
     let outcome = Err(CallError::Source(error.clone()));
-    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: 1, outcome }).unwrap();
-    let message = next(&mut fetcher.appends).await;
+    fetcher.finish(outcome);
+    let message = fetcher.message().await;
     let PartitionMsg::Mirror(MirrorInput::Event { event, .. }) = message else {
         panic!("another message: {message:?}");
     };
     assert_eq!(event, SourceEvent::Failed(error).into());
     fetcher.assign();
-    fetcher.respond(2, records(0, 3));
+    fetcher.respond(records(0, 3));
     assert_eq!(fetcher.append().await.0, Offset(0));
 }
 
 #[tokio::test]
 async fn no_request_is_sent_while_the_source_throttles() {
     let mut fetcher = Fetcher::start().await;
-    fetcher.respond_with(1, records(0, 3), i32::MAX);
+    fetcher.respond_with(records(0, 3), i32::MAX);
     fetcher.append().await.1.send(appended(3)).unwrap();
-    // There is no second request. If there were, its append would delay the release.
-    fetcher.respond(2, records(3, 1));
+    assert_eq!(fetcher.running.state.requests, 1);
     fetcher.release().await;
 }
 
@@ -333,7 +377,7 @@ async fn throttle_delays_fetches_but_not_a_release() {
     fetcher.assign();
     fetcher.rate.set(1);
     // The client knows no address of the source, so a request fails as soon as it is sent.
-    let report = next(&mut fetcher.reports).await;
+    let report = fetcher.report().await;
     assert!(matches!(report, FetcherReport::LinkFailed(..)));
 }
 
@@ -342,31 +386,28 @@ async fn throttle_delays_fetches_but_not_a_release() {
 #[tokio::test]
 async fn compaction_history_is_checked_with_each_new_leader_before_copying() {
     let mut fetcher = Fetcher::start_with(false, Some(5)).await;
-    fetcher.compared(1, false);
-    fetcher.respond(1, records(6, 1));
+    fetcher.compared(false);
+    fetcher.respond(records(6, 1));
     let (first, reply) = fetcher.append().await;
     assert_eq!(first, Offset(6));
     reply.send(appended(7)).unwrap();
     let current_leader = LeaderIdAndEpoch { leader_id: BROKER, leader_epoch: 3 };
     let error_code = ErrorCode::FencedLeaderEpoch.code();
     let refused = PartitionData { error_code, current_leader, ..PartitionData::default() };
-    fetcher.respond(2, refused);
+    fetcher.respond(refused);
     fetcher.event(FetchEvent::EpochSeen { epoch: LeaderEpoch(3) }).await;
-    // The earlier leader's response arrives late.
-    fetcher.compared(1, false);
-    fetcher.compared(2, true);
+    fetcher.compared(true);
     fetcher.event(FetchEvent::Outdated).await;
 }
 
 #[tokio::test]
 async fn unresponsive_broker_is_reported_again_for_the_next_partition() {
     let mut fetcher = Fetcher::start().await;
-    let failed = || Err(CallError::Link("no response".to_owned()));
-    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: 1, outcome: failed() }).unwrap();
+    fetcher.finish(Err(CallError::Link("no response".to_owned())));
     fetcher.release().await;
     fetcher.assign();
     for _ in 0..2 {
-        let report = next(&mut fetcher.reports).await;
+        let report = fetcher.report().await;
         assert!(matches!(report, FetcherReport::LinkFailed(..)));
     }
 }
@@ -374,12 +415,10 @@ async fn unresponsive_broker_is_reported_again_for_the_next_partition() {
 #[tokio::test]
 async fn logs_are_compared_again_after_a_lost_connection() {
     let mut fetcher = Fetcher::start_with(false, Some(5)).await;
-    fetcher.compared(1, false);
-    let outcome = Err(CallError::Link("reset".to_owned()));
-    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: 1, outcome }).unwrap();
-    fetcher.actor.cast(MirrorFetcherMsg::BackoffTimeout(1)).unwrap();
-    fetcher.respond(2, records(6, 1));
-    fetcher.compared(2, true);
+    fetcher.compared(false);
+    fetcher.lose_request();
+    fetcher.respond(records(6, 1));
+    fetcher.compared(true);
     // Fails if the record was appended first.
     fetcher.event(FetchEvent::Outdated).await;
 }
@@ -387,18 +426,15 @@ async fn logs_are_compared_again_after_a_lost_connection() {
 /// Loses the request after `idle_responses` that followed a record, and finds its session again.
 async fn resume_session_after(idle_responses: u64) -> Fetcher {
     let mut fetcher = Fetcher::start_with(false, Some(5)).await;
-    fetcher.compared(1, false);
-    fetcher.respond(1, records(6, 1));
+    fetcher.compared(false);
+    fetcher.respond(records(6, 1));
     fetcher.append().await.1.send(appended(7)).unwrap();
     fetcher.event(FetchEvent::Succeeded).await;
-    let lost = 2 + idle_responses;
-    (2..lost).for_each(|number| fetcher.respond(number, PartitionData::default()));
-    let outcome = Err(CallError::Link("reset".to_owned()));
-    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: lost, outcome }).unwrap();
-    fetcher.actor.cast(MirrorFetcherMsg::BackoffTimeout(lost)).unwrap();
+    (0..idle_responses).for_each(|_| fetcher.respond(PartitionData::default()));
+    fetcher.lose_request();
     let outcome = Ok(SourceResponse { has_session_survived: true, ..Default::default() });
-    fetcher.actor.cast(MirrorFetcherMsg::Responded { number: lost + 1, outcome }).unwrap();
-    fetcher.respond(lost + 2, records(7, 1));
+    fetcher.finish(outcome);
+    fetcher.respond(records(7, 1));
     fetcher
 }
 
@@ -406,7 +442,7 @@ async fn resume_session_after(idle_responses: u64) -> Fetcher {
 async fn surviving_session_spares_the_comparison_except_for_the_last_response() {
     assert_eq!(resume_session_after(1).await.append().await.0, Offset(7));
     let mut fetcher = resume_session_after(0).await;
-    fetcher.compared(2, true);
+    fetcher.compared(true);
     // Fails if the record was appended first.
     fetcher.event(FetchEvent::Outdated).await;
 }
@@ -419,9 +455,9 @@ async fn large_response_is_appended_in_steps_that_keep_the_gaps_of_compaction() 
         batch.record(TimestampMs(1), None, Some(&vec![0; size])).build()
     });
     let records = Some(batches.concat().into());
-    fetcher.respond(1, PartitionData { records, ..PartitionData::default() });
+    fetcher.respond(PartitionData { records, ..PartitionData::default() });
     for (from, expected, end) in [(0, 0..2, 6), (6, 2..3, 10), (10, 3..4, 13)] {
-        let message = next(&mut fetcher.appends).await;
+        let message = fetcher.message().await;
         let PartitionMsg::MirrorAppend { fetched_from, batches: step, reply, .. } = message else {
             panic!("another message: {message:?}");
         };

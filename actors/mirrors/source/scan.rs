@@ -6,6 +6,7 @@ mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mirror::fetching::SourceLeader;
 use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -53,15 +54,6 @@ enum SourceTopic {
     },
     /// Nothing is known about the topic, not even whether it exists.
     Refused(SourceError),
-}
-
-/// A partition's leader on the source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SourceLeader {
-    /// The broker; `None` while there is none.
-    pub broker: Option<i32>,
-    /// The leader epoch; `NONE` if the source does not report it.
-    pub epoch: LeaderEpoch,
 }
 
 /// What the source knows about mirrors that copy from this cluster.

@@ -18,6 +18,7 @@
 //! | BumpLeaderEpochs: choosing `MinLeaderEpoch` | `epochs.rs` |
 //! | EPOCH_FENCING | `machine/fencing.rs` |
 //! | MIRRORING | `machine/mirroring.rs` |
+//! | MirrorFetcherThread: what to fetch next, and from which offset | `fetching.rs` |
 //! | PauseMirrorTopics and ResumeMirrorTopics, PAUSING and PAUSED | `machine/pausing.rs` |
 //! | Failover: StopMirrorTopics, STOPPING and STOPPED | `machine/stopping.rs` |
 //! | Exactly-Once Semantics: ABORT markers for open transactions | `machine/stopping.rs` |
@@ -146,6 +147,7 @@ pub mod describe;
 pub mod empty_fetch;
 pub mod epochs;
 pub mod external_sort;
+pub mod fetching;
 pub mod key_fate;
 pub mod key_table;
 pub mod keys;

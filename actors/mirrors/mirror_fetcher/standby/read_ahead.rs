@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mirror::fetching::{Event, FetchedPartition, Outcome, Ticket};
 use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
@@ -25,7 +26,6 @@ use tokio::time::Instant;
 use self::reader::{AheadReader, is_same_write};
 use super::FetcherStandbyMsg;
 use crate::mirrors::mirror_fetcher::MirrorFetcherMsg;
-use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
 use crate::mirrors::mirror_fetcher::offset_topics::copy_limit;
 use crate::mirrors::mirror_fetcher::{MirrorFetcherState, Stage};
 use crate::runtime::tasks::AbortOnDrop;
@@ -88,8 +88,7 @@ pub(super) type ReadAheads = BTreeMap<TopicIdPartition, ReadAhead>;
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     lane: u16,
-    /// The number of the request after which it began.
-    number: u64,
+    ticket: Ticket,
     /// How many batches it has fetched.
     batches: usize,
     forwarded: mpsc::Sender<BatchHeader>,
@@ -129,7 +128,9 @@ pub(super) fn consider_read_ahead(
     let is_free =
         |lane: &u16| fetcher.standby.read_aheads.values().all(|ahead| ahead.lane != *lane);
     let Some(lane) = (first_lane..first_lane + READERS_MAX).find(is_free) else { return };
-    if assigned.source_epoch == LeaderEpoch::NONE || !is_limited_by_round_trips(fetcher, id) {
+    let source_epoch =
+        fetcher.engine.partition(id).map_or(LeaderEpoch::NONE, FetchedPartition::source_epoch);
+    if source_epoch == LeaderEpoch::NONE || !is_limited_by_round_trips(fetcher, id) {
         return;
     }
 
@@ -149,7 +150,7 @@ pub(super) fn consider_read_ahead(
         link: fetcher.client.reconnecting(fetcher.id.broker, lane),
         client_id: fetcher.client_id.clone(),
         partition: assigned.partition.clone(),
-        source_epoch: assigned.source_epoch,
+        source_epoch,
         timeout: fetcher.config.fetch.request_timeout,
     };
 
@@ -164,12 +165,11 @@ pub(super) fn consider_read_ahead(
     });
 
     tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "reading ahead");
-    let number = fetcher.number;
     let task = AbortOnDrop::new(task);
-    let ahead = ReadAhead { lane, number, batches: 0, forwarded, fetched, _task: task };
+    fetcher.step(id, Event::ReaderStarted);
+    let ticket = fetcher.engine.partition(id).map(FetchedPartition::ticket).unwrap_or_default();
+    let ahead = ReadAhead { lane, ticket, batches: 0, forwarded, fetched, _task: task };
     fetcher.standby.read_aheads.insert(id, ahead);
-    fetcher.partitions.entry(id).and_modify(|assigned| assigned.has_own_reader = true);
-    fetcher.session.hold(id);
 }
 
 /// Whether a partition of the session has a producer that only distance slows down.
@@ -186,32 +186,25 @@ fn is_limited_by_round_trips(fetcher: &MirrorFetcherState, id: TopicIdPartition)
 /// Appends the next batch of each reader. It runs after every message, so that a reader also
 /// ends whenever its partition is released, parked or positioned again.
 pub(super) fn continue_read_aheads(fetcher: &mut MirrorFetcherState) {
-    fetcher.standby.read_aheads.retain(|id, ahead| {
-        let Some(assigned) = fetcher.partitions.get_mut(id) else { return false };
-        assigned.has_own_reader = !assigned.parked && assigned.valid_from <= ahead.number;
-        assigned.has_own_reader
-    });
+    fetcher.standby.read_aheads.retain(|id, ahead| fetcher.engine.awaits(*id, ahead.ticket));
 
     // A response of the session waits for a moment without appends.
     if matches!(fetcher.stage, Stage::Holding(_)) {
         return;
     }
 
-    let ids: Vec<_> = fetcher.standby.read_aheads.keys().copied().collect();
-    for id in ids {
+    let readers = fetcher.standby.read_aheads.iter().map(|(id, ahead)| (*id, ahead.ticket));
+    for (id, ticket) in readers.collect::<Vec<_>>() {
         let is_appending = fetcher.outstanding.contains_key(&id);
         let ahead = fetcher.standby.read_aheads.get_mut(&id).filter(|_| !is_appending);
         match ahead.map(|ahead| ahead.fetched.try_recv().inspect(|_| ahead.batches += 1)) {
             Some(Ok(data)) if continues_position(fetcher, id, &data) => {
-                fetcher.hand_over_records(id, data);
+                fetcher.hand_over_partition(id, ticket, data);
                 fetcher.report_contacts();
             }
             None | Some(Err(mpsc::error::TryRecvError::Empty)) => {}
             Some(_) => end_read_ahead(fetcher, id),
         }
-        // Its backlog is no reason to change the session's requests.
-        fetcher.sizing.clear_behind(id);
-        fetcher.backlogs.remove(id);
     }
 }
 
@@ -223,25 +216,22 @@ fn continues_position(
 ) -> bool {
     let first = data.records.as_ref().and_then(|records| BatchHeader::parse(records).ok());
     first
-        .zip(fetcher.session.position(id))
+        .zip(fetcher.engine.partition(id).and_then(FetchedPartition::position))
         .is_some_and(|(batch, next)| batch.base_offset == next.offset)
 }
 
 fn end_read_ahead(fetcher: &mut MirrorFetcherState, id: TopicIdPartition) {
-    let batches = fetcher.standby.read_aheads.remove(&id).map_or(0, |ahead| ahead.batches);
-    let Some(assigned) = fetcher.partitions.get_mut(&id) else { return };
-    assigned.has_own_reader = false;
-    if assigned.parked {
+    let Some(ReadAhead { ticket, batches, .. }) = fetcher.standby.read_aheads.remove(&id) else {
         return;
-    }
+    };
+    let Some(assigned) = fetcher.partitions.get_mut(&id) else { return };
 
     tracing::debug!(mirror = %fetcher.shared.name, partition = %id, "no longer reading ahead");
     assigned.standby.streak.paused_until =
         (batches < BATCHES_TO_BREAK_EVEN).then(|| Instant::now() + PAUSE_AFTER_EARLY_END);
 
-    assigned.history = HistoryCheck::Due;
     fetcher.needs_new_session |= fetcher.session.has_sent(id);
-    fetcher.restart_partition(id);
+    fetcher.step(id, Event::Finished(ticket, Outcome::ReaderEnded));
     if fetcher.session.is_wanted(id) {
         fetcher.wake();
     }

@@ -7,8 +7,7 @@ use net::Connection;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId};
 use raft::MetadataImage;
 
-use crate::mirrors::mirror_fetcher::history_check::HistoryCheck;
-use crate::mirrors::mirror_fetcher::{AssignedPartition, MirrorFetcherState};
+use crate::mirrors::mirror_fetcher::MirrorFetcherState;
 use crate::partition::mirror::services::SourcePartition;
 
 /// A fetcher's state for staging topics.
@@ -29,40 +28,38 @@ struct CheckedLog {
 }
 
 impl StagingTopics {
-    /// Returns whether the log of a newly assigned partition has to be compared with the source's.
+    /// Returns whether the log of a newly assigned partition needs no comparison.
     pub fn on_assign(
         &mut self,
         partition: &SourcePartition,
         source_epoch: LeaderEpoch,
         image: &MetadataImage,
-    ) -> HistoryCheck {
+    ) -> bool {
         let live_id = partition.topic_id;
         let checked = self.checked.remove(&(live_id, partition.partition));
         if partition.staging_id.is_some() {
-            return HistoryCheck::Due;
+            return false;
         }
         let swap = image.logs().by_id(live_id).and_then(|topic| topic.swap.as_ref());
-        let is_checked = checked.zip(swap).is_some_and(|(checked, swap)| {
+        checked.zip(swap).is_some_and(|(checked, swap)| {
             checked.staging_id == swap.staging_id
                 && checked.source_epoch == source_epoch
                 && !checked.connection.is_closed()
-        });
-        if is_checked { HistoryCheck::Done } else { HistoryCheck::Due }
+        })
     }
 }
 
 /// Remembers that a staging log followed the source until it was released.
-pub fn on_release(fetcher: &mut MirrorFetcherState, assigned: &AssignedPartition) {
-    let AssignedPartition { partition, source_epoch, history, parked, .. } = assigned;
+pub fn on_release(fetcher: &mut MirrorFetcherState, partition: &SourcePartition) {
     let Some(staging_id) = partition.staging_id else { return };
     let link =
         fetcher.client.reconnecting(fetcher.id.broker, fetcher.lane(fetcher.link.second_lane));
-    if *history == HistoryCheck::Done
-        && !parked
+    if let Some(fetched) = fetcher.engine.partition(partition.id())
+        && fetched.is_compared()
         && !fetcher.link.was_interrupted
         && let Some(connection) = link.open_connection()
     {
-        let checked = CheckedLog { staging_id, source_epoch: *source_epoch, connection };
+        let checked = CheckedLog { staging_id, source_epoch: fetched.source_epoch(), connection };
         fetcher.standby.staging.checked.insert((partition.topic_id, partition.partition), checked);
     }
 }
