@@ -210,7 +210,7 @@ def check_metadata(data, ids, source_end, began_ms):
     """A snapshot has the final records. A log also has the earlier ones, in any order."""
     (file,) = snapshots(data) or [data / "__cluster_metadata" / "raft" / "db"]
     content = file.read_bytes()
-    assert b"\x01\x12heliograph.version\x04" in content
+    assert b"\x01\x12heliograph.version\x06" in content
 
     def assert_has(kind, topic, **expected):
         number, read = kind

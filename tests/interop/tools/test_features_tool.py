@@ -48,7 +48,7 @@ def both(cluster, *arguments):
 def test_output_matches_kafka_features(single):
     described = both(single, "describe")
     assert "SupportedMinVersion: 3.3-IV3 " in described
-    assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 2\s", described)
+    assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 3\s", described)
     assert both(single, "downgrade", "--feature", "mirror.version=0", "--dry-run") == (
         "mirror.version can be downgraded to 0.\n")
     refused = both(single, "upgrade", "--feature", "share.version=2", "--feature",
