@@ -7,6 +7,7 @@
 //! cluster. What else a step must leave alone is for `guard.rs` to say.
 
 pub(super) mod acls;
+pub(crate) mod denials;
 mod epochs;
 mod partitions;
 pub(super) mod quotas;

@@ -207,14 +207,21 @@ impl CallerAccess<'_> {
         let start = &name[..name.floor_char_boundary(HASHED_BYTES_MAX)];
         let cause = (principal, operation, resource_type, start, now.0 / LOG_PERIOD_MS);
         host.log_limits.denials.admit(cause, now, || {
-            let note = ": only 'super.users' get in until this node has loaded the ACLs";
+            let is_topic_read =
+                (operation, resource_type) == (Operation::Read, ResourceType::Topic);
+            let note = if self.awaits_acls() {
+                ": only 'super.users' get in until this node has loaded the ACLs"
+            } else if is_topic_read && self.is_denied_by_source(name) {
+                ": the source of its mirror has denied that"
+            } else {
+                ""
+            };
             tracing::warn!(
                 principal = ?Shortened(principal),
                 %address,
                 listener = %self.context.listener_name,
-                "denied {operation} on {resource_type} {:?}{}",
-                Shortened(name),
-                if self.awaits_acls() { note } else { "" }
+                "denied {operation} on {resource_type} {:?}{note}",
+                Shortened(name)
             );
         });
         Err(Denial { operation, resource_type })
@@ -233,7 +240,9 @@ impl CallerAccess<'_> {
     /// # Errors
     /// The caller lacks the permission.
     pub fn check_cached(&self, operation: Operation, topic: &TopicName) -> Result<(), Denial> {
-        if self.cached(topic).is_some_and(|allowed| allowed.contains(operation)) {
+        if self.cached(topic).is_some_and(|allowed| allowed.contains(operation))
+            && !(operation == Operation::Read && self.is_denied_by_source(topic))
+        {
             return Ok(());
         }
         self.check(operation, ResourceType::Topic, topic)
@@ -255,7 +264,7 @@ impl CallerAccess<'_> {
         if let Some(allowed) = cache.topics.get(topic) {
             return Some(*allowed);
         }
-        let allowed = self.operations(ResourceType::Topic, topic);
+        let allowed = self.operations_by_acls(ResourceType::Topic, topic);
         if cache.topics.len() < CACHED_TOPICS_MAX {
             cache.topics.insert(topic.clone(), allowed);
         }
@@ -269,6 +278,21 @@ impl CallerAccess<'_> {
     }
 
     fn operations(&self, resource_type: ResourceType, name: &str) -> Operations {
+        let allowed = self.operations_by_acls(resource_type, name);
+        if resource_type == ResourceType::Topic && self.is_denied_by_source(name) {
+            allowed.without(Operation::Read)
+        } else {
+            allowed
+        }
+    }
+
+    /// This is not cached, because it also depends on the topic's state in its mirror.
+    fn is_denied_by_source(&self, topic: &str) -> bool {
+        matches!(&self.policy, Policy::Acls { image, .. }
+            if image.is_denied_by_source(self.caller(), topic))
+    }
+
+    fn operations_by_acls(&self, resource_type: ResourceType, name: &str) -> Operations {
         match &self.policy {
             Policy::Unrestricted => Operations::ALL,
             Policy::NotLoaded => Operations::NONE,

@@ -2,6 +2,7 @@
 //! their vocabulary and records; the numbers are Kafka's, on the wire and in the metadata log.
 
 mod copies;
+mod denials;
 mod filter;
 mod image;
 mod requests;
@@ -17,6 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
+pub(crate) use denials::DenialsImage;
+pub use denials::{KeptDenials, MirrorDenial};
 pub use image::{AclCaller, AclsImage};
 pub use rules::{ACL_INCLUDE, AclRules};
 

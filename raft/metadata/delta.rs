@@ -93,6 +93,8 @@ impl MetadataDelta {
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
             | MetadataRecord::MirrorAcl(_)
+            | MetadataRecord::MirrorDenial(_)
+            | MetadataRecord::KeptDenials(_)
             | MetadataRecord::TopicAwaitsAcls(_)
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)

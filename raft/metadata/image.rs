@@ -38,7 +38,7 @@ use protocol::ids::ProducerId;
 use serde::{Deserialize, Serialize};
 
 use self::policy::{MirrorPolicies, PolicyScope};
-use crate::metadata::acl::AclsImage;
+use crate::metadata::acl::{AclsImage, DenialsImage};
 use crate::metadata::delta::MetadataDelta;
 use crate::metadata::error::ReplayError;
 use crate::metadata::quotas::QuotasImage;
@@ -59,6 +59,8 @@ pub struct MetadataImage {
     pub configs: ConfigsImage,
     /// The ACLs. Images share this pointer for as long as they do not change.
     pub acls: Arc<AclsImage>,
+    /// What the sources of mirrors deny.
+    pub(crate) denials: DenialsImage,
     /// Client quotas.
     pub quotas: QuotasImage,
     /// Data on mirrors beyond their configuration.
@@ -123,9 +125,9 @@ impl MetadataImage {
             MetadataRecord::Acl(r) => Arc::make_mut(&mut self.acls).insert(r),
             MetadataRecord::RemoveAcl(r) => Arc::make_mut(&mut self.acls).remove(r),
             MetadataRecord::MirrorAcl(r) => Arc::make_mut(&mut self.acls).replay_mirror_acl(r),
-            MetadataRecord::TopicAwaitsAcls(r) => {
-                Arc::make_mut(&mut self.acls).set_awaiting(&r.topic, r.mirror.as_ref());
-            }
+            MetadataRecord::TopicAwaitsAcls(r) => self.replay_topic_awaits_acls(r),
+            MetadataRecord::MirrorDenial(r) => self.denials.replay_mirror_denial(r),
+            MetadataRecord::KeptDenials(r) => self.denials.replay_kept(r),
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::MirrorQuota(r) => self.quotas.replay_copy(r),
             MetadataRecord::MirrorTopicLoss(r) => self.mirrors.replay_loss(r),

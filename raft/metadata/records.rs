@@ -37,7 +37,7 @@ use protocol::ids::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
+use crate::metadata::acl::{Acl, KeptDenials, MirrorAcl, MirrorDenial, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::quotas::{ClientQuota, MirrorQuota};
 use crate::metadata::standby::records::{MirrorPartitionRestore, StagingRecord, SwapRecord};
@@ -75,6 +75,10 @@ pub enum MetadataRecord {
     MirrorAcl(MirrorAcl),
     /// A new mirror topic started or stopped waiting for its ACLs.
     TopicAwaitsAcls(TopicAwaitsAcls),
+    /// A mirror's source denies reading, or no longer does.
+    MirrorDenial(MirrorDenial),
+    /// The denials that stopped topics keep from their source.
+    KeptDenials(KeptDenials),
     /// A quota was set or removed.
     ClientQuota(ClientQuota),
     /// A user's SCRAM credential was set or deleted.

@@ -5,6 +5,7 @@
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again, and its
 //! partition counts are compared with the source's.
 
+mod permissions;
 mod position;
 mod rewinds;
 mod settings;
@@ -210,6 +211,7 @@ async fn submit(
     mut settings: StartSettings,
     purpose: Purpose,
 ) -> Result<Vec<MirrorTopicResult>, StartError> {
+    Box::pin(permissions::protect(context, &request, purpose)).await?;
     let mut configs: BTreeMap<String, TopicConfigs> =
         settings.configs.drain(..).map(|configs| (configs.topic.clone(), configs)).collect();
     let mut results = Vec::new();

@@ -44,7 +44,10 @@ pub async fn delete(context: &RequestContext, request: DeleteAclsRequest) -> Res
     let response = admin::forward(context, request).await;
     let matches = response.filter_results.iter().flat_map(|result| &result.matching_acls);
     let gone: Vec<Acl> = matches.filter_map(|acl| Acl::try_from(acl).ok()).collect();
-    admin::wait_until_seen(host, |image| !gone.iter().any(|acl| image.acls.contains(acl))).await;
+    admin::wait_until_seen(host, |image| {
+        !gone.iter().any(|acl| image.acls.contains(acl) || image.keeps_denial(acl))
+    })
+    .await;
     response.into()
 }
 

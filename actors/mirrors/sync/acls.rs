@@ -12,6 +12,7 @@ use protocol::messages::{DescribeAclsRequest, DescribeAclsResponse, RecordMirror
 use raft::MetadataImage;
 use raft::acl::{Acl, AclRules, Permission};
 
+use super::denials;
 use crate::host::controller_client;
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::Error;
@@ -40,15 +41,29 @@ pub(super) async fn sync(context: &MirrorContext, source: Result<(), &Error>) {
     let mirror = context.mirror();
     let status = &context.shared.syncs;
     let image = host.image();
+    // The denials come first, because the ACLs make new topics readable.
+    let denied = match source {
+        Ok(()) => Box::pin(denials::sync(context)).await,
+        Err(error) => Err(error.clone()),
+    };
     if image.acl_rules(mirror).is_empty() {
-        return status.remove(SyncStep::Acls);
+        // The verdict already reports a source that is down, or that hides its ACLs.
+        let is_reported = |error: &Error| {
+            source.is_err() || matches!(error, Error::Problem(Problem::ClusterDenied))
+        };
+        return match denied {
+            Err(error) if !is_reported(&error) => {
+                status.record(mirror, SyncStep::Acls, host.clock.wall_time(), Err(error));
+            }
+            Ok(()) | Err(_) => status.remove(SyncStep::Acls),
+        };
     }
     if image.has_failed_over(mirror) {
         return status.skip(SyncStep::Acls);
     }
-    let copied = match source {
+    let copied = match denied {
         Ok(()) => copy(context, &image).await,
-        Err(error) => Err(error.clone()),
+        Err(error) => Err(error),
     };
     let is_enforced = host.config.authorizer.is_some();
     let result = match (copied, image.acls.pending_topics(mirror).next()) {
@@ -75,7 +90,13 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
     let theirs: BTreeSet<_> = acls.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
     let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
     let new_topics = new.map(|id| id.0).collect();
-    let request = RecordMirrorAclsRequest { mirror: mirror.to_owned(), rules, new_topics, acls };
+    let request = RecordMirrorAclsRequest {
+        mirror: mirror.to_owned(),
+        rules,
+        new_topics,
+        acls,
+        denial_changes: Vec::new(),
+    };
 
     // Most syncs find no difference, and need not occupy the controller.
     let mut after = MetadataImage::clone(&host.image());
@@ -89,8 +110,8 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
 
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
-    let denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
-    let late = denials.filter(|acl| !after.acls.contains(acl)).count();
+    let selected_denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
+    let late = selected_denials.filter(|acl| !after.acls.contains(acl)).count();
     let notes = [
         (missing > 0).then_some(Problem::DenialsOmitted { count: missing }),
         (late > 0).then_some(Problem::DenialsOnStoppedTopics { count: late }),
@@ -105,6 +126,13 @@ async fn apply(
     _permit: ChangePermit,
     request: RecordMirrorAclsRequest,
 ) -> Result<(), Error> {
+    submit(context, request).await
+}
+
+pub(super) async fn submit(
+    context: &MirrorContext,
+    request: RecordMirrorAclsRequest,
+) -> Result<(), Error> {
     let response = controller_client::ask(&context.host, request, CALL_TIMEOUT).await?;
     if response.error_code != 0 {
         let message = response.error_message.unwrap_or_default();
@@ -117,7 +145,11 @@ async fn apply(
 pub(in crate::mirrors) async fn describe(
     context: &MirrorContext,
 ) -> Result<DescribeAclsResponse, Error> {
-    let all = DescribeAclsRequest {
+    describe_matching(context, any_acl()).await
+}
+
+pub(super) fn any_acl() -> DescribeAclsRequest {
+    DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
         pattern_type_filter: ANY,
@@ -126,8 +158,14 @@ pub(in crate::mirrors) async fn describe(
         operation: ANY,
         permission_type: ANY,
         copied_by_mirror: None,
-    };
-    let response = match context.client.ask_any(all, SOURCE_TIMEOUT).await {
+    }
+}
+
+pub(super) async fn describe_matching(
+    context: &MirrorContext,
+    filter: DescribeAclsRequest,
+) -> Result<DescribeAclsResponse, Error> {
+    let response = match context.client.ask_any(filter, SOURCE_TIMEOUT).await {
         Err(net::Error::Unsupported { .. }) => return Err(Problem::SourceAclsUnknown.into()),
         response => response?,
     };

@@ -13,6 +13,7 @@ use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::{StartMirroringRequest, StartMirroringResponse};
 use raft::{ExplicitSettings, MetadataImage};
 
+use super::denials;
 use crate::host::controller_client::{self, ForwardingInfo};
 use crate::mirrors::context::{CALL_TIMEOUT, MirrorContext};
 use crate::mirrors::error::{Error, expect, join_errors, refusal};
@@ -58,6 +59,7 @@ pub(super) async fn start(
     if new.is_empty() {
         return Ok(Vec::new());
     }
+    Box::pin(denials::prepare_start(context)).await?;
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
     let names = new.iter().map(|(name, _)| (*name).clone()).collect();
     let client = context.client.clone();

@@ -17,7 +17,7 @@ use protocol::messages::{RecordMirrorAclsRequest, RecordMirrorAclsResponse};
 use super::image::EVERYONE;
 use super::rules::ACL_INCLUDE;
 use super::{
-    Acl, AclsImage, MirrorAcl, Operations, Permission, ResourceType, TopicAwaitsAcls,
+    Acl, AclsImage, MirrorAcl, Operation, Operations, Permission, ResourceType, TopicAwaitsAcls,
     applies_to_any,
 };
 use crate::metadata::decision::Decision;
@@ -129,7 +129,7 @@ impl MetadataImage {
     }
 
     /// The topics whose ACLs belong to this cluster, and those whose ACLs follow the source.
-    pub(crate) fn topics_by_stop<'a>(
+    pub fn topics_by_stop<'a>(
         &'a self,
         mirror: &'a str,
     ) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
@@ -147,6 +147,7 @@ impl MetadataImage {
     }
 
     /// Brings a mirror's copies up to date with its source's ACLs, and makes new topics readable.
+    /// A request with changes of denials does nothing else.
     ///
     /// # Errors
     /// The mirror's rules are not those of the request, an ACL is invalid, or the changes are too
@@ -155,6 +156,9 @@ impl MetadataImage {
         &self,
         request: &RecordMirrorAclsRequest,
     ) -> Result<Decision<RecordMirrorAclsResponse>, Error> {
+        if !request.denial_changes.is_empty() {
+            return self.decide_denial_changes(request);
+        }
         let invalid = |reason: String| Err(Error::InvalidRequest { reason });
         let mirror = MirrorName::from(request.mirror.as_str());
         if request.rules.is_empty() || self.acl_rules(&mirror) != request.rules {
@@ -228,6 +232,7 @@ impl MetadataImage {
             (is_for_all || grants.are_limited_by(acl))
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &mirrored))
                 && !self.acls.contains(acl)
+                && !(acl.operation == Operation::Read && self.applies_denial(mirror, acl))
         });
         missing.count()
     }

@@ -123,6 +123,28 @@ impl AclsImage {
         allowed(caller, self.covering(resource_type, PatternType::Literal, name))
     }
 
+    /// Whether any ACL on a resource applies to the caller.
+    pub(super) fn has_acl_for(
+        &self,
+        caller: AclCaller<'_>,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> bool {
+        let mut patterns = self.covering(resource_type, PatternType::Literal, name);
+        patterns.any(|entries| of_caller(caller, entries).next().is_some())
+    }
+
+    /// Whether an ACL for the same principal denies at least what `denial` does.
+    pub(super) fn implies(&self, denial: &Acl) -> bool {
+        let patterns = self.covering(denial.resource_type, denial.pattern_type, &denial.name);
+        let own = patterns.filter_map(|entries| entries.get(denial.principal.as_str()));
+        own.flat_map(BTreeMap::keys).any(|acl| {
+            acl.permission == Permission::Deny
+                && [denial.operation, Operation::All].contains(&acl.operation)
+                && (acl.host == denial.host || acl.host == WILDCARD)
+        })
+    }
+
     /// Whether the ACLs allow an operation on some resource of a type, existing or not (KIP-679).
     pub fn allows_on_any(
         &self,
@@ -239,18 +261,24 @@ fn allowed<'a>(
     let mut denied = 0;
     for entries in patterns {
         has_entries = true;
-        let own = [caller.principal, EVERYONE].into_iter().filter_map(|name| entries.get(name));
-        for (acl, network) in own.flatten() {
-            if network
-                .map_or_else(|| acl.host == WILDCARD, |network| network.contains(&caller.address))
-            {
-                let covered = Operations::covered_by(acl.operation, acl.permission).0;
-                match acl.permission {
-                    Permission::Allow => allowed |= covered,
-                    Permission::Deny => denied |= covered,
-                }
+        for acl in of_caller(caller, entries) {
+            let covered = Operations::covered_by(acl.operation, acl.permission).0;
+            match acl.permission {
+                Permission::Allow => allowed |= covered,
+                Permission::Deny => denied |= covered,
             }
         }
     }
     has_entries.then_some(Operations(allowed & !denied))
+}
+
+/// The ACLs of one pattern that name the caller's principal and host.
+fn of_caller<'a>(caller: AclCaller<'_>, entries: &'a Entries) -> impl Iterator<Item = &'a Acl> {
+    let address = caller.address;
+    let own = [caller.principal, EVERYONE].into_iter().filter_map(move |name| entries.get(name));
+    own.flatten().filter_map(move |(acl, network)| {
+        let applies =
+            network.map_or_else(|| acl.host == WILDCARD, |network| network.contains(&address));
+        applies.then_some(&**acl)
+    })
 }

@@ -39,10 +39,16 @@ impl MetadataImage {
             operation: request.operation,
             permission_type: request.permission_type,
         };
-        let found = self.acls.matching(&filter, &mut 0);
+        let denials;
+        let found = if request.copied_by_mirror.as_deref() == Some("") {
+            denials = self.describe_denials(&filter);
+            denials.as_ref().map(|denials| denials.iter().collect()).map_err(Error::clone)
+        } else {
+            self.acls.matching(&filter, &mut 0)
+        };
         let (error_code, error_message) = status(&found);
-        let mut found = found.unwrap_or_default();
-        if let Some(mirror) = &request.copied_by_mirror {
+        let mut found: Vec<&Acl> = found.unwrap_or_default();
+        if let Some(mirror) = request.copied_by_mirror.as_deref().filter(|name| !name.is_empty()) {
             let copies: BTreeSet<_> = self.acls.copied_by(mirror).collect();
             found.retain(|acl| copies.contains(acl));
         }
@@ -75,9 +81,11 @@ impl MetadataImage {
         Decision::new(records.collect(), response)
     }
 
-    /// Deletes the ACLs that match filters. Each filter's result lists all that it matches.
+    /// Deletes the ACLs that match filters, and the denials that stopped topics have kept from
+    /// their source. Each filter's result lists all that it matches.
     pub fn decide_delete_acls(&self, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
         let mut deleted = BTreeSet::new();
+        let mut lifted = BTreeSet::new();
         let mut count = 0;
         let mut examined = 0;
         let mut response = DeleteAclsResponse::default();
@@ -90,15 +98,25 @@ impl MetadataImage {
                 .and_then(|found| check_count(count + weight(&found)).map(|()| found))
                 .and_then(|found| check_not_copied(&found).map(|()| found));
             let (error_code, error_message) = status(&found);
+            // Too many denials must not keep ACLs from being deleted. A topic's name narrows them.
+            let kept = found.as_ref().ok().and_then(|_| {
+                self.matching_denials(filter, |topic| !topic.is_running(), &mut examined).ok()
+            });
+            let kept = kept.unwrap_or_default();
             let found = found.unwrap_or_default();
-            count += weight(&found);
-            let matching_acls = found.iter().copied().map(deletion).collect();
+            let all: BTreeSet<&Acl> = found.iter().copied().chain(&kept).collect();
+            let all: Vec<&Acl> = all.into_iter().collect();
+            count += weight(&all);
+            let matching_acls = all.into_iter().map(deletion).collect();
             let result = DeleteAclsFilterResult { error_code, error_message, matching_acls };
             response.filter_results.push(result);
             deleted.extend(found.into_iter().cloned());
+            lifted.extend(kept);
         }
 
-        Decision::new(deleted.into_iter().map(MetadataRecord::RemoveAcl).collect(), response)
+        let mut records: Vec<_> = deleted.into_iter().map(MetadataRecord::RemoveAcl).collect();
+        records.extend(self.remove_kept_denials(&lifted));
+        Decision::new(records, response)
     }
 }
 

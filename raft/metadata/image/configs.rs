@@ -115,6 +115,9 @@ impl MetadataImage {
             None => self.forget_config(&resource, &record.key),
         }
 
+        if record.resource == ResourceKind::Mirror && !self.mirror_exists(&record.name) {
+            self.denials.forget_mirror(&record.name);
+        }
         if record.resource == ResourceKind::Mirror && record.key == ACL_INCLUDE {
             self.on_acl_rules_changed(&record.name);
         }

@@ -41,6 +41,7 @@ impl MetadataImage {
         self.push_configs(&mut records);
         self.push_mirrors(&mut records);
         records.extend(self.acls.to_records());
+        records.extend(self.denials.to_records());
 
         let responses = self.responses.iter();
         records.extend(

@@ -485,6 +485,7 @@ impl MetadataImage {
 
         self.topics.forget_name(&topic.name);
         self.forget_topic_configs(&topic.name);
+        self.denials.forget_topic(topic.id);
         if self.acls.is_awaited_by(&topic.name) {
             Arc::make_mut(&mut self.acls).set_awaiting(&topic.name, None);
         }
@@ -533,6 +534,11 @@ impl MetadataImage {
         &mut self,
         record: &MirrorTopicState,
     ) -> Result<(), ReplayError> {
+        let was_running = self.topics.topic_mut(record.topic_id)?.is_running();
+        if was_running && record.desired == MirrorDesired::Stopped {
+            self.keep_denials(record.topic_id);
+        }
+
         let topic = self.topics.topic_mut(record.topic_id)?;
         topic.mirror = Some(MirrorTopic {
             mirror: record.mirror.clone(),

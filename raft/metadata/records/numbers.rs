@@ -45,6 +45,8 @@ numbered!(MetadataRecord {
     60 => MirrorTopicLoss(record),
     80 => MirrorSourceEnd(record),
     81 => MirrorOffsetsCopied(record),
+    82 => MirrorDenial(record),
+    83 => KeptDenials(record),
 });
 
 numbered!(ResourceKind {

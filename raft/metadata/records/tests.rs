@@ -87,6 +87,12 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             topic: TopicName::from("t"),
             mirror: Some(mirror.clone()),
         }),
+        MetadataRecord::MirrorDenial(MirrorDenial {
+            mirror: mirror.clone(),
+            denial: acl(),
+            is_removed: true,
+        }),
+        MetadataRecord::KeptDenials(KeptDenials { topics: vec![topic_id], denials: vec![acl()] }),
         MetadataRecord::ClientQuota(ClientQuota {
             entity: QuotaEntity {
                 user: EntityName::Exact("u".into()),

@@ -44,6 +44,8 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         | MetadataRecord::Acl(_)
         | MetadataRecord::RemoveAcl(_)
         | MetadataRecord::MirrorAcl(_)
+        | MetadataRecord::MirrorDenial(_)
+        | MetadataRecord::KeptDenials(_)
         | MetadataRecord::TopicAwaitsAcls(_) => format!("{record:?}"),
         MetadataRecord::Config(r) => {
             let value = r.value.as_deref().map_or("(removed)".to_owned(), |v| format!("= {v}"));

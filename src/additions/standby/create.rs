@@ -12,6 +12,7 @@ use config::{MirrorConfig, Properties};
 use mirror::MirroringState;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::problem::Problem;
+use mirror::verdict::waivers::{AUTHORIZER, is_waived};
 use operations::admin::{MirrorAdmin, TopicOutcome};
 use operations::check::UnprotectedCause;
 use operations::outcome::{RecordedChange, TopicsOutcome};
@@ -188,6 +189,7 @@ pub async fn plan(
     } else if let Some(topics) = topics {
         plan.change_topics(&topics, &available, &rows, &stored)?;
     }
+    plan.accept_missing_authorizer(&stored);
     Ok(plan)
 }
 
@@ -315,6 +317,32 @@ impl CreatePlan {
         {
             let old = self.settings.remove(key);
             self.differences.push(Difference::new(key, old, None));
+        }
+    }
+
+    /// A plan that exposes more is applied only with the operator's consent. The brokers need that
+    /// consent too, or they start no topic.
+    fn accept_missing_authorizer(&mut self, stored: &StoredSettings) {
+        let key = config::CHECK_EXCLUDE;
+        let mut entries = split_list(self.settings.get(key).map_or("", String::as_str));
+        let is_accepted = self.widens_access() || is_waived(&stored.list(key), AUTHORIZER);
+        if !self.exposures.contains(&Exposure::NoAcls)
+            || !is_accepted
+            || is_waived(&entries, AUTHORIZER)
+        {
+            return;
+        }
+
+        entries.push(AUTHORIZER.to_owned());
+        let value = entries.join(",");
+        self.settings.insert(key.to_owned(), value.clone());
+        self.differences.retain(|difference| difference.key != key);
+        if stored.list(key) != entries {
+            self.differences.push(Difference::new(
+                key,
+                stored.readable().remove(key),
+                Some(value),
+            ));
         }
     }
 

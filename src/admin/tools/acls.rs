@@ -145,8 +145,10 @@ async fn add(admin: &Admin, acls: Acls) -> Result<()> {
         let new = &entries - &existing;
         if !new.is_empty() {
             say(&format!("Adding ACLs for resource `{resource}`: \n {}\n", lines(&new)));
-            admin::create(admin, &resource, &new).await?;
         }
+        // An ACL may exist only as a mirror's copy. Creating it makes it this cluster's own, so
+        // that it stays when the source revokes it.
+        admin::create(admin, &resource, &entries).await?;
     }
     Ok(())
 }
@@ -181,20 +183,25 @@ async fn list(admin: &Admin, filters: &[AclResource], principals: &[String]) -> 
         acls.extend(admin::describe(admin, filter).await?);
     }
     if principals.is_empty() {
-        print(&acls, |_| true);
+        print("Current ACLs", &acls, |_| true);
     }
     for principal in principals {
         say(&format!("ACLs for principal `{principal}`\n"));
-        print(&acls, |entry| entry.principal == *principal);
+        print("Current ACLs", &acls, |entry| entry.principal == *principal);
     }
+
+    let denials = admin::source_denials(admin, filters).await?;
+    print("Denials from a mirror's source", &denials, |entry| {
+        principals.is_empty() || principals.contains(&entry.principal)
+    });
     Ok(())
 }
 
-fn print(acls: &Acls, is_shown: impl Fn(&AclEntry) -> bool) {
+fn print(title: &str, acls: &Acls, is_shown: impl Fn(&AclEntry) -> bool) {
     for (resource, entries) in acls {
         let lines = lines(entries.iter().filter(|entry| is_shown(entry)));
         if !lines.is_empty() {
-            say(&format!("Current ACLs for resource `{resource}`:\n{lines}\n"));
+            say(&format!("{title} for resource `{resource}`:\n{lines}\n"));
         }
     }
 }

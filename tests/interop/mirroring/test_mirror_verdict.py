@@ -113,7 +113,9 @@ def run_printed_commands(mirror, text):
 def test_refused_check_is_not_ready_until_the_printed_commands_have_run(mirror):
     mirror.allow("--operation Read --operation DescribeConfigs --topic *",
                  "--operation Describe --group *")
+    mirror.allow("--operation Describe --cluster")
     mirror.start("mirror.acl.include=")
+    mirror.allow("--operation Describe --cluster", action="--remove --force")
     assert not mirror.may_read("shop", "orders")
     text = mirror.wait_for("NOT READY", "ACLs could not be compared", "check:acls")
     assert "Mirror m is NOT READY" in mirror.describe(options="")
@@ -202,13 +204,10 @@ def test_silent_broker_is_unchecked_unless_it_has_reported_its_certificates(tmp_
         harness.eventually(lambda: not is_unchecked("new"), 40)
 
 
-def test_users_of_plain_cannot_be_listed_and_need_a_waiver(mirror):
+def test_users_of_plain_cannot_be_listed_which_is_only_a_note(mirror):
     mirror.allow(*documented_permissions())
     mirror.start("sasl.mechanism=PLAIN", login("mirror"))
-    mirror.wait_for("NOT READY", "add check:logins to mirror.check.exclude")
-
-    mirror.admin.set("m", "mirror.check.exclude=check:logins")
-    mirror.wait_for("READY")
+    mirror.wait_for("READY", "can list the users who log in with PLAIN")
 
 
 @pytest.mark.long

@@ -19,6 +19,7 @@ PERMISSIONS = [
     "--allow-principal User:mirror --operation Describe --group * --cluster",
 ]
 TOPICS = ["orders", "ordeal", "wages"]
+START = "mirrors --start --mirror m --topics orders --wait"
 EXPECTED = {"write orders", "write ordeal", "read orders"}
 
 
@@ -99,6 +100,62 @@ def test_first_write_to_a_forwarded_new_topic_waits_for_its_acls():
         assert producer.flush(30) == 0
         assert errors == {"ordeal": None, "wages": "TOPIC_AUTHORIZATION_FAILED"}
         assert "wages" not in User(main, "admin").run("topics --list")
+
+
+def create_mirror(admin, source, user, *settings):
+    admin.create("m", [f"bootstrap.servers={source.bootstrap}", "security.protocol=SASL_PLAINTEXT",
+                       login(user), *settings])
+
+
+def test_destination_without_an_authorizer_copies_only_once_that_is_accepted():
+    with heliograph(["orders"]) as main, \
+            harness.Heliograph(1, arguments=["--user=admin:x", "--user=shop:x"]) as standby:
+        admin = User(standby, "admin")
+        create_mirror(admin, main, "admin")
+        admin.run(START, "add check:authorizer to mirror.check.exclude")
+        assert "orders" not in admin.run("topics --list")
+
+        admin.set("m", "mirror.check.exclude=check:authorizer")
+        admin.run(START)
+        admin.set("m", "mirror.check.exclude=nobody")
+        harness.eventually(lambda: "is NOT READY" in admin.run("mirrors --describe --mirror m"))
+
+
+def test_denials_must_be_visible_for_a_start_and_can_be_removed_after_the_stop():
+    denial = "--deny-principal User:shop --operation Read --topic orders"
+    with heliograph(["orders"]) as main, heliograph() as standby:
+        at_source, admin = User(main, "admin"), User(standby, "admin")
+        for permission in denial, PERMISSIONS[2]:
+            at_source.run(f"acls --add {permission}")
+        create_mirror(admin, main, "mirror")
+        admin.run(START, "add check:acls to mirror.check.exclude")
+
+        at_source.run(f"acls --add {PERMISSIONS[3]}")
+        admin.run(START)
+        admin.run("mirrors --stop --mirror m --topics orders --wait")
+        listed = admin.run("acls --list --topic orders")
+        assert "Denials from a mirror's source" in listed and "User:shop" in listed
+
+        admin.run(f"acls --remove --force {denial}")
+        assert "User:shop" not in admin.run("acls --list")
+
+
+def test_copied_acl_that_the_tool_adds_again_outlasts_its_revocation():
+    def permission(user):
+        return f"--allow-principal User:{user} --operation Read --topic orders"
+
+    with heliograph(["orders"]) as main, heliograph() as standby:
+        at_source, admin = User(main, "admin"), User(standby, "admin")
+        for user in "shop", "oncall":
+            at_source.run(f"acls --add {permission(user)}")
+        create_mirror(admin, main, "admin", "mirror.acl.include=*")
+        admin.run(START)
+        assert "already exists" in admin.run(f"acls --add {permission('shop')}")
+
+        at_source.run("acls --remove --force --topic orders")
+        admin.set("m", "mirror.groups.exclude=a-change-starts-a-sync")
+        harness.eventually(lambda: "User:oncall" not in admin.run("acls --list"), 40)
+        assert "User:shop" in admin.run("acls --list")
 
 
 @pytest.mark.long

@@ -1,7 +1,7 @@
-"""A rolling upgrade from the first release and its rollback, while mirrors copy Apache Kafka.
+"""Rolling upgrades from earlier releases and their rollbacks, while mirrors copy Apache Kafka.
 
-The test builds that release from the repository's history, unless HELIOGRAPH_RELEASED_BIN names
-its binary.
+The tests build each release from the repository's history, unless HELIOGRAPH_RELEASED_BIN names
+the binary of the first, and HELIOGRAPH_PREVIOUS_BIN that of the previous one.
 """
 
 import itertools
@@ -25,18 +25,28 @@ pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.promise_ackno
               pytest.mark.timeout(2400)]
 
 FIRST_RELEASE = "012e3c6b"
-RAISE = "upgrade", "--feature", "heliograph.version=2"
+PREVIOUS_RELEASE = "f33f308a"
+RAISE = "upgrade", "--feature", "heliograph.version=3"
 RECORDS = 10
 
 
 @pytest.fixture(scope="module")
 def released():
-    if binary := os.environ.get("HELIOGRAPH_RELEASED_BIN"):
+    return build(FIRST_RELEASE, "HELIOGRAPH_RELEASED_BIN")
+
+
+@pytest.fixture(scope="module")
+def previous():
+    return build(PREVIOUS_RELEASE, "HELIOGRAPH_PREVIOUS_BIN")
+
+
+def build(commit, variable):
+    if binary := os.environ.get(variable):
         return Path(binary)
-    checkout = harness.ROOT / "target" / "releases" / FIRST_RELEASE
+    checkout = harness.ROOT / "target" / "releases" / commit
     if not checkout.exists():
         subprocess.run(["git", "clone", "-q", "--no-checkout", harness.ROOT, checkout], check=True)
-    subprocess.run(["git", "checkout", "-q", FIRST_RELEASE], cwd=checkout, check=True)
+    subprocess.run(["git", "checkout", "-q", commit], cwd=checkout, check=True)
     subprocess.run(["cargo", "build", "-q", "--locked", "--target-dir", "target"], cwd=checkout,
                    check=True)
     return checkout / "target" / "debug" / "heliograph"
@@ -75,7 +85,10 @@ def features(cluster, *arguments):
     return servers.run("kafka-features", "--bootstrap-server", cluster.bootstrap, *arguments)
 
 
-def test_mirrors_keep_copying_through_an_upgrade_and_its_rollback(released, source, unique):
+@pytest.mark.parametrize("release", ["released", "previous"])
+def test_mirrors_keep_copying_through_an_upgrade_and_its_rollback(
+        request, release, source, unique):
+    released = request.getfixturevalue(release)
     current = harness.heliograph_binary()
     application = Application(source, unique("shop"))
     with (Cluster(overrides=workload.CLUSTER_SETTINGS, binary=released) as cluster,
@@ -101,7 +114,13 @@ def test_mirrors_keep_copying_through_an_upgrade_and_its_rollback(released, sour
         roll(released, 3, 2, 1)
         roll(current, 2, 3, 1)
 
+        def awaits_level():
+            codes = [finding["code"] for finding in mirrors.findings(application.name)]
+            return "upgrade-unfinished" in codes
+
+        assert awaits_level()
         harness.eventually(lambda: features(cluster, *RAISE).returncode == 0)
+        harness.eventually(lambda: not awaits_level())
         roll(current, 1)
         mirrors.must("--stop", "--drain", "--quiet-period", "1s", "--mirror", application.name,
                      "--topics", ".*")
@@ -161,7 +180,8 @@ def test_missed_tombstone_is_repaired_once_the_level_is_raised(released):
         harness.eventually(lambda: "--feature heliograph.version=2" in table.report(), 60)
         assert "NOT READY" in table.report() and "bob" in table.values(cluster)
 
-        harness.eventually(lambda: features(cluster, *RAISE).returncode == 0)
+        advised = "upgrade", "--feature", "heliograph.version=2"
+        harness.eventually(lambda: features(cluster, *advised).returncode == 0)
         table.wait_repaired()
 
 

@@ -69,8 +69,9 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         admin.create("m", [f"bootstrap.servers={address}", "security.protocol=SASL_PLAINTEXT",
                            "sasl.mechanism=SCRAM-SHA-256", "mirror.groups.exclude=audit",
                            f'sasl.jaas.config={SCRAM} username="mirror" password="x";',
-                           "mirror.pid.reset=on-write"])
+                           "mirror.pid.reset=on-write", "mirror.check.exclude=check:acls"])
         admin.run("mirrors --start --mirror m --topics orders --wait")
+        admin.set("m", "mirror.check.exclude=nobody")
         wait_for(admin, "unknown", logins=[], acls=[], quotas=[], transactions=[])
         wait_for(admin, "blocker", groups=[])
 

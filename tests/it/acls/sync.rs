@@ -1,4 +1,4 @@
-//! What a mirror with `mirror.acl.include` creates, deletes and leaves alone.
+//! Which ACLs and denials of its source a mirror creates, deletes and leaves alone.
 
 use super::*;
 use crate::mirroring::commands::MIRROR_CONFIG;
@@ -94,10 +94,7 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
     destination.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("GROUP")).await;
     wait_for_users(&destination, "a").await;
     let alice = caller(destination.any(), "alice", false);
-    let read = async || {
-        let response = call(&alice, 17, sample(&destination, ApiKey::Fetch, 17)).await.unwrap();
-        FetchResponse::try_from(response).unwrap().responses[0].partitions[0].error_code
-    };
+    let read = async || fetch_error(&destination, &alice).await;
     for is_repaired in [true, false] {
         // This closes the cluster to everyone else.
         grant(&source, "auditor", &[(Cluster, Describe)]).await;
@@ -157,4 +154,40 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     source.call(1, CreateAclsRequest { creations }).await;
     wait_for_users(&destination, "a a c c").await;
     wait_for_report(&destination, "2 denials are on stopped topics").await;
+}
+
+/// The error of a user's fetch from the topic.
+async fn fetch_error(fixture: &Fixture, user: &RequestContext) -> i16 {
+    let response = call(user, 17, sample(fixture, ApiKey::Fetch, 17)).await.unwrap();
+    FetchResponse::try_from(response).unwrap().responses[0].partitions[0].error_code
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn denial_of_the_source_applies_from_the_start_along_a_chain_and_after_the_stop() {
+    let (source, destination) = clusters("acl-source-denials").await;
+    let denial =
+        AclCreation { permission_type: Permission::Deny.code(), ..allow("alice", (Topic, All)) };
+    source.call(1, CreateAclsRequest { creations: vec![denial] }).await;
+    destination.create("orders-own", 1, 1).await;
+    let alice = caller(destination.any(), "alice", false);
+    let bob = caller(destination.any(), "bob", false);
+
+    // The denial precedes the topic in the metadata log.
+    destination.start_mirroring_in(MIRROR, TOPIC).await;
+    assert_eq!(fetch_error(&destination, &alice).await, 29);
+    assert!(bob.access().allows(Read, Topic, TOPIC));
+    assert!(alice.access().allows(Read, Topic, "orders-own"));
+
+    let open = [("allow.everyone.if.no.acl.found", "true")];
+    let third = secured("acl-source-denials-third", 1, LinkMode::Local, &open).await;
+    third.create_mirror_named(MIRROR, &destination.cluster.bootstrap()).await;
+    third.start_mirroring_in(MIRROR, TOPIC).await;
+    assert_eq!(fetch_error(&third, &caller(third.any(), "alice", false)).await, 29);
+
+    destination.stop_mirroring_in(MIRROR, TOPIC).await;
+    delete_acls(&source, "alice").await;
+    destination.wait_for_syncs(2).await;
+    assert_eq!(fetch_error(&destination, &alice).await, 29);
+    delete_acls(&destination, "alice").await;
+    eventually("alice reads", async || fetch_error(&destination, &alice).await == 0).await;
 }

@@ -76,6 +76,10 @@ async fn fail_back(runner: &mut Runner<'_>) -> bool {
         return Box::pin(answer(runner, &format!("standby failback {FAILBACK_OPTIONS}"))).await;
     }
 
+    // Whether to give up the protection of the records is the operator's decision too.
+    if runner.ledger.setup.has_authorizer(B) && !runner.ledger.setup.has_authorizer(A) {
+        return false;
+    }
     if !runner.view.has_mirror(A) {
         follow(runner, A, "kafka-mirrors --create --mirror-config SOURCE").await;
     }

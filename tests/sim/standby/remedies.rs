@@ -120,6 +120,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "interop/mirroring/test_cutover.py",
         "test_drain_fails_at_once_below_the_minimum_isr",
     ),
+    (
+        "upgrade-unfinished",
+        "interop/server/test_upgrade_from_release.py",
+        "test_mirrors_keep_copying_through_an_upgrade_and_its_rollback",
+    ),
     // Only a race causes this failure. It leaves the state in which that case runs its command.
     ("port-not-turned", "sim/standby/remedies/advice.rs", "redirect_clients_both_ways"),
 ];

@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::mirrors::check::comparison::{self, security};
 use crate::mirrors::check::watch;
 use crate::mirrors::standby::coordinators::missing_coordinators;
+use crate::mirrors::sync::denials;
 use crate::request::broker::Broker;
 
 /// `described` must have all partitions. `fresh` is the result of a comparison that has just run.
@@ -84,6 +85,8 @@ pub(super) fn collect<'a>(
         partial_topics: partial_topics(image, described),
         topics_in_no_mirror: unforwarded(image, mirror).into_iter().filter(is_checked).collect(),
         topics_awaiting_acls: closed.map(|name| name.as_str()).collect(),
+        lacks_authorizer: denials::lacks_authorizer(host, image, mirror),
+        lacks_ownership_formats: !image.has_mirror_ownership_formats(),
     };
     let standby = StandbyFacts {
         forwards_writes: image.mirror_policy(mirror).writes == Site::Source,

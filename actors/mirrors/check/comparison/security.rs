@@ -170,8 +170,12 @@ impl Comparer<'_> {
         let Some(authorizer) = authorizer else {
             return Ok(Differences::NoDestinationAuthorizer);
         };
-        let topics = self.image.protected_topics(self.context.mirror());
-        let topics: BTreeSet<_> = topics.map(|topic| topic.name.as_str()).collect();
+        // The ACLs of a stopped topic are this cluster's. But once all have failed over, the
+        // operator still needs to know what applications lack.
+        let mirror = self.context.mirror();
+        let (stopped, running) = self.image.topics_by_stop(mirror);
+        let has_failed_over = running.is_empty() && !stopped.is_empty();
+        let topics = if has_failed_over { stopped } else { running };
         let mut missing: Vec<_> =
             selected.iter().filter_map(|acl| Acl::try_from(acl).ok()).collect();
         let mut inaccessible =
@@ -184,13 +188,23 @@ impl Comparer<'_> {
                 && acl.operation != Operation::ClusterAction
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
-        let is_filtered = !self.image.acl_rules(self.context.mirror()).is_empty();
+        let is_applied = |acl: &Acl| self.image.applies_denial(mirror, acl);
+        let unapplied: Vec<_> = missing
+            .extract_if(.., |acl| {
+                let denial = acl.denial_of_reading();
+                !has_failed_over && denial.is_some_and(|denial| !is_applied(&denial))
+            })
+            .collect();
+        missing.retain(|acl| acl.denial_of_reading().as_ref() != Some(acl) || !is_applied(acl));
+
+        let is_filtered = !self.image.acl_rules(mirror).is_empty();
         let missing_with = |permission| {
             missing.iter().filter(move |acl| acl.permission == permission).map(acl_item)
         };
         Ok(Differences::Acls(AclFacts {
             missing_allows: missing_with(Permission::Allow).collect(),
             missing_denials: missing_with(Permission::Deny).collect(),
+            unapplied_denials: unapplied.iter().map(acl_item).collect(),
             topics_without_acls: inaccessible,
             allows_by_default: authorizer.allow_everyone_if_no_acl_found,
             is_filtered,
@@ -204,7 +218,9 @@ impl Comparer<'_> {
         let at_source: BTreeSet<_> =
             selected.iter().filter_map(|binding| Acl::try_from(binding).ok()).collect();
         let copies = self.image.acls.copied_by(self.context.mirror());
-        let permissions = copies.filter(|acl| acl.permission == Permission::Allow);
+        let (stopped, _) = self.image.topics_by_stop(self.context.mirror());
+        let permissions = copies
+            .filter(|acl| acl.permission == Permission::Allow && !applies_to_any(acl, &stopped));
         Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())
     }
 

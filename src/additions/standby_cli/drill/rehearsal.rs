@@ -127,6 +127,8 @@ impl<'a> Rehearsal<'a> {
         // The standby's offsets have waited already. A failover would use them as they are, even
         // if a transaction is open.
         set(config::AFTER_RECORDS, "false");
+        // The temporary cluster has no ACLs, and only the users that the operator has chosen.
+        set(config::CHECK_EXCLUDE, mirror::verdict::waivers::AUTHORIZER);
 
         if let Some(rate) = self.arguments.rate {
             set("mirror.replication.throttled.replicas", "*");

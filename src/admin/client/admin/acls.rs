@@ -92,6 +92,14 @@ impl Admin {
             .await
     }
 
+    /// The denials of reading that the mirrors of this Heliograph cluster apply from their
+    /// sources, to one topic or to all. They are not among its ACLs.
+    pub async fn source_denials(&self, topic: Option<String>) -> Result<BTreeSet<Acl>> {
+        let copied_by_mirror = Some(String::new());
+        self.describe_acls(DescribeAclsRequest { copied_by_mirror, ..filter(ANY, topic, ANY) })
+            .await
+    }
+
     /// Creates the ACLs that do not exist yet. Those before a failure may have been created.
     pub async fn create_acls(&self, acls: &[Acl]) -> Result<()> {
         for part in acls.chunks(CREATIONS_MAX) {

@@ -29,20 +29,40 @@ pub async fn describe_all(admin: &Admin) -> Result<Acls> {
     Ok(acls)
 }
 
+/// The denials that mirrors apply from their sources: to the topics among the filters, or to all.
+pub async fn source_denials(admin: &Admin, filters: &[AclResource]) -> Result<Acls> {
+    let mut denials = Acls::new();
+    if admin.client().dialect(CONNECT_TIMEOUT).await? != Dialect::Heliograph {
+        return Ok(denials);
+    }
+
+    let topics = filters.iter().filter(|filter| filter.resource_type == ResourceType::Topic as i8);
+    let names = topics.map(|filter| Some(filter.name.clone()));
+    let names: Vec<_> = names.chain(filters.is_empty().then_some(None)).collect();
+    for name in names {
+        denials.extend(by_resource(wait_for(admin.source_denials(name)).await?));
+    }
+    Ok(denials)
+}
+
 async fn find(
     admin: &Admin,
     resource_type: i8,
     name: Option<String>,
     pattern_type: i8,
 ) -> Result<Acls> {
+    Ok(by_resource(wait_for(admin.acls(resource_type, name, pattern_type)).await?))
+}
+
+fn by_resource(found: BTreeSet<Acl>) -> Acls {
     let mut acls = Acls::new();
-    for acl in wait_for(admin.acls(resource_type, name, pattern_type)).await? {
+    for acl in found {
         let Acl { resource_type, name, pattern_type, principal, host, operation, permission } =
             acl;
         let entries = acls.entry(AclResource { resource_type, name, pattern_type }).or_default();
         entries.insert(AclEntry { principal, host, operation, permission });
     }
-    Ok(acls)
+    acls
 }
 
 /// Adds entries to a resource.

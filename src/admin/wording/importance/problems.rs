@@ -114,6 +114,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::UsersNotListable { .. }
         | Problem::AclsNeeded { .. }
         | Problem::NoAuthorizer
+        | Problem::UpgradeUnfinished
         | Problem::AllowAclsMissing { .. }
         | Problem::DenyAclsMissing { .. }
         | Problem::TopicsWithoutAcls
@@ -236,6 +237,9 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::SourceAclsUnknown
         | Problem::SettingsNotCompared
         | Problem::DenialsOmitted { .. }
+        | Problem::DenialsNotApplied
+        | Problem::StartNeedsAuthorizer
+        | Problem::StartNeedsDenials { .. }
         | Problem::InvalidAclsSkipped { .. }
         | Problem::WritingDenied
         | Problem::DirectWrites { .. }

@@ -76,6 +76,7 @@ codes! {
         FullDisksBlockWrites { brokers: List<i32> } = "full-disks-block-writes",
         FullDisksReduceReplicas { brokers: List<i32> } = "full-disks-reduce-replicas",
         OpenListeners { listeners: List<String> } = "open-listeners",
+        UpgradeUnfinished = "upgrade-unfinished",
         CertificatesExpired = "certificates-expired",
         CertificatesExpiring = "certificates-expiring",
         CertificatesUnchecked { brokers: List<i32> } = "certificates-unchecked",
@@ -199,6 +200,9 @@ codes! {
         /// `locked`: the destination has no ACL at all, and denies what no ACL allows.
         AclsNeeded { locked: bool } = "acls-needed",
         NoAuthorizer = "no-authorizer",
+        StartNeedsAuthorizer = "start-needs-authorizer",
+        StartNeedsDenials { cause: Box<Problem> } = "start-needs-denials",
+        DenialsNotApplied = "denials-not-applied",
         /// `filtered`: the operator has already chosen which ACLs are copied.
         AllowAclsMissing { filtered: bool } = "allow-acls-missing",
         DenyAclsMissing { filtered: bool } = "deny-acls-missing",

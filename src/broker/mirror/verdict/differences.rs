@@ -116,6 +116,8 @@ impl Authorizer {
 pub struct AclFacts {
     pub missing_allows: Vec<Item>,
     pub missing_denials: Vec<Item>,
+    /// The source's denials of reading that are not in force on its copies.
+    pub unapplied_denials: Vec<Item>,
     /// The topics on which no ACL of either cluster allows anything.
     pub topics_without_acls: Vec<String>,
     /// The destination's `allow.everyone.if.no.acl.found`.
@@ -265,6 +267,7 @@ fn acls(facts: AclFacts) -> Vec<Finding> {
     let closed = if facts.allows_by_default { Vec::new() } else { facts.topics_without_acls };
     let faults = [
         Finding::about(Problem::AllowAclsMissing { filtered }, facts.missing_allows),
+        Finding::about(Problem::DenialsNotApplied, facts.unapplied_denials),
         Finding::about(Problem::DenyAclsMissing { filtered }, facts.missing_denials),
         Finding::about_topics(Problem::TopicsWithoutAcls, closed),
         facts.has_invalid.then(|| Problem::AclsInvalid.into()),

@@ -57,6 +57,10 @@ pub struct Facts<'a> {
     pub topics_in_no_mirror: Vec<&'a str>,
     /// The topics that stay closed to applications until their ACLs are copied.
     pub topics_awaiting_acls: Vec<&'a str>,
+    /// Whether the destination has users but no authorizer, and its operator has not accepted it.
+    pub lacks_authorizer: bool,
+    /// Whether `heliograph.version` is too low to store who owns what, and what a source denies.
+    pub lacks_ownership_formats: bool,
 }
 
 /// The facts about one partition.

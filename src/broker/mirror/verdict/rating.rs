@@ -88,6 +88,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::NoController | P::NoMirrorCoordinator | P::TooFewReplicas | P::ComparisonStale => {
             (Health, Blocker, None)
         }
+        P::UpgradeUnfinished => (Health, Warning, None),
         P::FullDisksBlockWrites { .. } => (Disks, Blocker, None),
         P::FullDisksReduceReplicas { .. } => (Disks, Warning, None),
         P::OlderClientsRefused | P::MinIsrLower => (Subject::Note, Ok, None),
@@ -136,10 +137,12 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::ProtocolNotOffered { .. } | P::MechanismNotOffered { .. } => (Logins, Blocker, None),
         P::CertificatesExpired | P::OpenListeners { .. } => (Logins, Blocker, None),
         P::CertificatesExpiring | P::SourceCertificatesExpiring => (Logins, Warning, None),
-        P::UsersNotListable { .. } | P::CertificatesUnchecked { .. } => (Logins, Unknown, None),
+        P::CertificatesUnchecked { .. } => (Logins, Unknown, None),
+        // No source can list these users, so this is a limit of the check, like passwords.
+        P::UsersNotListable { .. } => (Subject::Note, Ok, None),
 
         P::AclsComplete | P::NoSourceAuthorizer => (Acls, Ok, None),
-        P::RevocationsWaiting => (Acls, Blocker, None),
+        P::RevocationsWaiting | P::DenialsNotApplied => (Acls, Blocker, None),
         P::AclsNeeded { locked: true } => (Acls, Blocker, None),
         P::AclsNeeded { locked: false } => (Acls, Warning, None),
         P::SourceAclsUnknown => (Acls, Unknown, None),
@@ -151,6 +154,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::DenyAclsMissing { filtered } => {
             (Acls, Warning, (!filtered).then_some(Remedy::CopyAcls))
         }
+        // A missing authorizer is a blocker if the destination has users; see `still_valid`.
         P::NoAuthorizer | P::TopicsWithoutAcls | P::AclsInvalid => (Acls, Warning, None),
 
         P::QuotasComplete => (Quotas, Ok, None),

@@ -35,6 +35,7 @@ pub(super) fn findings(
     findings.extend(unchecked_certificates(facts).cloned().map(Finding::from));
     findings.extend(open_listeners(facts).cloned().map(Finding::from));
     findings.extend(lost_quorum(facts).cloned().map(Finding::from));
+    findings.extend(facts.lacks_ownership_formats.then(|| Problem::UpgradeUnfinished.into()));
 
     findings.extend(full_disks(&facts.cluster));
     findings.extend(damage(facts));
@@ -80,7 +81,9 @@ fn is_about_access_after_failover(finding: &Finding) -> bool {
             | Problem::CertificatesExpiring
             | Problem::SourceCertificatesExpiring
     );
-    matches!(finding.subject, Subject::Logins | Subject::Acls | Subject::Quotas) && !matters_now
+    let is_about_access = matches!(finding.problem, Problem::UsersNotListable { .. })
+        || matches!(finding.subject, Subject::Logins | Subject::Acls | Subject::Quotas);
+    is_about_access && !matters_now
 }
 
 /// While the copy is interrupted, most of these findings would only repeat the reason.
@@ -152,6 +155,9 @@ pub(super) fn still_valid(facts: &Facts<'_>) -> Vec<Finding> {
             (finding.subject, finding.severity, finding.remedy) = rating;
         }
 
+        if finding.problem == Problem::NoAuthorizer && facts.lacks_authorizer {
+            finding.severity = Severity::Blocker;
+        }
         if finding.problem == Problem::RevocationsWaiting {
             return super::loss::disaster(facts).is_some();
         }

@@ -130,8 +130,18 @@ const CASES: &[Case] = &[
     (|m| m.login(SCRAM, true), NotReady, &["no-scram-users"]),
     (|m| m.login(SCRAM, true).compared(Problem::UsersMissing), NotReady, &["users-missing"]),
     (|m| m.login(Some(Mechanism::Iam), true), NotReady, &["iam-unsupported"]),
-    (|m| m.login(Some(Mechanism::Other("PLAIN")), true), NotReady, &["users-not-listable"]),
-    (|m| m.login(Some(Mechanism::Other("PLAIN")), true).waives("check:logins"), Ready, &[]),
+    (|m| m.login(Some(Mechanism::Other("PLAIN")), true), Ready, &[]),
+    (|m| m.login(Some(Mechanism::Other("PLAIN")), false), NotReady, &["mechanism-not-offered"]),
+    // A copy that is more open than its source.
+    (|m| m.compared(Problem::NoAuthorizer), Ready, &["no-authorizer"]),
+    (
+        |m| m.compared(Problem::NoAuthorizer).with(|f| f.lacks_authorizer = true),
+        NotReady,
+        &["no-authorizer"],
+    ),
+    (|m| m.compared(Problem::NoSourceAuthorizer).with(|f| f.lacks_authorizer = true), Ready, &[]),
+    (|m| m.compared(Problem::DenialsNotApplied), NotReady, &["denials-not-applied"]),
+    (|m| m.with(|f| f.lacks_ownership_formats = true), Ready, &["upgrade-unfinished"]),
     // The sync blocks only if it keeps failing, or its offsets are old.
     (|m| m.offsets(DOWN, NOW - 300_000, 9), NotReady, &["offset-sync-failing", "sync-incomplete"]),
     (|m| m.offsets(DOWN, -1, 9), NotReady, &["offset-sync-failing", "sync-incomplete"]),

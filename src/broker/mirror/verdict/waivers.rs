@@ -7,6 +7,12 @@ use crate::problem::{List, Problem, Subject};
 /// The made-up name on which checks try the permissions for names that they cannot know.
 pub const PROBE: &str = "heliograph-check";
 
+/// Waives the check of ACLs. Topics then start even if the source hides what it denies.
+pub const ACLS: &str = "check:acls";
+
+/// Accepts that a destination without an authorizer copies a source that has one.
+pub const AUTHORIZER: &str = "check:authorizer";
+
 /// Whether the entries of `mirror.check.exclude` waive a check. Only its literal name does so,
 /// because a pattern for users or topics may match that by accident.
 #[must_use]
@@ -22,7 +28,7 @@ pub const fn name_of(subject: Subject) -> Option<&'static str> {
         Subject::Groups => "check:groups",
         Subject::Settings => "check:settings",
         Subject::Logins => "check:logins",
-        Subject::Acls => "check:acls",
+        Subject::Acls => ACLS,
         Subject::Quotas => "check:quotas",
         Subject::Writes => "check:writes",
         Subject::Transactions => "check:transactions",

@@ -35,7 +35,6 @@ grant User:mirror --operation Describe --transactional-id '*'
 grant User:mirror --operation Describe --operation DescribeConfigs --group '*' --cluster
 grant User:billing --operation All --topic orders --group '*'
 seq 100 | on_kafka kafka-console-producer --topic orders
-echo mirror.check.exclude=check:logins >> kafka/security/mirror.properties
 heliograph standby create --from kafka/security/mirror.properties \
   --on standby/security/admin.properties --yes
 """

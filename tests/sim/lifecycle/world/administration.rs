@@ -103,10 +103,9 @@ fn acl(user: User, topic: Topic, permission: Permission) -> Acl {
     }
 }
 
-/// Like `kafka-acls --add`, it sends no request for an ACL that exists.
+/// Like `heliograph kafka-acls --add`, it sends the request even if the ACL exists.
 async fn add_acl(venue: &Venue, acl: Acl) -> client::Result<()> {
-    let existing = venue.admin.acls(acl.resource_type, None, acl.pattern_type).await?;
-    if existing.contains(&acl) { Ok(()) } else { venue.admin.create_acls(&[acl]).await }
+    venue.admin.create_acls(&[acl]).await
 }
 
 async fn revoke(venue: &Venue, user: User, topic: Topic) -> client::Result<()> {

@@ -54,8 +54,7 @@ const LOGIN: &str = "\
 security.protocol=SASL_PLAINTEXT
 sasl.mechanism=PLAIN
 sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
-username=mirror password=secret;
-mirror.check.exclude=check:logins";
+username=mirror password=secret;";
 
 /// The two clusters. Each has one node, unless the variant says otherwise.
 #[derive(Clone, Copy, PartialEq, Eq)]

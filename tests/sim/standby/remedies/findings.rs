@@ -83,7 +83,7 @@ pub async fn leave_acls_out(desk: &mut Desk) {
     allow_copying(desk).await;
     desk.create("--copy-acls=false").await;
     let users = "--allow-principal User:shop --deny-principal User:guest";
-    desk.on_kafka(&format!("kafka-acls --add {users} --operation Read --topic {TOPIC}")).await;
+    desk.on_kafka(&format!("kafka-acls --add {users} --operation Write --topic {TOPIC}")).await;
 }
 
 /// Node 3 leads the only transaction coordinator, and node 2 follows it.
