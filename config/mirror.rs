@@ -350,8 +350,8 @@ mod tests {
     #[test]
     fn offset_topics_have_a_default_unless_offsets_do_not_wait() {
         for (own, waits, expected) in [
-            (("mirror.writes", "refuse"), true, ".*connect-offsets.*"),
-            ((keys::AFTER_RECORDS, "true"), true, ".*connect-offsets.*"),
+            (("mirror.writes", "refuse"), true, ".*connect-offsets.*,.*connect.*offsets"),
+            ((keys::AFTER_RECORDS, "true"), true, ".*connect-offsets.*,.*connect.*offsets"),
             ((keys::AFTER_RECORDS, " FALSE"), false, ""),
             ((keys::OFFSET_TOPICS, ""), true, ""),
         ] {

@@ -174,7 +174,7 @@ pub(crate) const MIRROR: &[SettingKey] = &[
     SettingKey::new(
         OFFSET_TOPICS,
         List,
-        Some(".*connect-offsets.*"),
+        Some(".*connect-offsets.*,.*connect.*offsets"),
         "Topics in which applications such as Kafka Connect store their positions, as regular \
          expressions. A position is copied only once the destination has the records that were \
          written before it. With mirror.groups.sync.after.records=false, the default is empty, \

@@ -2,6 +2,7 @@
 
 use mirror::{MirroringState, StoredState};
 use protocol::ids::TopicIdPartition;
+use raft::MirrorDesired;
 
 use super::describe::{holds_copy, leader_report, should_copy};
 use crate::partition::mirror::MirrorReport;
@@ -36,6 +37,25 @@ pub async fn report_if_following(broker: &Broker, id: TopicIdPartition) -> Optio
         report.state != MirroringState::Failed
             || report.row.as_ref().is_some_and(|row| row.attempt >= 0)
     })
+}
+
+/// Like [`report_if_following`], but also for a copy that an operator has paused. A restore pauses
+/// its topics too, because the source has lost what they have.
+pub async fn report_if_following_or_paused(
+    broker: &Broker,
+    id: TopicIdPartition,
+) -> Option<MirrorReport> {
+    let is_paused = broker.host.image().topics.by_id(id.topic_id).is_some_and(|topic| {
+        topic.mirror.as_ref().is_some_and(|member| member.desired == MirrorDesired::Paused)
+            && topic.policy.may_follow_source
+    });
+    if !is_paused {
+        return report_if_following(broker, id).await;
+    }
+
+    let report = leader_report(&broker.partitions.get(&id)?).await?;
+    let has_diverged = report.row.as_ref().is_some_and(|row| row.has_diverged);
+    (report.state == MirroringState::Paused && !has_diverged).then_some(report)
 }
 
 async fn report_of_copy(broker: &Broker, id: TopicIdPartition) -> Option<MirrorReport> {

@@ -51,7 +51,7 @@ async fn locate_in_partition(
     id: TopicIdPartition,
     requested: &LocatePartition,
 ) -> Option<LocatedPartition> {
-    let report = copies::report_if_following(broker, id).await?;
+    let report = copies::report_if_following_or_paused(broker, id).await?;
     let partition = broker.partitions.get(&id)?;
     let view =
         partition.shared().view().filter(|view| view.serving().role == ServingRole::Leader)?;

@@ -1,11 +1,11 @@
 //! Finds the groups whose offsets at the source lie below the log start of a partial copy. After a
 //! failover, such a group resumes at the log start, so the operator is warned how many records it
-//! would miss.
+//! would miss. Its offset here is above the source's, although it has read nothing here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{Offset, TopicId, TopicIdPartition};
-use raft::MetadataImage;
+use raft::{MetadataImage, TopicImage};
 
 use super::groups::GroupOffsets;
 use super::stored;
@@ -28,6 +28,7 @@ struct Shortfall<'a> {
 pub(super) async fn update_statuses(
     context: &MirrorContext,
     image: &MetadataImage,
+    topics: &[&TopicImage],
     groups: &GroupOffsets,
 ) {
     let mut partial_copies = BTreeMap::new();
@@ -66,8 +67,47 @@ pub(super) async fn update_statuses(
             *missing = missing.saturating_add(log_start.saturating_sub(source_offset));
         }
     }
-    for topic in image.active_topics(context.mirror()) {
+    for topic in topics {
         let groups = missing_by_topic.remove(&topic.id).unwrap_or_default();
         context.shared.syncs.edit_topic(topic.id, |status| status.groups_behind_start = groups);
+    }
+}
+
+/// Removes from the groups that seem to be `ahead` of the source, by topic, those that were only
+/// raised to the log start. A group stays as it was last reported if that cannot be found out.
+pub(super) async fn remove_raised(
+    context: &MirrorContext,
+    groups: &GroupOffsets,
+    ahead: &mut BTreeMap<TopicId, BTreeSet<String>>,
+) {
+    let names: BTreeSet<String> = ahead.values().flatten().cloned().collect();
+    if names.is_empty() {
+        return;
+    }
+    let stored = stored::current_offsets(context, &names).await;
+
+    let mut wanted = BTreeMap::new();
+    for (id, _) in names.iter().filter_map(|name| groups.get(name)).flatten() {
+        if ahead.contains_key(&id.topic_id) {
+            wanted.insert(*id, vec![START]);
+        }
+    }
+    let log_starts = locate_offsets(context, wanted).await.offsets;
+
+    for (topic_id, names) in ahead {
+        let reported = context.shared.syncs.topic(*topic_id).groups_ahead;
+        names.retain(|group| {
+            let mut commits = groups.get(group).into_iter().flatten();
+            commits.any(|(id, commit)| {
+                if id.topic_id != *topic_id {
+                    return false;
+                }
+                let local_offset = stored.get(group).and_then(|offsets| offsets.get(id));
+                match local_offset.zip(log_starts.get(&(*id, START))) {
+                    Some((offset, start)) => *offset > commit.offset.max(start.offset),
+                    None => reported.contains(group),
+                }
+            })
+        });
     }
 }

@@ -9,13 +9,13 @@ use mirror::describe::NO_GROUPS;
 use mirror::problem::{Item, List, Problem};
 use mirror::sync_step::SyncStep;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
-use raft::{MetadataImage, MirrorEventKind};
+use raft::{MetadataImage, MirrorEventKind, TopicImage};
 
 use super::commit::commit;
-use super::group_settings;
 use super::groups::{self, ReadPurpose, SourceGroups};
 use super::rounds::{self, Release};
 use super::stored::{self, Committed};
+use super::{behind_start, group_settings, paused, waits};
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard::OffsetGuard;
@@ -25,9 +25,6 @@ use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
 type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
-
-/// Offsets that have waited this long for records are reported. Shorter waits are ordinary.
-const WAIT_REPORTED_MS: i64 = 5_000;
 
 /// The result of a copy in which nothing failed.
 struct Copied {
@@ -85,27 +82,31 @@ async fn copy(
     purpose: &OffsetSyncReason,
 ) -> Result<Copied, Error> {
     let config = image.mirror_config(context.mirror())?;
-    let (mut partitions, first_copies) = begin(context, image);
+    let mut topics = paused::topics_with_offsets(image, context.mirror(), &config)?;
+    topics.extend(image.followed_topics(context.mirror()).map(|topic| &**topic));
+    let (mut partitions, first_copies) = begin(context, &topics);
 
     let guard = Box::pin(OffsetGuard::before_read(context, image)).await;
-    let mut source = read_source_groups(context, image, &config).await?;
+    let mut source = read_source_groups(context, image, &config, &topics).await?;
     guard.after_read(&mut source.offsets);
     Box::pin(group_settings::update_share_readers(context, &source)).await;
 
     let release = rounds::release(context, image, &config, &source, began_at, purpose).await?;
     let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
-    let committed =
+    let mut committed =
         commit(context, &guard, &source.offsets, &source.shares, release.as_ref()).await;
 
     let has_all_groups = source.errors.is_empty();
-    rounds::note_groups_at_log_start(context, image, &committed, has_all_groups);
+    rounds::note_groups_at_log_start(context, &topics, &committed, has_all_groups);
     if has_all_groups {
         record_vanished_groups(context, &source, &partitions).await;
-        Box::pin(super::behind_start::update_statuses(context, image, &source.offsets)).await;
+        Box::pin(behind_start::update_statuses(context, image, &topics, &source.offsets)).await;
+        Box::pin(behind_start::remove_raised(context, &source.offsets, &mut committed.ahead))
+            .await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
-        update_topic_statuses(context, image, &source, &committed, as_of, purpose);
+        update_topic_statuses(context, &topics, &source, &committed, as_of, purpose);
         // The next coordinator must repeat a first copy whose rewinds are still due.
         partitions.retain(|id| !context.shared.syncs.offset_changes.lock().has_deferrals(*id));
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
@@ -113,10 +114,11 @@ async fn copy(
         history::report(Arc::clone(&context.host), events).await;
     }
 
-    let holdup = release.as_ref().and_then(|release| release.holdup.clone());
-    let waits_since = as_of.or(release.and_then(|release| release.pending_since));
-    let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
-    let long_holdup = holdup.clone().filter(|_| is_long || has_paused_topic(context, image));
+    let long_holdup = match &release {
+        Some(release) => waits::reported_holdup(context, release, began_at, purpose).await,
+        None => None,
+    };
+    let holdup = release.and_then(|release| release.holdup);
     context.shared.syncs.set_wait(SyncStep::Groups, long_holdup.clone());
     join_errors([source.errors.clone(), committed.errors].concat())?;
 
@@ -126,21 +128,15 @@ async fn copy(
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
 }
 
-/// A wait for a paused topic is reported at once, since it does not end by itself.
-fn has_paused_topic(context: &MirrorContext, image: &MetadataImage) -> bool {
-    let mut topics = image.mirror_topics(context.mirror());
-    topics.any(|topic| topic.is_running() && !topic.is_active_in(context.mirror()))
-}
-
 /// The partitions that take part, and those of them for which this is the first copy.
 fn begin(
     context: &MirrorContext,
-    image: &MetadataImage,
+    topics: &[&TopicImage],
 ) -> (BTreeSet<TopicIdPartition>, FirstCopies) {
     let mut partitions = BTreeSet::new();
     let mut first_copies = FirstCopies::new();
     let syncs = &context.shared.syncs;
-    for topic in image.followed_topics(context.mirror()) {
+    for topic in topics {
         for (id, partition) in topic.partitions_by_id() {
             let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
             let is_first = was_writable && !partition.history.has_copied_offsets;
@@ -164,12 +160,13 @@ async fn read_source_groups(
     context: &MirrorContext,
     image: &MetadataImage,
     config: &MirrorConfig,
+    topics: &[&TopicImage],
 ) -> Result<SourceGroups, Error> {
     let cluster = context.client.refresh(SOURCE_TIMEOUT).await;
     let cluster = cluster.map_err(CallError::from)?;
     check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())?;
     let topics: BTreeMap<&str, TopicId> =
-        image.followed_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
+        topics.iter().map(|topic| (&*topic.name, topic.id)).collect();
     let groups = groups::read(context, image, config, &topics, ReadPurpose::Copy).await;
     let groups =
         groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() });
@@ -219,7 +216,7 @@ async fn record_vanished_groups(
 /// whose copy was incomplete keeps its earlier time.
 fn update_topic_statuses(
     context: &MirrorContext,
-    image: &MetadataImage,
+    topics: &[&TopicImage],
     source: &SourceGroups,
     committed: &Committed,
     as_of: Option<TimestampMs>,
@@ -229,7 +226,7 @@ fn update_topic_statuses(
         committed.incomplete.iter().map(|id| id.topic_id).collect();
     let consumed: BTreeSet<TopicId> =
         source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
-    for mirrored in image.followed_topics(context.mirror()) {
+    for mirrored in topics {
         let id = mirrored.id;
         let as_of = as_of.filter(|_| purpose.covers(&mirrored.name));
         let time = if consumed.contains(&id) { as_of } else { Some(NO_GROUPS) };

@@ -1,10 +1,11 @@
 //! A round of offsets, as it is kept from one copy to the next. `rounds.rs` reads and releases it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::watermarks::Watermarks;
+use mirror::watermarks::transaction_wait::TransactionWait;
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use tokio::time::Instant;
@@ -18,12 +19,14 @@ pub(in crate::mirrors) struct Rounds {
     pub pending: Mutex<Option<OffsetRound>>,
     /// The latest round, if its records had all been copied.
     pub released: Mutex<Option<OffsetRound>>,
+    pub transaction_wait: Mutex<TransactionWait>,
 }
 
 impl Rounds {
     pub fn forget(&self) {
         *self.pending.lock() = None;
         *self.released.lock() = None;
+        *self.transaction_wait.lock() = TransactionWait::default();
     }
 
     /// How long a copy of offsets that `took` this long would have taken with a new round.
@@ -43,6 +46,8 @@ pub(in crate::mirrors) struct OffsetRound {
     /// The ends of the partitions of `mirror.offset.topics`.
     pub offset_topic_ends: Watermarks,
     pub watermarks: Watermarks,
+    /// The paused partitions that had reached their watermarks.
+    pub complete_pauses: BTreeSet<TopicIdPartition>,
     /// The number of the last truncation of each partition here, before the offsets were read.
     pub truncations: BTreeMap<TopicIdPartition, i32>,
     pub repeatable_until: Instant,
@@ -87,6 +92,7 @@ mod tests {
                 is_complete: true,
                 offset_topic_ends: Watermarks::default(),
                 watermarks: Watermarks::default(),
+                complete_pauses: BTreeSet::new(),
                 truncations: BTreeMap::new(),
                 repeatable_until: Instant::now(),
                 is_repeat,

@@ -25,6 +25,7 @@ use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartiti
 use raft::{Listing, MetadataImage, TopicImage};
 use tokio::time::{Instant, sleep};
 
+use super::paused;
 use super::round_state::OffsetRound;
 use crate::mirrors::context::MirrorContext;
 use crate::mirrors::error::Error;
@@ -55,6 +56,8 @@ pub struct Release {
     pub holdup: Option<Problem>,
     /// When the pending round began, if there is one.
     pub pending_since: Option<TimestampMs>,
+    /// The watermarks of the pending round below which a transaction is open.
+    pub in_transaction: Watermarks,
     /// The log start offset of each of the mirror's partitions on this cluster.
     pub log_starts: BTreeMap<TopicIdPartition, Offset>,
 }
@@ -149,11 +152,11 @@ pub fn hold_back(
 /// Groups that could not be read this time stay on the list, so that a disaster does not clear it.
 pub fn note_groups_at_log_start(
     context: &MirrorContext,
-    image: &MetadataImage,
+    topics: &[&TopicImage],
     committed: &Committed,
     has_all_groups: bool,
 ) {
-    for id in image.followed_topics(context.mirror()).map(|topic| topic.id) {
+    for id in topics.iter().map(|topic| topic.id) {
         context.shared.syncs.edit_topic(id, |topic| {
             if has_all_groups && committed.errors.is_empty() {
                 topic.groups_at_log_start.clear();
@@ -183,11 +186,14 @@ async fn advance(
         last_released.lock().take().filter(|_| matches!(purpose, OffsetSyncReason::Periodic));
     let newest =
         OffsetRound::read(context, image_before_read, config, groups, began_at, last).await?;
+    let complete = newest.complete_pauses.clone();
     let CopyStatus { copies, mut holdup } =
-        await_copies(context, &newest.watermarks, purpose).await;
+        await_copies(context, &newest.watermarks, &complete, purpose).await;
     let image = context.host.image();
-    let progress =
-        |partition: &PartitionName| copies.progress(&image, context.mirror(), partition);
+    let progress = |partition: &PartitionName| {
+        copies.progress(&image, context.mirror(), &complete, partition)
+    };
+    let mut in_transaction = Watermarks::default();
     let (round, pending_since) = {
         let mut pending = pending.lock();
         // The pending round is discarded if either cluster has lost records since it was read.
@@ -209,6 +215,7 @@ async fn advance(
                 // The oldest round shows best what is stuck.
                 let oldest = pending.get_or_insert(newest);
                 holdup = oldest.watermarks.holdup(|_| true, progress).or(holdup);
+                in_transaction = oldest.watermarks.in_transaction(progress);
                 None
             }
         };
@@ -217,10 +224,11 @@ async fn advance(
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
         locate::ends::raise_copy_limits(context, &round.offset_topic_ends).await;
         if holdup.is_none() && !matches!(purpose, OffsetSyncReason::Periodic) {
-            holdup = await_copies(context, &round.offset_topic_ends, purpose).await.holdup;
+            let ends = &round.offset_topic_ends;
+            holdup = await_copies(context, ends, &complete, purpose).await.holdup;
         }
     }
-    Ok(Release { round, holdup, pending_since, log_starts: copies.log_starts() })
+    Ok(Release { round, holdup, pending_since, in_transaction, log_starts: copies.log_starts() })
 }
 
 /// How far the mirror's partitions have been copied.
@@ -235,6 +243,7 @@ struct CopyStatus {
 async fn await_copies(
     context: &MirrorContext,
     watermarks: &Watermarks,
+    complete_pauses: &BTreeSet<TopicIdPartition>,
     purpose: &OffsetSyncReason,
 ) -> CopyStatus {
     let deadline = Instant::now() + RELEASE_WAIT_MAX;
@@ -243,7 +252,7 @@ async fn await_copies(
         let image = context.host.image();
         let holdup = watermarks.holdup(
             |topic| purpose.covers(topic),
-            |partition| copies.progress(&image, context.mirror(), partition),
+            |partition| copies.progress(&image, context.mirror(), complete_pauses, partition),
         );
         let is_periodic = matches!(purpose, OffsetSyncReason::Periodic);
         if holdup.is_none() || is_periodic || Instant::now() >= deadline {
@@ -277,9 +286,11 @@ impl OffsetRound {
             offset_topic_ends = query_ends(context, &scan, &with_offsets).await;
         }
         let is_complete = groups.errors.is_empty();
+        let pauses = paused::partitions(context.mirror(), &with_output);
         if let Some(last) = last_released
             && last.offsets == groups.offsets
             && last.offset_topic_ends == offset_topic_ends
+            && last.complete_pauses == pauses
             && Instant::now() < last.repeatable_until
             && !last.was_truncated(&image)
         {
@@ -299,6 +310,8 @@ impl OffsetRound {
         let mut watermarks = query_ends(context, &scan, &with_output).await;
         let absent = absent_partitions(&scan.listing(), &image, context.mirror(), is_output);
         watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
+        let complete_pauses =
+            Box::pin(paused::complete(context, &scan, pauses, &watermarks)).await;
 
         let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
             topic.partitions_by_id().map(|(id, partition)| {
@@ -313,6 +326,7 @@ impl OffsetRound {
             is_complete,
             offset_topic_ends,
             watermarks,
+            complete_pauses,
             truncations: partitions.collect(),
             repeatable_until: Instant::now() + (REPEAT_PER_PARTITION * count).min(REPEAT_MAX),
             is_repeat: false,
@@ -391,6 +405,7 @@ impl Located {
         &self,
         image: &MetadataImage,
         mirror: &str,
+        complete_pauses: &BTreeSet<TopicIdPartition>,
         (topic, partition): &PartitionName,
     ) -> CopyProgress {
         let Some(topic) = image.topics.by_name(topic) else { return CopyProgress::Absent };
@@ -407,6 +422,9 @@ impl Located {
                 high_watermark: Offset(end.offset),
             },
             (Some(_), _) => CopyProgress::Halted,
+            (None, _) if topic.is_running() && complete_pauses.contains(&id) => {
+                CopyProgress::Complete
+            }
             (None, _) if !topic.is_active_in(mirror) => CopyProgress::Halted,
             (None, _) => CopyProgress::NoCopy,
         }

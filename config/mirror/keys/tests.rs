@@ -181,7 +181,7 @@ const SAFEST: &[(&str, Option<&str>)] = &[
     ("mirror.groups.sync.after.records", Some("true")),
     ("mirror.keep.tombstones", Some("true")),
     ("mirror.local.retention", Some("false")),
-    ("mirror.offset.topics", Some(".*connect-offsets.*")),
+    ("mirror.offset.topics", Some(".*connect-offsets.*,.*connect.*offsets")),
     // One replica per broker, up to three.
     ("mirror.replication.factor", None),
     ("mirror.replication.throttled.rate", Some("9223372036854775807")),

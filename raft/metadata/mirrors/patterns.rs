@@ -8,12 +8,16 @@ use mirror::patterns::{PatternSet, TopicPatterns, check_possible, ends_discovery
 use crate::metadata::acl::{ACL_INCLUDE, AclRules};
 use crate::metadata::configs::config_changes;
 use crate::metadata::error::Error;
+use crate::metadata::features::{MIRROR_OWNERSHIP_FORMATS, MIRROR_PROTECTION_FORMATS};
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{MetadataRecord, MirrorStoppedPatterns, ResourceKind};
 
 const INCLUDE: &str = "mirror.topics.include";
 const EXCLUDE: &str = "mirror.topics.exclude";
+
+/// The default of `mirror.offset.topics` in the release that has level 2 of `heliograph.version`.
+const EARLIER_OFFSET_TOPICS: &str = ".*connect-offsets.*";
 
 /// Compiles a list of patterns. A name matches if one of them matches it completely. An empty list
 /// matches nothing.
@@ -99,12 +103,17 @@ impl MetadataImage {
     #[must_use]
     pub fn offset_topics(&self, mirror: &str) -> Vec<String> {
         let settings = self.configs.settings(ResourceKind::Mirror, mirror);
-        // The mirror's coordinator releases these topics. The first release has no default for
-        // them, so its coordinator would leave them waiting.
-        if !settings.contains_key(config::OFFSET_TOPICS) && self.has_broker_of_first_release() {
-            return Vec::new();
+        let mut patterns = config::offset_topics(settings);
+        // The mirror's coordinator releases these topics. One of an earlier release would leave
+        // those waiting that its own default lacks.
+        if !settings.contains_key(config::OFFSET_TOPICS) {
+            if self.has_broker_below(MIRROR_PROTECTION_FORMATS) {
+                patterns.clear();
+            } else if self.has_broker_below(MIRROR_OWNERSHIP_FORMATS) {
+                patterns.retain(|pattern| pattern == EARLIER_OFFSET_TOPICS);
+            }
         }
-        config::offset_topics(settings)
+        patterns
     }
 
     /// Writes out the default that a list of offset topics relies on, as long as a node may run

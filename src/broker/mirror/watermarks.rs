@@ -5,6 +5,8 @@
 //! be copied once the last stable offset of every mirror log has reached its watermark. From then
 //! on, stopping the mirror cannot abort any of that output.
 
+pub mod transaction_wait;
+
 use std::collections::BTreeMap;
 
 use protocol::ids::{Offset, PartitionIndex, TopicName};
@@ -40,6 +42,8 @@ pub enum CopyProgress {
     /// The log is a copy, but is not MIRRORING. Its last stable offset proves nothing, because a
     /// stop raises that offset by aborting open transactions.
     Halted,
+    /// The partition is paused, but has all that the source has, and no open transaction.
+    Complete,
     Mirroring {
         last_stable: Offset,
         high_watermark: Offset,
@@ -53,7 +57,8 @@ pub struct Watermarks(pub BTreeMap<PartitionName, Watermark>);
 impl Watermarks {
     /// Names a partition of the selected topics that has not reached its watermark. Under load,
     /// some partition is always a little behind. So if there are partitions that need an operator,
-    /// those are named instead, one for each topic.
+    /// those are named instead, one for each topic. An open transaction is named only if nothing
+    /// else is missing.
     pub fn holdup(
         &self,
         is_selected: impl Fn(&TopicName) -> bool,
@@ -68,6 +73,7 @@ impl Watermarks {
             awaited.retain(|(_, cause)| needs_operator(cause));
             awaited.dedup_by_key(|(name, _)| name.0.clone());
         } else {
+            awaited.sort_by_key(|(_, cause)| *cause == Problem::AwaitedInTransaction);
             awaited.truncate(1);
         }
 
@@ -81,6 +87,14 @@ impl Watermarks {
             return Some(Problem::Remarks { problems: List::abbreviated(problems) });
         }
         problems.next()
+    }
+
+    /// The partitions that have all records below their watermarks, but not all of their markers.
+    pub fn in_transaction(&self, progress: impl Fn(&PartitionName) -> CopyProgress) -> Watermarks {
+        let open = self.0.iter().filter(|(name, mark)| {
+            why_not_reached(**mark, progress(name)) == Some(Problem::AwaitedInTransaction)
+        });
+        Watermarks(open.map(|(name, mark)| (name.clone(), *mark)).collect())
     }
 
     /// Fills in unknown ends from a later query. Returns false if these watermarks are no longer
@@ -102,6 +116,34 @@ impl Watermarks {
     }
 }
 
+/// Whether a holdup, or a result of a sync, names a partition that is awaited for this cause.
+#[must_use]
+pub fn has_cause(holdup: &Problem, awaited: &Problem) -> bool {
+    if let Problem::Remarks { problems } = holdup {
+        return problems.items.iter().any(|problem| has_cause(problem, awaited));
+    }
+    matches!(holdup, Problem::OffsetsWait { cause, .. } if **cause == *awaited)
+}
+
+/// Whether the result of a sync says that offsets wait only for transactions that are not stuck.
+/// A sync that has failed reports its last wait too, but that is then not the only reason.
+#[must_use]
+pub fn awaits_only_transactions(result: &Problem) -> bool {
+    let is_wait = |problem: &Problem| has_cause(problem, &Problem::AwaitedInTransaction);
+    let Problem::Remarks { problems } = result else { return is_wait(result) };
+
+    let is_no_failure = |problem: &Problem| {
+        awaits_only_transactions(problem)
+            || matches!(
+                problem,
+                Problem::SourceCoordinatorsHidden
+                    | Problem::GroupsSkipped { .. }
+                    | Problem::PartitionsSkipped { .. }
+            )
+    };
+    is_wait(result) && problems.items.iter().all(is_no_failure)
+}
+
 /// Why a partition has to be waited for, if it has to.
 fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<Problem> {
     match (mark, progress) {
@@ -112,6 +154,7 @@ fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<Problem> {
         (_, CopyProgress::NameTaken) => Some(Problem::AwaitedNameTaken),
         (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some(Problem::AwaitedNotMirroring),
         (Watermark::Unknown, _) => Some(Problem::AwaitedEndUnknown),
+        (Watermark::At(_), CopyProgress::Complete) => None,
         (Watermark::At(end), CopyProgress::Mirroring { last_stable, high_watermark }) => {
             if last_stable >= end {
                 None
@@ -153,6 +196,7 @@ mod tests {
         let holdup = |mark, progress| watermarks(mark).holdup(|_| true, |_| progress);
         assert_eq!(holdup(AT_NINE, mirroring(9, 12)), None);
         assert_eq!(holdup(Watermark::Unlisted, CopyProgress::NoCopy), None);
+        assert_eq!(holdup(AT_NINE, CopyProgress::Complete), None);
         for (mark, progress, expected) in [
             (AT_NINE, mirroring(8, 8), "invoices-2, whose copy has not caught up"),
             (AT_NINE, mirroring(8, 9), "open transaction"),
@@ -184,6 +228,31 @@ mod tests {
         let named = names.map(|(topic, index)| text.contains(&format!("{topic}-{index}")));
         assert_eq!(named, [false, true, true, false], "{text}");
         assert!(holdup.is_waiting_for_records());
+    }
+
+    #[test]
+    fn open_transaction_is_named_only_if_no_record_is_missing() {
+        let marks = ["job", "orders"].map(|topic| ((topic.into(), PartitionIndex(0)), AT_NINE));
+        let marks = Watermarks(marks.into());
+        for (orders_end, is_only_transaction) in [(8, false), (9, true)] {
+            let progress = |(topic, _): &PartitionName| match topic.as_str() {
+                "job" => mirroring(2, 9),
+                _ => mirroring(orders_end, orders_end),
+            };
+
+            let holdup = marks.holdup(|_| true, progress).unwrap();
+
+            assert_eq!(awaits_only_transactions(&holdup), is_only_transaction);
+            assert_eq!(marks.in_transaction(progress).0.len(), 1);
+        }
+    }
+
+    #[test]
+    fn transaction_does_not_excuse_a_sync_that_has_failed() {
+        let wait = watermarks(AT_NINE).holdup(|_| true, |_| mirroring(8, 9)).unwrap();
+        let with = |other| Problem::Remarks { problems: List::complete([wait.clone(), other]) };
+        assert!(awaits_only_transactions(&with(Problem::SourceCoordinatorsHidden)));
+        assert!(!awaits_only_transactions(&with(Problem::SourceUnreachable)));
     }
 
     #[test]

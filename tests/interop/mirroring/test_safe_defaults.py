@@ -14,6 +14,7 @@ from harness.mirroring.mirror_sync import committed
 pytestmark = pytest.mark.mirroring
 
 QUICK = {"mirror.metadata.refresh.interval.ms": 200, "log.cleaner.backoff.ms": 50}
+POSITIONS = "connect-cluster-offsets"
 COMPACTED = {"cleanup.policy": "compact"}
 
 
@@ -70,10 +71,10 @@ def wait_holdup(cli, topic):
 
 def bill_while_invoices_are_paused(east, west, **settings):
     """Ten orders are billed, and then 90 more whose invoices are not copied."""
-    add_topics(east, "orders", "invoices", "connect-offsets")
+    add_topics(east, "orders", "invoices", POSITIONS)
     produce(east, "orders", 100)
     produce(east, "invoices", 10)
-    produce(east, "connect-offsets", 1)
+    produce(east, POSITIONS, 1)
     commit(east, "orders", 10)
     cli = mirror(east, west, ".*", **settings)
     wait_committed(west, "orders", 10)
@@ -81,7 +82,7 @@ def bill_while_invoices_are_paused(east, west, **settings):
     cli.must("--pause", "--mirror", "m", "--topics", "invoices")
     cli.wait_state("m", "invoices", "PAUSED")
     produce(east, "invoices", 90)
-    produce(east, "connect-offsets", 1)
+    produce(east, POSITIONS, 1)
     commit(east, "orders", 100)
     return cli
 
@@ -94,7 +95,7 @@ def test_group_and_connector_resume_before_the_output_that_was_not_copied(east, 
     cli.stop("m", ".*")
 
     assert committed(west, "orders", "billing") == len(keys(west, "invoices")) == 10
-    assert len(keys(west, "connect-offsets")) == 1
+    assert len(keys(west, POSITIONS)) == 1
 
 
 @pytest.mark.long
@@ -106,18 +107,18 @@ def test_offsets_follow_once_the_paused_topic_is_resumed_or_stopped(east, west, 
     cli.must(action, "--mirror", "m", "--topics", "invoices")
 
     wait_committed(west, "orders", 100)
-    harness.eventually(lambda: len(keys(west, "connect-offsets")) == 2, what="the position")
+    harness.eventually(lambda: len(keys(west, POSITIONS)) == 2, what="the position")
 
 
 def test_nothing_waits_if_that_is_turned_off(east, west):
     bill_while_invoices_are_paused(east, west, **{"mirror.groups.sync.after.records": "false"})
 
     wait_committed(west, "orders", 100)
-    harness.eventually(lambda: len(keys(west, "connect-offsets")) == 2, what="the position")
+    harness.eventually(lambda: len(keys(west, POSITIONS)) == 2, what="the position")
     assert "mirror.offset.topics= " in configure(west, "--describe", "--all")
 
     configure(west, "--alter", "--delete-config", "mirror.groups.sync.after.records")
-    assert "mirror.offset.topics=.*connect-offsets.* " in configure(west, "--describe", "--all")
+    assert "mirror.offset.topics=.*connect-offsets.*," in configure(west, "--describe", "--all")
 
 
 @pytest.mark.long

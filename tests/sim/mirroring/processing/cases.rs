@@ -147,6 +147,24 @@ fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
 }
 
 #[test]
+fn offsets_in_a_paused_topic_follow_until_it_lacks_records() {
+    run(Offsets::AfterRecords, async |processing| {
+        processing.pair.standby.pause().await;
+        sleep(A_WHILE).await;
+        processing.process(&TopicPartition::new(INVOICES, 0)).await;
+        processing.commit().await;
+        processing.wait_for_positions().await;
+
+        processing.pair.write(1).await;
+        processing.pair.source.commit_for("new", 0, 20).await;
+        processing.pair.source.commit(0, 20).await;
+        sleep(A_WHILE).await;
+        assert_eq!(processing.pair.standby.committed(0).await, Some(1));
+        assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(0));
+    });
+}
+
+#[test]
 fn drain_waits_only_for_the_records_of_its_own_topics() {
     run(Offsets::AfterRecords, async |processing| {
         processing.commit_with_delayed_output().await;

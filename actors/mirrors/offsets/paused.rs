@@ -1,0 +1,152 @@
+//! The part that paused topics take in a copy of offsets. One that has all of its source's records
+//! holds nothing back, and its own groups get their offsets too.
+//!
+//! No fetcher compares a paused log with the source's. The source may have lost records and
+//! written others since, so equal ends are not enough: it must also have the copy's last epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::MirrorConfig;
+use futures_util::future::join_all;
+use mirror::patterns::PatternSet;
+use mirror::watermarks::{Watermark, Watermarks};
+use protocol::ids::TopicIdPartition;
+use protocol::messages::OffsetForLeaderEpochRequest;
+use protocol::messages::locate_offsets_response::LocatedOffset;
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use raft::{MetadataImage, TopicImage};
+
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::error::Error;
+use crate::mirrors::locate::ends::END;
+use crate::mirrors::locate::locate_offsets;
+use crate::mirrors::source::SOURCE_TIMEOUT;
+use crate::mirrors::source::scan::MetadataScan;
+use crate::partition::mirror::services::SourcePartition;
+
+/// A paused copy: its high watermark, and the epoch of the record before that.
+struct PausedCopy {
+    partition: SourcePartition,
+    end: LocatedOffset,
+}
+
+/// The paused topics whose groups get offsets. Only a round shows that their logs are still those
+/// of the source, and it does not examine offset topics.
+///
+/// # Errors
+/// The mirror's patterns are invalid.
+pub(super) fn topics_with_offsets<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    config: &MirrorConfig,
+) -> Result<Vec<&'a TopicImage>, Error> {
+    if !config.offsets_wait_for_records || image.is_mirror_held(mirror) {
+        return Ok(Vec::new());
+    }
+
+    let offset_topics = PatternSet::new(&config.offset_topics)?;
+    let topics = image.mirror_topics(mirror).filter(|topic| {
+        is_paused(topic, mirror)
+            && topic.policy.may_follow_source
+            && image.mirrors.loss(topic.id).is_none()
+            && !offset_topics.matches(&topic.name)
+    });
+    Ok(topics.map(AsRef::as_ref).collect())
+}
+
+/// Whether one of the mirror's topics is paused.
+pub(super) fn is_paused(topic: &TopicImage, mirror: &str) -> bool {
+    topic.is_running() && !topic.is_active_in(mirror)
+}
+
+/// The partitions of those `topics` that are paused.
+pub(super) fn partitions(mirror: &str, topics: &[&TopicImage]) -> BTreeSet<TopicIdPartition> {
+    let paused = topics.iter().filter(|topic| is_paused(topic, mirror));
+    paused.flat_map(|topic| topic.partitions_by_id().map(|(id, _)| id)).collect()
+}
+
+/// Those of the `paused` partitions that are known to have all of the source's records below their
+/// watermarks, and no open transaction there.
+pub(super) async fn complete(
+    context: &MirrorContext,
+    scan: &MetadataScan,
+    paused: BTreeSet<TopicIdPartition>,
+    watermarks: &Watermarks,
+) -> BTreeSet<TopicIdPartition> {
+    if paused.is_empty() {
+        return paused;
+    }
+    let located =
+        locate_offsets(context, paused.iter().map(|id| (*id, vec![END])).collect()).await;
+    let image = context.host.image();
+
+    let candidates = paused.iter().filter_map(|id| {
+        let name = image.topics.name_of(id.topic_id)?.clone();
+        let watermark = watermarks.0.get(&(name.clone(), id.partition))?;
+        if *watermark != Watermark::At(located.copies.get(id)?.last_stable) {
+            return None;
+        }
+        let partition = SourcePartition::new(name, id.topic_id, id.partition);
+        let leader = scan.leader(&partition).ok()?.broker?;
+        let end = located.offsets.get(&(*id, END))?.clone();
+        Some((leader, PausedCopy { partition, end }))
+    });
+
+    let mut complete = BTreeSet::new();
+    let mut by_leader: BTreeMap<i32, Vec<PausedCopy>> = BTreeMap::new();
+    for (leader, copy) in candidates {
+        // An empty log has no epoch, and no record that could differ.
+        if copy.end.leader_epoch < 0 {
+            complete.insert(copy.partition.id());
+        } else {
+            by_leader.entry(leader).or_default().push(copy);
+        }
+    }
+
+    let mut queries = Vec::new();
+    for (leader, copies) in &by_leader {
+        queries.push(with_same_history(context, *leader, copies));
+    }
+    complete.extend(join_all(queries).await.into_iter().flatten());
+    complete
+}
+
+/// The copies whose last epoch reaches at least as far at the source's `leader`.
+async fn with_same_history(
+    context: &MirrorContext,
+    leader: i32,
+    copies: &[PausedCopy],
+) -> Vec<TopicIdPartition> {
+    let mut topics: BTreeMap<String, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
+    for PausedCopy { partition, end } in copies {
+        topics.entry(partition.topic.to_string()).or_default().push(OffsetForLeaderPartition {
+            partition: partition.partition.0,
+            current_leader_epoch: -1,
+            leader_epoch: end.leader_epoch,
+        });
+    }
+    let topics: Vec<_> = topics
+        .into_iter()
+        .map(|(topic, partitions)| OffsetForLeaderTopic { topic, partitions })
+        .collect();
+    let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+    let Ok(response) = context.client.ask(leader, request, SOURCE_TIMEOUT).await else {
+        return Vec::new();
+    };
+
+    let mut epoch_ends = BTreeMap::new();
+    for topic in &response.topics {
+        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+            epoch_ends.insert((topic.topic.as_str(), found.partition), found);
+        }
+    }
+    let confirmed = copies.iter().filter(|PausedCopy { partition, end }| {
+        // A broker may name its current epoch instead of the one whose end it reports.
+        epoch_ends.get(&(partition.topic.as_str(), partition.partition.0)).is_some_and(|found| {
+            found.leader_epoch >= end.leader_epoch && found.end_offset >= end.offset
+        })
+    });
+    confirmed.map(|copy| copy.partition.id()).collect()
+}
