@@ -18,6 +18,7 @@ pub(crate) mod exposure;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
 pub(crate) mod readiness;
+pub(crate) mod reserved_topics;
 pub(crate) mod retry;
 pub(crate) mod source_check;
 pub(crate) mod spelling;

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::check::shared::CheckShared;
 use super::mirror_fetcher::FetcherId;
+use super::reserved_names::RefusedNames;
 use super::shared_budget::SharedBudget;
 use super::source::scan::TopicListing;
 use super::source_offsets::SourceOffsets;
@@ -45,6 +46,7 @@ pub struct MirrorShared {
     pub(super) offset_copies: Semaphore,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
+    pub(crate) refused_names: RefusedNames,
     pub(crate) check: CheckShared,
     pub(crate) standby: MirrorStandbyShared,
 }
@@ -64,6 +66,7 @@ impl MirrorShared {
             syncs: SyncStatus::default(),
             offset_copies: Semaphore::new(1),
             refusal: ArcSwapOption::empty(),
+            refused_names: RefusedNames::default(),
             check: CheckShared::new(),
             standby: MirrorStandbyShared::new(),
         }

@@ -9,9 +9,9 @@
 pub(super) mod acls;
 pub(crate) mod denials;
 mod epochs;
+pub(super) mod on_demand;
 mod partitions;
 pub(super) mod quotas;
-pub(super) mod standby;
 mod topic_ids;
 mod topics;
 

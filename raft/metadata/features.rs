@@ -41,11 +41,11 @@ const TRANSACTION_VERSION: &str = "transaction.version";
 pub const HELIOGRAPH_VERSION: &str = "heliograph.version";
 
 /// The level of [`HELIOGRAPH_VERSION`] that adds what the protections of mirrors store.
-const MIRROR_PROTECTION_FORMATS: i16 = 2;
+pub(crate) const MIRROR_PROTECTION_FORMATS: i16 = 2;
 
 /// The level of [`HELIOGRAPH_VERSION`] that records what belongs to a mirror's destination, and
 /// what its source has asked for.
-const MIRROR_OWNERSHIP_FORMATS: i16 = 3;
+pub(crate) const MIRROR_OWNERSHIP_FORMATS: i16 = 3;
 
 /// The highest level of [`HELIOGRAPH_VERSION`] that this release reads. It reads all lower ones.
 const FORMATS_MAX: i16 = MIRROR_OWNERSHIP_FORMATS;
@@ -176,13 +176,13 @@ impl MetadataImage {
         self.feature_level(HELIOGRAPH_VERSION) >= MIRROR_OWNERSHIP_FORMATS
     }
 
-    /// Whether a broker that is in service runs the first release.
-    pub(crate) fn has_broker_of_first_release(&self) -> bool {
-        !self.has_mirror_protection_formats()
+    /// Whether a broker that is in service runs a release without this `heliograph.version`.
+    pub(crate) fn has_broker_below(&self, level: i16) -> bool {
+        self.feature_level(HELIOGRAPH_VERSION) < level
             && self.cluster.unfenced().any(|broker| {
                 let formats =
                     broker.features.iter().find(|listed| listed.name == HELIOGRAPH_VERSION);
-                formats.is_none_or(|formats| formats.max_level < MIRROR_PROTECTION_FORMATS)
+                formats.is_none_or(|formats| formats.max_level < level)
             })
     }
 

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::{deletion, forward, refuse, wait_until_seen};
 use crate::api::cluster::await_topics::{SERVED_WAIT, wait_until_served};
 use crate::api::configs::describe_configs::is_listed;
+use crate::api::mirrors::reserved_topics;
 use crate::error::Error;
 use crate::request::context::RequestContext;
 
@@ -47,12 +48,17 @@ pub async fn create_topics(
 /// new topics are served.
 pub(in crate::api) async fn create_topics_with<F: Future<Output = CreateTopicsResponse>>(
     context: &RequestContext,
-    request: CreateTopicsRequest,
+    mut request: CreateTopicsRequest,
     create: impl FnOnce(CreateTopicsRequest) -> F,
 ) -> CreateTopicsResponse {
     let arrived = Instant::now();
     let timeout_ms = request.timeout_ms;
+    let existing = Box::pin(reserved_topics::take_existing(&context.broker, &mut request)).await;
+    if request.topics.is_empty() && !existing.is_empty() {
+        return CreateTopicsResponse { topics: existing, ..CreateTopicsResponse::default() };
+    }
     let mut response = create(request).await;
+    response.topics.extend(existing);
 
     // A topic that was only validated has no id.
     let (created, names): (Vec<TopicId>, Vec<&str>) = response

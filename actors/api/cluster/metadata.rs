@@ -19,8 +19,8 @@ use raft::{AdvertisedListener, MetadataImage, Site, TopicImage};
 use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
 use crate::api::admin;
+use crate::api::mirrors::reserved_topics;
 use crate::coordinators::locate::automatic_topic;
-use crate::mirrors::reserved_names::ReservedNames;
 use crate::request::access::{CallerAccess, Denial};
 use crate::request::context::RequestContext;
 
@@ -317,8 +317,7 @@ async fn create_missing(
         return;
     }
 
-    let reserved = ReservedNames::new(image);
-    missing.retain(|name| reserved.mirror_of(name).is_none());
+    reserved_topics::refuse_automatic(&context.broker, image, &mut missing);
     if missing.is_empty() {
         return;
     }

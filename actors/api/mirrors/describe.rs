@@ -79,7 +79,8 @@ pub async fn describe(
     let host = &broker.host;
     let names = request.mirror_names.clone();
     if request.led_here && request.only_certificates {
-        return Box::pin(super::certificates::expiring_on_this_broker(host, names)).await;
+        let response = Box::pin(super::certificates::expiring_on_this_broker(host, names)).await;
+        return super::reserved_topics::with_own(broker, response);
     }
     if request.led_here {
         return Box::pin(describe_partitions(broker, request)).await;

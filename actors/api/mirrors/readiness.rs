@@ -6,6 +6,7 @@ mod facts;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use mirror::problem::Problem;
 use mirror::verdict::comparison::Comparison;
 use mirror::verdict::finding::Finding;
@@ -21,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::api::mirrors::admin_listener;
 use crate::api::mirrors::describe::describe;
+use crate::api::mirrors::reserved_topics;
 use crate::api::mirrors::source_check::TIMEOUT_MAX;
 use crate::api::mirrors::visible_names::is_allowed;
 use crate::mirrors::check::comparison::{self, security};
@@ -40,8 +42,10 @@ pub async fn check(context: &RequestContext, request: CheckMirrorRequest) -> Che
         only_protection: true,
         ..Default::default()
     };
-    let described = describe(&context.broker, query).await.mirrors.pop();
-    let described = described.expect("each requested mirror has an entry");
+    let reserved = Box::pin(reserved_topics::of_all_brokers(&context.broker, mirror));
+    let (mut response, reserved) = join(describe(&context.broker, query), reserved).await;
+    let mut described = response.mirrors.pop().expect("each requested mirror has an entry");
+    described.reserved_topics = reserved;
     if described.error_code != 0 {
         return CheckMirrorResponse { error_code: described.error_code, ..Default::default() };
     }

@@ -161,25 +161,27 @@ impl Comparer<'_> {
         scan.check_complete(|name| !excluded.matches(name) && !self.ignored.matches(name))?;
         let listing = scan.listing();
         let mirrored = self.image.mirror_topics(self.context.mirror());
-        let partition_counts: BTreeMap<_, _> =
-            mirrored.map(|topic| (&topic.name, topic.partition_count())).collect();
+        let mirrored: BTreeMap<_, _> = mirrored.map(|topic| (&topic.name, topic)).collect();
 
         let included = PatternSet::new(&self.config.topics_include)?;
         let mut left_out = Vec::new();
         let mut missing = Vec::new();
         let mut too_few_partitions = Vec::new();
+        let mut selected_but_excluded = Vec::new();
 
         for (name, listed) in &listing.topics {
             if listed.internal || self.ignored.matches(name) {
                 continue;
             }
-            if let Some(count) = partition_counts.get(name) {
-                if *count < listed.partitions {
+            if let Some(topic) = mirrored.get(name) {
+                let has_moved = !topic.is_running() && excluded.matches(name);
+                if topic.partition_count() < listed.partitions && !has_moved {
                     too_few_partitions.push(Item::topic(name));
                 }
                 continue;
             }
             if excluded.matches(name) {
+                selected_but_excluded.extend(included.matches(name).then_some(name.as_str()));
                 continue;
             }
             let is_excluded =
@@ -201,7 +203,8 @@ impl Comparer<'_> {
             missing,
             hidden,
             impossible_patterns: idle_patterns::impossible(&self.config),
-            unmatched_exclusions: idle_patterns::exclusions(&self.config, &listing),
+            unmatched_exclusions: idle_patterns::exclusions(&self.config, &listing, self.image),
+            excluded_by_dots: idle_patterns::excluded_by_dots(&self.config, selected_but_excluded),
         }))
     }
 
@@ -232,7 +235,7 @@ impl Comparer<'_> {
             groups_exclude: Vec::new(),
             ..config.clone()
         };
-        let topics = self.image.protected_topics(self.context.mirror());
+        let topics = self.image.unmoved_topics(self.context.mirror());
         let topics: BTreeMap<_, _> = topics.map(|topic| (topic.name.as_str(), topic.id)).collect();
         let at_source = match groups::read(
             self.context,
@@ -293,7 +296,7 @@ impl Comparer<'_> {
     }
 
     async fn settings(&self, freshness: Freshness) -> Compared {
-        let topics = self.image.protected_topics(self.context.mirror());
+        let topics = self.image.unmoved_topics(self.context.mirror());
         let names = topics.map(|topic| topic.name.clone());
         let names: Vec<_> = names.filter(|name| !self.ignored.matches(name)).collect();
         if freshness == Freshness::Recent
@@ -301,7 +304,12 @@ impl Comparer<'_> {
         {
             return Ok(differences);
         }
-        let found = self.source_settings(names).await?;
+        let mut found = self.source_settings(names).await?;
+        // The source may delete or hide a topic that has been stopped here.
+        found.retain(|name, result| {
+            result.is_ok()
+                || self.image.topics.by_name(name).is_some_and(|topic| topic.is_running())
+        });
         let errors = found.values().filter_map(|result| result.as_ref().err());
         join_errors(errors.map(|error| error.clone().into()).collect())?;
         let topics = found.iter().filter_map(|(name, result)| Some((name, result.as_ref().ok()?)));

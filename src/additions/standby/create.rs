@@ -25,7 +25,6 @@ use operations::wait::WaitOptions;
 use protocol::api::ApiKey;
 
 use self::permissions::{MissingPermissions, Needs};
-use super::applications::Application;
 use super::inventory::{has_authorizer, source_has_authorizer};
 use super::settings::{
     ACL_INCLUDE, Difference, EXCLUDE, INTERNAL_TOPICS, PROPERTIES_EXCLUDE, StoredSettings, alter,
@@ -132,7 +131,7 @@ pub async fn plan(
     let mut rows = Vec::new();
     if is_new {
         check_clusters_differ(admin, source)?;
-        add_defaults(&mut settings, &available, authorizer == Some(true) && standby_has_acls)?;
+        add_defaults(&mut settings, authorizer == Some(true) && standby_has_acls);
     } else {
         source::check_cluster(admin, &mirror, source.client()).await?;
         stored = StoredSettings::of(admin, &mirror).await?;
@@ -255,11 +254,7 @@ fn check_clusters_differ(admin: &MirrorAdmin, source: &Admin) -> Result<(), Erro
 }
 
 /// Adds what a standby needs to the settings that the operator has chosen.
-fn add_defaults(
-    settings: &mut Properties,
-    topics: &[String],
-    copies_acls: bool,
-) -> Result<(), Error> {
+fn add_defaults(settings: &mut Properties, copies_acls: bool) {
     let mut defaults: Properties = config::standby::recommended_settings()
         .map(|(key, value)| (key.into(), value.into()))
         .collect();
@@ -273,20 +268,9 @@ fn add_defaults(
         defaults.insert(ACL_INCLUDE.to_owned(), "*".to_owned());
     }
 
-    // The list is stored only if the default misses an offset topic of Kafka Connect.
-    let patterns = config::offset_topics(settings);
-    let covered = PatternSet::new(&patterns)?;
-    let of_connect =
-        topics.iter().filter(|topic| Application::of_topic(topic) == Some(Application::Connect));
-    let missed: Vec<_> = of_connect.filter(|topic| !covered.matches(topic)).cloned().collect();
-    if !patterns.is_empty() && !missed.is_empty() {
-        defaults.insert(config::OFFSET_TOPICS.to_owned(), [patterns, missed].concat().join(","));
-    }
-
     for (key, value) in defaults {
         settings.entry(key).or_insert(value);
     }
-    Ok(())
 }
 
 /// Whether another mirror of the cluster forwards transactions, as only one may.

@@ -322,6 +322,10 @@ impl StandbyStatus<'_> {
             lines.push(format!("  That fixes {coverage} of the {count} cases of this problem."));
             lines.push("  Afterwards, check the status again to see the others.".to_owned());
         }
+        if let Some(other) = remedy::exclusion_instead(&self.paste.connection.mirror, finding) {
+            lines.push("  Or, to exclude them, run:".to_owned());
+            lines.push(self.paste.line(&other));
+        }
         lines.join("\n")
     }
 

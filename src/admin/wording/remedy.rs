@@ -22,6 +22,8 @@ const LISTED_TOPICS_MAX: usize = 5;
 /// Stands for the mirror's user if the broker does not know it, or the caller may not see it.
 const UNKNOWN_PRINCIPAL: &str = "User:MIRROR_USER";
 
+const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
+
 /// One of the two clusters of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MirrorSide {
@@ -88,9 +90,10 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<RemedyCommand> {
         Remedy::ResumeTopics => on_affected_topics("--resume"),
         Remedy::RecoverTopics => on_affected_topics("--recover"),
         Remedy::StartTopics => on_topics("--start"),
+        Remedy::StopTopics => on_topics("--stop"),
         // Only the standby has commands for these.
         Remedy::FailBack | Remedy::ExcludeRunningTopics | Remedy::RestoreTopics => Vec::new(),
-        Remedy::ExcludeTopics => exclude(mirror, "mirror.topics.exclude", argument, &topics),
+        Remedy::ExcludeTopics => exclude(mirror, TOPICS_EXCLUDE, argument, &topics),
         Remedy::ExcludeGroups => exclude(mirror, "mirror.groups.exclude", argument, &names),
         Remedy::AlterTopics => one_for_each(finding, alter_topic),
         Remedy::CreateUsers => one_for_each(finding, create_user),
@@ -123,6 +126,16 @@ pub fn commands(mirror: &str, finding: &Finding) -> Vec<RemedyCommand> {
     }
 }
 
+/// The command for an operator who would rather exclude a finding's topics than have them copied.
+/// It keeps the list's other patterns, which a value that is written by hand tends to lose.
+pub fn exclusion_instead(mirror: &str, finding: &Finding) -> Option<RemedyCommand> {
+    if !matches!(finding.remedy, Some(Remedy::StartTopics | Remedy::FailBack)) {
+        return None;
+    }
+    let excluded = finding.remedy_argument.as_deref();
+    exclude(mirror, TOPICS_EXCLUDE, excluded, &usable_topics(finding)).pop()
+}
+
 /// Other partitions may still get their records back by waiting.
 fn elect_uncleanly(item: &Item) -> Option<RemedyCommand> {
     let Item::Partition { topic, partition } = item else { return None };
@@ -143,6 +156,7 @@ pub fn coverage(finding: &Finding) -> usize {
         Remedy::RestoreTopics if finding.problem == Problem::SourceLostTopics => finding.count,
         Remedy::AlterTopics | Remedy::CreateUsers => names.min(COMMANDS_MAX),
         Remedy::StartTopics
+        | Remedy::StopTopics
         | Remedy::ExcludeTopics
         | Remedy::ExcludeRunningTopics
         | Remedy::ExcludeGroups
@@ -360,6 +374,16 @@ mod tests {
     fn hidden_names_or_settings_give_no_command() {
         assert!(lines(Remedy::AllowReadingAndRecover, Some("User:mirror"), &[]).is_empty());
         assert!(lines(Remedy::ExcludeTopics, None, &["c"]).is_empty());
+    }
+
+    #[test]
+    fn exclusion_instead_of_a_start_keeps_the_default() {
+        let mut finding = Finding::about_topics(Problem::PartlyStopped, ["payments"]).unwrap();
+        assert_eq!(exclusion_instead("m", &finding), None, "the caller may not see the list");
+
+        finding.remedy_argument = Some("__.*".to_owned());
+        let words = exclusion_instead("m", &finding).unwrap().words;
+        assert_eq!(words.last().unwrap(), "mirror.topics.exclude=[__.*,payments]");
     }
 
     #[test]

@@ -21,7 +21,7 @@ use regex_syntax::hir::{Hir, Look};
 use crate::names;
 use cache::PatternCache;
 pub use memo::Memo;
-pub use mistakes::{ImpossiblePattern, check_possible, unmatched};
+pub use mistakes::{ImpossiblePattern, check_possible, matched_by_dots, unmatched};
 use plain::PlainNames;
 
 /// Limits on the patterns of a set that are not plain names: for their character classes, and for

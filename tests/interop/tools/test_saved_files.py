@@ -197,6 +197,17 @@ def test_start_names_exclusions_and_patterns_of_groups_that_match_nothing(tools,
     assert "patterns match no group of the source: biling." in notes
 
 
+def test_start_names_the_topics_that_a_dot_excludes_too(tools, mirrors):
+    for topic in "pii.raw", "pii-raw", "pii-clean":
+        tools("topics", f"--create --topic {topic}")
+    mirrors.create("dots", tools.cluster.bootstrap)
+
+    notes = unwrapped(mirrors.notes("--start", "--mirror", "dots", "--topics", "pii.*",
+                                    "--exclude", "pii.raw"))
+
+    assert "so these topics are not copied either: pii-raw." in notes
+
+
 def test_file_of_mirrormaker_is_answered_with_a_mirror_that_works(cluster, mirrors, save):
     file = save(f"clusters=a,b\na.bootstrap.servers={cluster.bootstrap}\n"
                 "a->b.enabled=true\n".encode())

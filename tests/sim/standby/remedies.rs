@@ -6,6 +6,7 @@ mod coverage;
 mod creation;
 pub mod desk;
 mod findings;
+mod names;
 mod permissions;
 mod removal;
 
@@ -35,9 +36,11 @@ macro_rules! cases {
 cases! {
     partitions_failed: FewRetries, findings::exhaust_retries;
     topics_paused: Plain, findings::pause_topic;
+    excluded_topics_paused: Plain, findings::pause_and_exclude_topic;
     partly_stopped: Plain, findings::stop_one_topic;
     stopped_topics_written: Plain, findings::write_to_stopped_topic;
     topic_names_taken: Plain, findings::create_topic_on_both_clusters;
+    topic_names_reserved: Plain, findings::ask_for_new_topic;
     topics_left_out: Plain, findings::leave_topic_out;
     settings_stricter: Plain, findings::lower_batch_limit;
     quotas_differ: Plain, findings::leave_quota_out;

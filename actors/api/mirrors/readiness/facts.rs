@@ -52,6 +52,7 @@ pub(super) fn collect<'a>(
     });
     let recommended = config::standby::recommended_settings().map(|(key, _)| key);
     let closed = image.acls.pending_topics(mirror).filter(|_| host.config.authorizer.is_some());
+    let reserved = described.reserved_topics.iter().map(String::as_str);
     let frozen = image.mirror_topics(mirror).filter(|topic| !topic.policy.may_follow_source);
 
     // The topics that a later run of `dev` has left out are paused on purpose.
@@ -84,6 +85,7 @@ pub(super) fn collect<'a>(
         unset_settings: recommended.filter(|key| !settings.contains_key(*key)).collect(),
         partial_topics: partial_topics(image, described),
         topics_in_no_mirror: unforwarded(image, mirror).into_iter().filter(is_checked).collect(),
+        reserved_topics: reserved.filter(is_checked).collect(),
         topics_awaiting_acls: closed.map(|name| name.as_str()).collect(),
         lacks_authorizer: denials::lacks_authorizer(host, image, mirror),
         lacks_ownership_formats: !image.has_mirror_ownership_formats(),
@@ -121,7 +123,11 @@ fn partitions<'a>(
             Some(MirrorDesired::Paused) => DesiredState::Paused,
             Some(MirrorDesired::Stopped) | None => DesiredState::Stopped,
         };
-        let is_excluded = excluded.matches(&topic.name);
+        let is_excluded = if topic.is_running() {
+            image.excludes(&described.mirror_name, &excluded, &topic.name)
+        } else {
+            excluded.matches(&topic.name)
+        };
         partitions.extend(rows.partitions.iter().map(|row| {
             let index = PartitionIndex(row.partition_index);
             let partition = topic.partitions.get(&index);

@@ -1,10 +1,11 @@
-//! Finds the patterns of a mirror that have no effect, which usually means a typo.
+//! Finds the patterns of a mirror that have no effect, or too much, which usually means a typo.
 
 use std::collections::BTreeSet;
 
 use config::MirrorConfig;
-use mirror::patterns::{check_possible, unmatched};
+use mirror::patterns::{check_possible, matched_by_dots, unmatched};
 use mirror::problem::Item;
+use raft::MetadataImage;
 
 use crate::mirrors::source::scan::TopicListing;
 
@@ -18,13 +19,24 @@ pub(super) fn impossible(config: &MirrorConfig) -> Vec<String> {
     all.filter(|pattern| check_possible(pattern).is_err()).cloned().collect()
 }
 
-/// The exclusions that could match a topic, but match none of the source's.
-pub(super) fn exclusions(config: &MirrorConfig, listing: &TopicListing) -> Vec<Item> {
-    let names = listing.topics.keys().map(|name| name.as_str()).collect();
+/// The exclusions that could match a topic, but match none on either cluster. A topic that has
+/// moved here may be gone at the source.
+pub(super) fn exclusions(
+    config: &MirrorConfig,
+    listing: &TopicListing,
+    image: &MetadataImage,
+) -> Vec<Item> {
+    let local = image.topics.iter_by_name().map(|topic| &topic.name);
+    let names = listing.topics.keys().chain(local).map(|name| name.as_str()).collect();
     let own = config.topics_exclude.iter().filter(|pattern| *pattern != INTERNAL_TOPICS);
 
     let idle = unmatched(own, &names).into_iter();
     idle.filter(|pattern| check_possible(pattern).is_ok()).map(Item::topic).collect()
+}
+
+/// Those of the `excluded` topics that no exclusion seems to mean.
+pub(super) fn excluded_by_dots(config: &MirrorConfig, excluded: Vec<&str>) -> Vec<Item> {
+    matched_by_dots(&config.topics_exclude, excluded).into_iter().map(Item::topic).collect()
 }
 
 /// The patterns of groups that match none of the `listed` ones.

@@ -92,7 +92,7 @@ impl SourceAdmin {
     pub(crate) async fn mirror_now(&self, topics: &[TopicName]) -> Result<(), Error> {
         let mut scan = self.scan(metadata_request(Some(topics))).await?;
         scan.restrict_to(topics);
-        Box::pin(sync::standby::add_scanned(&self.context, &scan)).await
+        Box::pin(sync::on_demand::add_scanned(&self.context, &scan)).await
     }
 
     /// Deletes the records below each offset. The result leaves out partitions that have no

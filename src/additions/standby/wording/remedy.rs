@@ -3,7 +3,9 @@
 use mirror::problem::Problem;
 use mirror::verdict::remedy::Remedy;
 use operations::check::Finding;
-pub use wording::remedy::{MirrorSide, RemedyCommand, coverage, exclude, grant, is_usable};
+pub use wording::remedy::{
+    MirrorSide, RemedyCommand, coverage, exclude, exclusion_instead, grant, is_usable,
+};
 use wording::remedy::{exclusions, usable_topics};
 
 use crate::settings::INTERNAL_TOPICS;

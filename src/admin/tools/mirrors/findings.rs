@@ -36,8 +36,8 @@ pub(super) async fn read(
     }
 }
 
-/// Warnings for the mirror's exclusions and patterns of groups that match nothing at the source.
-/// Best effort, because the command itself has succeeded.
+/// Warnings for the mirror's exclusions and patterns of groups that match nothing at the source,
+/// or more than they seem to. Best effort, because the command itself has succeeded.
 pub(super) async fn idle_patterns(admin: &MirrorAdmin, mirror: &str) -> Vec<String> {
     // A check takes time, so it is left out if the mirror has only the default patterns.
     let resource = SettingsResource { kind: configs::MIRROR, name: mirror.to_owned() };
@@ -57,6 +57,7 @@ pub(super) async fn idle_patterns(admin: &MirrorAdmin, mirror: &str) -> Vec<Stri
             finding.problem,
             Problem::ImpossiblePatterns { .. }
                 | Problem::ExclusionsUnmatched
+                | Problem::ExclusionsMatchOthers
                 | Problem::GroupPatternsUnmatched
         )
     });

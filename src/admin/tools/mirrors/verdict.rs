@@ -70,6 +70,10 @@ pub(super) async fn remarks(
         if !commands.is_empty() && coverage < finding.count {
             lines.push(format!("  That fixes {coverage} of the {} cases.", finding.count));
         }
+        if let Some(exclusion) = remedy::exclusion_instead(mirror, finding) {
+            lines.push("  Or, to exclude them, run on the destination:".to_owned());
+            lines.push(command_line(&exclusion, destination));
+        }
 
         let is_warning = is_obstacle || warnings.contains(&finding);
         let importance = if is_warning { Importance::Warning } else { Importance::Detail };
@@ -94,11 +98,16 @@ fn command_lines(
         let cluster = if source.is_some() { "source" } else { "destination" };
         lines.push(format!("  On the {cluster}, run:"));
 
-        let ConnectionOptions(options) = source.unwrap_or(destination);
-        for command in same_cluster {
-            let program = ["heliograph".to_owned()];
-            lines.push(remedy::wrap(&[&program[..], &command.words[..], &options[..]].concat()));
-        }
+        let options = source.unwrap_or(destination);
+        lines.extend(same_cluster.iter().map(|command| command_line(command, options)));
     }
     lines
+}
+
+fn command_line(
+    command: &RemedyCommand,
+    ConnectionOptions(options): &ConnectionOptions,
+) -> String {
+    let program = ["heliograph".to_owned()];
+    remedy::wrap(&[&program[..], &command.words[..], &options[..]].concat())
 }

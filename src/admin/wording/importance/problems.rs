@@ -45,11 +45,14 @@ pub fn of_problem(problem: &Problem) -> Importance {
         // What the operator has chosen, or what follows from that.
         Problem::NoTopics
         | Problem::TopicsPaused
+        | Problem::ExcludedTopicsPaused
         | Problem::PartlyStopped
         | Problem::StoppedTopicsWritten
         | Problem::AllStopped
         | Problem::TopicsLeftOut
         | Problem::ExclusionsUnmatched
+        | Problem::ExclusionsMatchOthers
+        | Problem::TopicNamesReserved
         | Problem::GroupPatternsUnmatched
         | Problem::PartialCopies
         | Problem::SettingsNotCopied { .. }
@@ -219,6 +222,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::AwaitedNotMirroring
         | Problem::AwaitedEndUnknown
         | Problem::AwaitedInTransaction
+        | Problem::AwaitedInStuckTransaction
         | Problem::AwaitedBehind
         | Problem::ImpossiblePatterns { .. }
         | Problem::CommitsConflict { .. }

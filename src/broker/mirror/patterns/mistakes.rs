@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use super::examples::characters;
-use super::{PatternSet, is_everything, parse};
+use super::{PatternSet, is_everything, is_literal, parse};
 use crate::names::is_name_character;
 
 /// How many patterns [`unmatched`] tries, because each is compiled and matched on its own.
@@ -54,6 +54,22 @@ pub fn unmatched<'a>(
     };
 
     patterns.into_iter().filter(is_doubtful).take(TRIED_MAX).filter(matches_none).collect()
+}
+
+/// The `names` that `patterns` match only because a pattern that looks like another name has a
+/// dot, as `pii.raw` matches `pii-raw`.
+pub fn matched_by_dots<'a>(
+    patterns: &[String],
+    names: impl IntoIterator<Item = &'a str>,
+) -> Vec<&'a str> {
+    let (literals, others): (Vec<&str>, Vec<&str>) =
+        patterns.iter().map(String::as_str).partition(|pattern| is_literal(pattern));
+    let by_literal = PatternSet::new(&literals).unwrap_or_default();
+    let intended = PatternSet::new(&others).unwrap_or_default();
+    let literals: BTreeSet<&str> = literals.into_iter().collect();
+
+    let matched = names.into_iter().filter(|name| by_literal.matches(name));
+    matched.filter(|name| !literals.contains(name) && !intended.matches(name)).collect()
 }
 
 /// The first character that an alternative needs, and that no topic's name can have. The parser
@@ -126,6 +142,14 @@ mod tests {
         {
             assert_eq!(check_possible(pattern), Ok(()), "{pattern}");
         }
+    }
+
+    #[test]
+    fn name_is_reported_only_if_a_dot_is_all_that_matches_it() {
+        let patterns = ["pii.raw", "pii_raw", "a.b", "a-.*", "x[.]y"].map(str::to_owned);
+        let names = ["pii.raw", "pii-raw", "pii_raw", "a-b", "x-y", "orders"];
+
+        assert_eq!(matched_by_dots(&patterns, names), ["pii-raw"]);
     }
 
     #[test]

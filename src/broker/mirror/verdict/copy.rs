@@ -8,6 +8,8 @@ use super::finding::Finding;
 use crate::problem::{List, Problem};
 use crate::protection::{Timeline, UnprotectedCause};
 use crate::states::{DesiredState, MirroringState};
+use crate::sync_step::SyncStep;
+use crate::watermarks::awaits_only_transactions;
 
 /// How long a source counts as in use after a write to it was seen.
 const IN_USE_FOR_MS: i64 = 600_000;
@@ -74,7 +76,10 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
         .partitions
         .iter()
         .filter_map(|&partition| {
-            Some(CopyFault { cause: partition.cause(is_source_down)?, partition })
+            let cause = partition.cause(is_source_down)?;
+            let is_excused =
+                cause == UnprotectedCause::CatchingUp && awaits_transaction(facts, &partition);
+            (!is_excused).then_some(CopyFault { cause, partition })
         })
         .collect();
     match faults.iter().map(|fault| fault.cause).min() {
@@ -84,8 +89,9 @@ pub(super) fn assess(facts: &Facts<'_>) -> CopyState {
 }
 
 fn copying(facts: &Facts<'_>) -> CopyState {
-    let behind_ms =
-        mirrored(&facts.partitions).filter_map(|partition| partition.progress.lag_ms).max();
+    let unhindered =
+        mirrored(&facts.partitions).filter(|partition| !awaits_transaction(facts, partition));
+    let behind_ms = unhindered.filter_map(|partition| partition.progress.lag_ms).max();
     let lag = mirrored(&facts.partitions)
         .filter_map(|partition| partition.progress.lag)
         .fold(0, i64::saturating_add);
@@ -93,6 +99,15 @@ fn copying(facts: &Facts<'_>) -> CopyState {
     let problem = if lag == 0 { Problem::CaughtUp } else { Problem::Lagging { lag, seconds } };
     let state = CopyState::new(facts, CopyPhase::Copying, None, vec![problem.into()]);
     CopyState { behind_ms, lag: Some(lag), ..state }
+}
+
+/// Whether a partition holds positions, which wait for an open transaction like the offsets of
+/// groups. The finding on those says how old they are.
+fn awaits_transaction(facts: &Facts<'_>, partition: &PartitionFacts<'_>) -> bool {
+    let mut of_groups = facts.syncs.iter().filter(|sync| sync.step == Some(SyncStep::Groups));
+    partition.row.is_offset_topic
+        && partition.is_in_state(MirroringState::Mirroring)
+        && of_groups.any(|sync| sync.problem.as_ref().is_some_and(awaits_only_transactions))
 }
 
 /// `cause` is the first among those of the `faults`.
@@ -275,6 +290,7 @@ mod tests {
     use crate::protection::{Protection, Verdict};
     use crate::standby::backfill::BackfillPhase;
     use crate::verdict::comparison::Comparison;
+    use crate::verdict::facts::SyncFacts;
     use crate::verdict::standby::{StandbyFacts, shows_failback};
     use crate::verdict::{Inputs, decide};
 
@@ -371,6 +387,37 @@ mod tests {
         let found = assess(&[facts(Active, &good), excluded], None, Timeline::default(), NOW);
         assert_eq!(found.state, Verdict::Ready);
         assert_eq!((found.behind_ms, found.lag), (Some(300), Some(2)));
+    }
+
+    #[test]
+    fn positions_that_wait_for_a_transaction_are_ready_unless_it_is_stuck() {
+        let good = row("MIRRORING");
+        let held =
+            Row { is_offset_topic: true, lag_ms: 360_000, copy_incomplete: true, ..good.clone() };
+        let verdict = |cause: Problem| {
+            let wait =
+                Problem::OffsetsWait { topic: "t".to_owned(), partition: 0, cause: cause.into() };
+            let sync = SyncFacts {
+                name: String::new(),
+                step: Some(SyncStep::Groups),
+                last_success_ms: Some(NOW - 360_000),
+                errors: 0,
+                problem: Some(wait),
+            };
+            let comparison =
+                Comparison { time_ms: NOW, source_can_mirror: false, findings: Vec::new() };
+            let facts = Facts {
+                now_ms: NOW,
+                partitions: vec![facts(Active, &good), facts(Active, &held)],
+                syncs: vec![sync],
+                comparison: Some(comparison),
+                ..Facts::default()
+            };
+            decide(&Inputs { facts, standby: StandbyFacts::default() }).verdict
+        };
+
+        assert_eq!(verdict(Problem::AwaitedInTransaction), Verdict::Ready);
+        assert_eq!(verdict(Problem::AwaitedInStuckTransaction), Verdict::NotReady);
     }
 
     #[test]

@@ -15,6 +15,10 @@ pub(super) fn special_problem(
         // A start refuses to discard the new records.
         return Some(Problem::StoppedTopicsWritten);
     }
+    if cause == UnprotectedCause::Paused && partition.is_excluded {
+        // An excluded topic cannot be resumed.
+        return Some(Problem::ExcludedTopicsPaused);
+    }
     if cause != UnprotectedCause::Failed {
         return None;
     }

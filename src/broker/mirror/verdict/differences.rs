@@ -47,6 +47,8 @@ pub struct TopicFacts {
     pub impossible_patterns: Vec<String>,
     /// The other exclusions that match none of the source's topics.
     pub unmatched_exclusions: Vec<Item>,
+    /// The selected topics that are excluded only by a dot in another topic's name.
+    pub excluded_by_dots: Vec<Item>,
 }
 
 /// A topic that the mirror selects, but does not have.
@@ -200,6 +202,7 @@ fn topics(facts: TopicFacts) -> Vec<Finding> {
         impossible.map(|patterns| Finding::from(Problem::ImpossiblePatterns { patterns })),
     );
     findings.extend(Finding::about(Problem::ExclusionsUnmatched, facts.unmatched_exclusions));
+    findings.extend(Finding::about(Problem::ExclusionsMatchOthers, facts.excluded_by_dots));
     findings
 }
 

@@ -55,6 +55,8 @@ pub struct Facts<'a> {
     pub partial_topics: Vec<&'a str>,
     /// The topics that are in no mirror, while this one forwards writes.
     pub topics_in_no_mirror: Vec<&'a str>,
+    /// The missing topics that clients have asked for, whose names the mirror reserves.
+    pub reserved_topics: Vec<&'a str>,
     /// The topics that stay closed to applications until their ACLs are copied.
     pub topics_awaiting_acls: Vec<&'a str>,
     /// Whether the destination has users but no authorizer, and its operator has not accepted it.
@@ -68,7 +70,7 @@ pub struct Facts<'a> {
 pub struct PartitionFacts<'a> {
     pub topic: &'a str,
     pub desired: DesiredState,
-    /// Whether the mirror's settings exclude the topic, so that it may stay stopped.
+    /// Whether the mirror's settings exclude the topic. It may stay stopped, but not be resumed.
     pub is_excluded: bool,
     /// Whether it refuses new records because of full disks.
     pub lacks_space: bool,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::remedy::Remedy;
 use crate::problem::{Problem, Subject};
+use crate::watermarks::awaits_only_transactions;
 
 /// A copy that is further behind than this gets a warning.
 const BEHIND_WARNING_SECONDS: i64 = 5;
@@ -75,6 +76,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         }
         P::TopicsDeleted => (Copy, Warning, Some(Remedy::RestoreTopics)),
         P::TopicsPaused => (Copy, Blocker, Some(Remedy::ResumeTopics)),
+        P::ExcludedTopicsPaused => (Copy, Blocker, Some(Remedy::StopTopics)),
         P::PartlyStopped => (Copy, Blocker, Some(Remedy::StartTopics)),
         P::StoppedTopicsWritten => (Copy, Blocker, Some(Remedy::FailBack)),
         P::TopicsAffected { .. } | P::SyncIncomplete { .. } => (Copy, Warning, None),
@@ -113,12 +115,19 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::TopicsLeftOut => (Topics, Warning, Some(Remedy::StartTopics)),
         P::PartialCopies | P::TopicsInNoMirror => (Topics, Warning, None),
         P::ImpossiblePatterns { .. } | P::ExclusionsUnmatched => (Topics, Warning, None),
+        P::ExclusionsMatchOthers => (Topics, Warning, None),
+        P::TopicNamesReserved => (Topics, Warning, Some(Remedy::ExcludeTopics)),
 
         P::GroupsComplete => (Groups, Ok, None),
         P::GroupsHidden => (Groups, Blocker, Some(Remedy::AllowAllGroups)),
         P::CommitsDenied { .. } => (Groups, Blocker, Some(Remedy::AllowCommitting)),
         P::CommitsConflict { .. } | P::CommitsStalled { .. } => (Groups, Blocker, None),
         P::GroupsDenied => (Groups, Blocker, Some(Remedy::AllowGroups)),
+        P::OffsetsOld { cause, .. } | P::OffsetsNeverCopied { cause }
+            if awaits_only_transactions(cause) =>
+        {
+            (Groups, Warning, None)
+        }
         P::OffsetSyncFailing | P::OffsetsNeverCopied { .. } => (Groups, Blocker, None),
         P::OffsetsOld { seconds: BEHIND_MAX_SECONDS.., .. } => (Groups, Blocker, None),
         P::OffsetsOld { .. } | P::GroupsLeftOut | P::ShareGroupsDiffer => (Groups, Warning, None),

@@ -10,6 +10,7 @@ pub enum Remedy {
     ResumeTopics,
     RecoverTopics,
     StartTopics,
+    StopTopics,
     /// Puts back on the source what it has lost of the topics.
     RestoreTopics,
     FailBack,
@@ -63,16 +64,19 @@ impl Remedy {
         match self {
             Remedy::ResumeTopics
             | Remedy::RecoverTopics
-            | Remedy::StartTopics
+            | Remedy::StopTopics
             | Remedy::RestoreTopics
-            | Remedy::FailBack
             | Remedy::AlterTopics
             | Remedy::CreateUsers
             | Remedy::CopyAcls
             | Remedy::CopyQuotas
             | Remedy::ElectCoordinators
             | Remedy::LowerCoordinatorMinIsr => None,
-            Remedy::ExcludeTopics | Remedy::ExcludeRunningTopics => Some(Argument::ExcludedTopics),
+            // Instead of a start or a failback, the operator may exclude the topics.
+            Remedy::StartTopics
+            | Remedy::FailBack
+            | Remedy::ExcludeTopics
+            | Remedy::ExcludeRunningTopics => Some(Argument::ExcludedTopics),
             Remedy::ExcludeGroups => Some(Argument::ExcludedGroups),
             Remedy::AllowReading
             | Remedy::AllowReadingAndRecover

@@ -31,6 +31,7 @@ pub(super) fn findings(
     findings.extend(Finding::about(Problem::RecommendedSettingsUnset, unset));
     findings.extend(Finding::about_topics(Problem::PartialCopies, &facts.partial_topics));
     findings.extend(Finding::about_topics(Problem::TopicsInNoMirror, &facts.topics_in_no_mirror));
+    findings.extend(Finding::about_topics(Problem::TopicNamesReserved, &facts.reserved_topics));
     findings.extend(certificates(facts).into_iter().flatten());
     findings.extend(unchecked_certificates(facts).cloned().map(Finding::from));
     findings.extend(open_listeners(facts).cloned().map(Finding::from));

@@ -277,8 +277,11 @@ impl Desk {
         let before = self.status(code, |status| status.finding(code).is_some()).await;
         let commands = commands_in(before.paragraph(&before.finding(code).unwrap()));
         assert!(!commands.is_empty(), "no command: {}", before.text);
-        // Each command of `standby` is a whole cure, while those of the other tools are steps.
-        let choices: Vec<_> = commands.chunk_by(|_, next| !next.starts_with("standby ")).collect();
+        // Each command of `standby` is a whole cure, and so is an exclusion. Others are steps.
+        let is_cure = |command: &str| {
+            command.starts_with("standby ") || command.contains("mirror.topics.exclude")
+        };
+        let choices: Vec<_> = commands.chunk_by(|_, next| !is_cure(next)).collect();
         for command in choices[choice] {
             self.paste(command).await;
         }

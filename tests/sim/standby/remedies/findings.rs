@@ -37,6 +37,16 @@ pub async fn pause_topic(desk: &mut Desk) {
     desk.wait_for_state(TOPIC, Paused).await;
 }
 
+pub async fn pause_and_exclude_topic(desk: &mut Desk) {
+    pause_topic(desk).await;
+    desk.pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.topics.exclude", TOPIC).await;
+}
+
+pub async fn ask_for_new_topic(desk: &mut Desk) {
+    desk.create("").await;
+    desk.tool.standby().admin.topics_with_auto_create(&["new".to_owned()]).await.unwrap();
+}
+
 pub async fn stop_one_topic(desk: &mut Desk) {
     desk.create("").await;
     desk.mirrors("--stop", TOPIC).await;

@@ -1,4 +1,4 @@
-//! The parts of the sync that only a mirror which forwards writes needs.
+//! The part of the sync that a client can cause, by creating a topic or a partition.
 
 use config::StartPosition;
 use mirror::patterns::TopicPatterns;

@@ -1,0 +1,150 @@
+//! What happens when a client wants a new topic whose name a mirror reserves.
+//!
+//! It is never created automatically. Metadata has no place for the reason, so each broker
+//! remembers the names for the mirror's check. CreateTopics succeeds, unless the source has the
+//! topic: applications such as Kafka Streams create all that they need, and mean that one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mirror::names::name_fault;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{NodeId, TopicName};
+use protocol::messages::create_topics_response::CreatableTopicResult;
+use protocol::messages::{
+    CreateTopicsRequest, DescribeMirrorDetailsRequest, DescribeMirrorDetailsResponse,
+};
+use raft::{Listing, MetadataImage, MirrorName, Site};
+
+use crate::host::peers::Plane;
+use crate::mirrors::reserved_names::{self, ReservedNames};
+use crate::request::broker::Broker;
+
+/// A broker that takes longer only keeps its names out of a warning.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Removes from the `missing` topics those that must not be created automatically.
+pub fn refuse_automatic(broker: &Broker, image: &MetadataImage, missing: &mut Vec<&TopicName>) {
+    let reserved = ReservedNames::new(image);
+    missing.retain(|name| {
+        let Some(mirror) = reserved.mirror_of(name) else { return true };
+        // A mirror that forwards writes has its source create the topic.
+        if image.mirror_policy(mirror).owner == Site::Here
+            && let Some(handle) = broker.mirrors.get(mirror)
+        {
+            handle.shared().refused_names.insert(name);
+        }
+        false
+    });
+}
+
+/// Adds the names that this broker has refused to its response for another one.
+pub fn with_own(
+    broker: &Broker,
+    mut response: DescribeMirrorDetailsResponse,
+) -> DescribeMirrorDetailsResponse {
+    for mirror in &mut response.mirrors {
+        mirror.reserved_topics = of_this_broker(broker, &mirror.mirror_name);
+    }
+    response
+}
+
+/// The names that any broker has recently refused, and that are still missing and reserved.
+pub async fn of_all_brokers(broker: &Broker, mirror: &str) -> Vec<String> {
+    let host = &broker.host;
+    let image = host.image();
+    let has_patterns = image.topic_patterns(mirror).is_some_and(|own| !own.include.is_empty());
+    if !has_patterns
+        || !image.is_mirror_running(mirror)
+        || image.mirror_policy(mirror).owner == Site::Source
+    {
+        return Vec::new();
+    }
+
+    let mut queries = Vec::new();
+    for peer in image.cluster.unfenced().filter(|peer| peer.id != host.node_id()) {
+        queries.push(of_peer(broker, peer.id, mirror));
+    }
+    let mut names = join_all(queries).await.concat();
+    names.extend(of_this_broker(broker, mirror));
+
+    let reserved = ReservedNames::of_mirrors(&image, |name| name == mirror);
+    names
+        .retain(|name| image.topics.by_name(name).is_none() && reserved.mirror_of(name).is_some());
+    names
+}
+
+fn of_this_broker(broker: &Broker, mirror: &str) -> Vec<String> {
+    let handle = broker.mirrors.get(mirror);
+    handle.map(|handle| handle.shared().refused_names.recent()).unwrap_or_default()
+}
+
+async fn of_peer(broker: &Broker, node: NodeId, mirror: &str) -> Vec<String> {
+    let request = Request::from(DescribeMirrorDetailsRequest {
+        mirror_names: vec![mirror.to_owned()],
+        led_here: true,
+        only_certificates: true,
+        ..DescribeMirrorDetailsRequest::default()
+    });
+    match broker.host.peers.link(node, Plane::Data).call(request, BROKER_TIMEOUT).await {
+        Ok(Response::DescribeMirrorDetails(response)) => {
+            response.mirrors.into_iter().flat_map(|mirror| mirror.reserved_topics).collect()
+        }
+        Ok(_) | Err(_) => Vec::new(),
+    }
+}
+
+/// Takes the topics that a mirror's source has out of a request, and returns their results. The
+/// mirror begins to copy them, so that the client finds them.
+pub async fn take_existing(
+    broker: &Broker,
+    request: &mut CreateTopicsRequest,
+) -> Vec<CreatableTopicResult> {
+    let host = &broker.host;
+    let mut results = Vec::new();
+    for (mirror, names) in new_topics_by_mirror(&host.image(), request) {
+        let search = reserved_names::find_at_source(host, &broker.mirrors, &mirror, names);
+        let Some(found) = Box::pin(search).await else { continue };
+        if !request.validate_only {
+            Box::pin(found.start_copies()).await;
+        }
+
+        let names: BTreeSet<String> = found.names().collect();
+        request.topics.retain(|topic| !names.contains(&topic.name));
+        results.extend(names.into_iter().map(|name| CreatableTopicResult {
+            error_code: ErrorCode::TopicAlreadyExists.code(),
+            error_message: Some(format!(
+                "Topic '{name}' already exists at the source of mirror '{mirror}', which copies \
+                 it to this cluster."
+            )),
+            name,
+            ..CreatableTopicResult::default()
+        }));
+    }
+    results
+}
+
+/// The request's new topics that a mirror would copy. One that forwards writes passes the request
+/// on to its source instead.
+fn new_topics_by_mirror(
+    image: &MetadataImage,
+    request: &CreateTopicsRequest,
+) -> BTreeMap<MirrorName, Vec<TopicName>> {
+    let reserved = ReservedNames::new(image);
+    let mut by_mirror: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for topic in request.topics.iter().filter(|topic| topic.mirror_info.is_none()) {
+        let name = &topic.name;
+        // A copy that was deleted here comes back only with a start.
+        if name_fault(name).is_none()
+            && image.topics.by_name(name).is_none()
+            && let Some(mirror) = reserved.mirror_of(name)
+            && image.mirror_policy(mirror).owner == Site::Here
+            && image.mirrors.listing(mirror, name) != Some(Listing::Excluded)
+        {
+            by_mirror.entry(mirror.clone()).or_default().push(TopicName::from(name.as_str()));
+        }
+    }
+    by_mirror
+}
