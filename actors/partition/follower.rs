@@ -111,7 +111,9 @@ impl PartitionState {
             }
             respond(Ok(()));
         };
-        log_dir.set_log_start(&self.lease, to, Box::new(on_raised));
+        let until =
+            super::mirror::log_start::kept_until(&self.host, id, self.lease.view.log_start());
+        log_dir.set_log_start_keeping(&self.lease, to, until, Box::new(on_raised));
     }
 
     pub(super) fn truncate(&self, cut: LogCut, fetcher: PositionCallback) {

@@ -11,6 +11,7 @@
 
 pub(crate) mod copy_limit;
 pub(crate) mod holes;
+pub(super) mod log_start;
 pub(crate) mod older_records;
 pub(crate) mod own_log;
 pub(crate) mod preview;
@@ -23,7 +24,6 @@ mod append;
 mod demands;
 pub(super) mod effects;
 mod facts;
-mod log_start;
 mod remote;
 mod source_repair;
 pub(super) mod standby;
@@ -429,6 +429,13 @@ impl PartitionState {
 
     /// The image may have changed the partition's mirroring, or raised its leader epoch.
     fn on_mirror_changed(&mut self, demands: &Demands, leader_epoch: LeaderEpoch) {
+        if demands.desired == DesiredState::Stopped
+            && self.mirror.as_ref().is_some_and(|runner| runner.desired == DesiredState::Active)
+            && log_start::drained_mirror(&self.host.image(), self.shared.topic_id).is_some()
+        {
+            self.step(MirroringEvent::Drained);
+        }
+
         if let Some(runner) = &mut self.mirror
             && leader_epoch > runner.leader_epoch
         {

@@ -1,13 +1,42 @@
 //! Deletes the records that a mirror's source has deleted, and reports those that still wait. The
 //! engine decides when (`src/broker/replica/leader/source_start.rs`).
+//!
+//! The deletions that a drain applies early may be the accident which the delay has kept away. So
+//! each replica keeps those records in files until the delay is over.
 
-use protocol::ids::Offset;
+use protocol::ids::{Offset, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::describe_mirror_details_response::DelayedDeletion;
-use raft::ResourceKind;
+use raft::{MetadataImage, MirrorDesired, MirrorName, ResourceKind, StopState};
 use replica::{Leader, MirroringEvent};
 
 use super::MirrorRunner;
+use crate::host::Host;
 use crate::partition::PartitionState;
+
+/// The mirror of a topic that a drain has stopped, or is stopping.
+pub(super) fn drained_mirror(image: &MetadataImage, topic_id: TopicId) -> Option<&MirrorName> {
+    let member = image.topics.by_id(topic_id)?.mirror.as_ref()?;
+    (member.is_drained && member.desired == MirrorDesired::Stopped).then_some(&member.mirror)
+}
+
+/// Until when a replica whose log begins at `log_start` keeps the records that it deletes now.
+pub(in crate::partition) fn kept_until(
+    host: &Host,
+    id: TopicIdPartition,
+    log_start: Offset,
+) -> Option<TimestampMs> {
+    let image = host.image();
+    let mirror = drained_mirror(&image, id.topic_id)?;
+    let delay_ms = config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, mirror));
+    let now = host.clock.wall_time();
+    let drained_at = match &image.topics.partition(id)?.stop {
+        // What is deleted after the drain has nothing to do with the source.
+        StopState::Stopped(stop) if log_start >= stop.log_start => return None,
+        StopState::Stopped(stop) => stop.failover.time.min(now),
+        StopState::Never | StopState::Restarted(_) => now,
+    };
+    Some(TimestampMs(drained_at.0.saturating_add(delay_ms))).filter(|until| *until > now)
+}
 
 impl MirrorRunner {
     /// Raises the log start to `to`, which is not above `source_start`.
@@ -30,7 +59,8 @@ impl MirrorRunner {
                 );
             }
         };
-        log_dir.set_log_start(&self.lease, to, Box::new(on_raised));
+        let until = kept_until(&self.host, id, self.lease.view.log_start());
+        log_dir.set_log_start_keeping(&self.lease, to, until, Box::new(on_raised));
     }
 
     /// The records that the deletion delay keeps, for the mirror's description.

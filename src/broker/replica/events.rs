@@ -54,6 +54,8 @@ pub enum MirroringEvent {
     SourceStartRefused { source_start: Offset, high_watermark: Offset },
     /// The response to [`crate::Effect::SetDeletionTimer`].
     DeletionTimeout,
+    /// A drain has ended, and its stop is the next event.
+    Drained,
 }
 
 /// An event for a leader.

@@ -49,7 +49,12 @@ pub(crate) enum WriterCommand {
     /// Replace a log's damaged batches.
     Repair { lease: Lease, plan: Box<RepairPlan>, reply: LogReply<()> },
     /// Raise the log's start.
-    SetLogStart { lease: Lease, start: Offset, reply: LogReply<Offset> },
+    SetLogStart {
+        lease: Lease,
+        start: Offset,
+        kept_until: Option<TimestampMs>,
+        reply: LogReply<Offset>,
+    },
     /// Start a new leader epoch at the log's end.
     StartLeaderEpoch { lease: Lease, epoch: LeaderEpoch, reply: LogReply<()> },
     /// List the logs of some topics.

@@ -323,7 +323,24 @@ impl LogDir {
     /// # Errors
     /// [`Error::OffsetOutOfRange`] above the high watermark.
     pub fn set_log_start(&self, lease: &Lease, start: Offset, reply: LogReply<Offset>) {
-        self.push_for(lease, WriterCommand::SetLogStart { lease: lease.clone(), start, reply });
+        self.set_log_start_keeping(lease, start, None, reply);
+    }
+
+    /// Like [`LogDir::set_log_start`], but with `kept_until`, the deleted records stay in
+    /// `.delayed.log` files until that wall time.
+    ///
+    /// # Errors
+    /// Also if the files cannot be made. The log then keeps its start.
+    pub fn set_log_start_keeping(
+        &self,
+        lease: &Lease,
+        start: Offset,
+        kept_until: Option<TimestampMs>,
+        reply: LogReply<Offset>,
+    ) {
+        let command =
+            WriterCommand::SetLogStart { lease: lease.clone(), start, kept_until, reply };
+        self.push_for(lease, command);
     }
 
     /// Starts leader epoch `epoch` at the log's end. A new leader does this first, except on a

@@ -11,10 +11,11 @@
 //! | `.torn` | what a kill or a power cut has left of the last writes |
 //! | `.replaced` | an undamaged segment that a damaged log has removed |
 //! | `.truncated.log` | records that the log will not get back |
+//! | `.delayed.log` | deleted records that are kept until the time in the name |
 //!
 //! `set_aside/review.rs` removes the first three kinds once the log has their intact batches
-//! again, and otherwise turns them into the fourth. Only an operator removes that. The dump tools
-//! read it.
+//! again, and otherwise turns them into the fourth. Only an operator removes that, while
+//! the review removes the fifth when its time has come. The dump tools read both.
 //!
 //! The same bytes are kept once. If a file of the same name has them already, no other is added,
 //! and a file that has only their beginning is replaced.
@@ -28,9 +29,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, atomic};
 
 use protocol::batch::RecordBatch;
-use protocol::ids::Offset;
+use protocol::ids::{Offset, TimestampMs};
 
-use self::registry::{DAMAGED, REPLACED, TORN};
+use self::registry::{DAMAGED, DELAYED, REPLACED, TORN};
 use crate::disk::{Disk, DiskFile, ReadMode};
 use crate::error::{Error, FileOperation};
 use crate::open_files::Files;
@@ -191,6 +192,25 @@ pub(crate) fn keep_truncated(files: &Files, segment: &Segment) -> Result<(), Err
     keep_whole(files, segment, (&segment.path().with_extension(""), TRUNCATED)).map(drop)
 }
 
+/// Keeps a whole segment, some of whose records are about to be deleted, until this time. The
+/// caller syncs the directory.
+pub(crate) fn keep_delayed(
+    files: &Files,
+    segment: &Segment,
+    until: TimestampMs,
+) -> Result<(), Error> {
+    let suffix = format!(".{}{DELAYED}", until.0);
+    let kept = keep_whole(files, segment, (&segment.path().with_extension(""), &suffix))?;
+    files.set_aside.watch(&kept);
+    Ok(())
+}
+
+/// When a file of this name is to be removed, if it is a `.delayed.log` file.
+fn delayed_until(name: &str) -> Option<TimestampMs> {
+    let (_, time) = name.strip_suffix(DELAYED)?.rsplit_once('.')?;
+    time.parse().ok().map(TimestampMs)
+}
+
 fn keep_whole(files: &Files, segment: &Segment, name: (&Path, &str)) -> Result<PathBuf, Error> {
     let path = segment.path();
     // Not every file system has hard links.
@@ -348,19 +368,27 @@ pub(crate) fn has_last_copies(disk: &Disk, dir: &Path) -> io::Result<bool> {
 }
 
 /// Moves such files from the directory of a replaced log to that of its successor, durably. They
-/// all become `.truncated.log` files, because they cannot repair another log.
-pub(crate) fn inherit_last_copies(disk: &Disk, from: &Path, to: &Path) -> Result<(), Error> {
+/// all become `.truncated.log` files, because they cannot repair another log. The `.delayed.log`
+/// files move too, and keep their time.
+pub(crate) fn inherit_last_copies(files: &Files, from: &Path, to: &Path) -> Result<(), Error> {
+    let disk = &files.disk;
     let entries = disk.list(from).map_err(|error| Error::io(FileOperation::List, from, &error))?;
     for entry in entries {
         let path = from.join(&entry.name);
+        let base = base_of(&entry.name).unwrap_or(Offset::ZERO);
+        let stem = SegmentFile::Log.path(to, base).with_extension("");
         if entry.is_dir {
-            inherit_last_copies(disk, &path, to)?;
+            inherit_last_copies(files, &path, to)?;
+            continue;
         } else if may_be_last_copy(&entry.name) {
-            let base = base_of(&entry.name).unwrap_or(Offset::ZERO);
-            let stem = SegmentFile::Log.path(to, base).with_extension("");
             move_aside(disk, &path, (&stem, TRUNCATED))?;
-            disk.sync_dir(to).map_err(|error| Error::io(FileOperation::Sync, to, &error))?;
+        } else if let Some(until) = delayed_until(&entry.name) {
+            let suffix = format!(".{}{DELAYED}", until.0);
+            files.set_aside.watch(&move_aside(disk, &path, (&stem, &suffix))?);
+        } else {
+            continue;
         }
+        disk.sync_dir(to).map_err(|error| Error::io(FileOperation::Sync, to, &error))?;
     }
     Ok(())
 }

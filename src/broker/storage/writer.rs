@@ -261,8 +261,8 @@ impl LogWriter {
             WriterCommand::Repair { lease, plan, reply } => {
                 repairs::begin(self, lease, *plan, reply)
             }
-            WriterCommand::SetLogStart { lease, start, reply } => {
-                self.on_log_start(&lease, start, reply);
+            WriterCommand::SetLogStart { lease, start, kept_until, reply } => {
+                self.on_log_start(&lease, start, kept_until, reply);
             }
             WriterCommand::StartLeaderEpoch { lease, epoch, reply } => {
                 self.change(&lease, reply, |log| log.start_leader_epoch(epoch));

@@ -70,6 +70,7 @@ impl<H: Handles> Leader<H> {
                 self.on_source_start_refused(source_start, high_watermark, turn);
             }
             MirroringEvent::DeletionTimeout => self.on_deletion_timeout(turn),
+            MirroringEvent::Drained => self.on_drained(turn),
         }
     }
 

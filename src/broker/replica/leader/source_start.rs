@@ -1,6 +1,6 @@
 //! Raises the log start of a mirror partition along with the source's until it is STOPPED. A log
 //! start of the source first waits for the mirror's deletion delay, and then for the high
-//! watermark. The followers learn it from their fetches.
+//! watermark. A drain ends the delay. The followers learn the start from their fetches.
 
 use mirror::deletion::DelayedStarts;
 use mirror::{MirroringState, PartitionMirror};
@@ -75,6 +75,15 @@ impl<H: Handles> Leader<H> {
         if source.is_confirmed {
             source.release_due(turn);
             self.follow_source_start(turn);
+        }
+    }
+
+    /// Deletes what waits for the delay, so that the clients that move find no deleted record.
+    pub(super) fn on_drained(&mut self, turn: &mut Turn<'_, H>) {
+        if let Some(source) = self.admitted_source_start(turn).filter(|source| source.is_confirmed)
+        {
+            source.due = source.delayed.take_due(turn.now, 0).or(source.due);
+            source.follow(turn);
         }
     }
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use protocol::ids::Offset;
+use protocol::ids::{Offset, TimestampMs};
 
 use super::{PartitionLog, overwrite_sector};
 use crate::active_segment::ActiveSegment;
@@ -357,6 +357,38 @@ impl PartitionLog {
         self.write_epochs()?;
         self.forget_compaction()?;
         self.forget_producers()
+    }
+
+    /// Keeps the segments that have records below `start` under second names, until this time.
+    pub(crate) fn set_aside_below(
+        &mut self,
+        start: Offset,
+        until: TimestampMs,
+    ) -> Result<(), Error> {
+        self.flush()?;
+        self.check_open()?;
+        if start <= self.view.log_start() || start > self.view.high_watermark() {
+            return Ok(());
+        }
+        // The next append would have to copy an active segment that has a second name.
+        if self.active.segment.base < start && self.active.bytes() > 0 {
+            self.roll(self.next_offset)?;
+        }
+
+        let sealed = Arc::clone(&self.sealed);
+        let _sealed = sealed.lock();
+        let segments = self.view.segments();
+        for segment in
+            segments.iter().filter(|segment| segment.base < start && segment.bytes() > 0)
+        {
+            set_aside::keep_delayed(&self.files, segment, until)?;
+        }
+        // Applications wait for this in every partition, and most lose no file yet.
+        if segments.get(1).is_none_or(|second| second.base > start) {
+            return Ok(());
+        }
+        let synced = self.files.disk.sync_dir(&self.dir);
+        synced.map_err(|error| Error::io(FileOperation::Sync, &self.dir, &error))
     }
 
     /// Raises the log's start to `start` and removes segments that are entirely below it. A lower

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 pub(super) const DAMAGED: &str = ".damaged";
 pub(super) const TORN: &str = ".torn";
 pub(super) const REPLACED: &str = ".replaced";
+pub(super) const DELAYED: &str = ".delayed.log";
 
 /// The files that were set aside in one log directory.
 #[derive(Default)]
@@ -38,7 +39,7 @@ impl SetAsideFiles {
 
     /// Records a file of a log that is being opened, if it was set aside earlier.
     pub(crate) fn on_listed(&self, directory: &Path, name: &str) {
-        if [DAMAGED, TORN, REPLACED].iter().any(|suffix| name.contains(suffix)) {
+        if [DAMAGED, TORN, REPLACED, DELAYED].iter().any(|suffix| name.contains(suffix)) {
             self.directories.lock().insert(directory.to_owned());
         }
     }

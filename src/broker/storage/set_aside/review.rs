@@ -5,6 +5,7 @@
 //!   to its name, and is removed a week later, or when a later one gets its time.
 //! - If the log lacks some although it has no known damage or loss, they will not come back. The
 //!   file becomes a `.truncated.log` file.
+//! - A `.delayed.log` file is removed once the time in its name has passed.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, TimestampMs};
 
 use super::registry::{DAMAGED, REPLACED, TORN};
-use super::{PendingFile, TRUNCATED, extended, move_aside, pending_files};
+use super::{PendingFile, TRUNCATED, delayed_until, extended, move_aside, pending_files};
 use crate::damage_scan::{DamageScan, DamagedFile, Expectation, FilePart};
 use crate::disk::{Disk, ReadMode};
 use crate::error::{Error, FileOperation};
@@ -62,6 +63,8 @@ impl Review {
     }
 
     fn try_run(&self, disk: &Disk) -> Result<(), Error> {
+        self.remove_delayed(disk)?;
+
         let dated_earlier = dated_files(disk, &self.dir)?;
         let truncations = self.view.truncations();
         let is_whole = self.view.loss().is_none() && self.view.repair_start().is_none();
@@ -92,6 +95,16 @@ impl Review {
         for (path, since) in dated_earlier {
             if is_whole && (has_dated || self.now.0.saturating_sub(since.0) > KEPT_MS) {
                 remove(disk, &path)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_delayed(&self, disk: &Disk) -> Result<(), Error> {
+        let listed = disk.list(&self.dir);
+        for entry in listed.map_err(|error| Error::io(FileOperation::List, &self.dir, &error))? {
+            if delayed_until(&entry.name).is_some_and(|until| until <= self.now) {
+                remove(disk, &self.dir.join(&entry.name))?;
             }
         }
         Ok(())

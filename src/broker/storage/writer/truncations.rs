@@ -6,7 +6,7 @@
 //! it was or a part of that, and whoever wanted the truncation requests it again. All truncations
 //! of a group wait for one write of the checkpoints.
 
-use protocol::ids::Offset;
+use protocol::ids::{Offset, TimestampMs};
 
 use super::{LogWriter, leased_log};
 use crate::command::WriterCommand;
@@ -144,8 +144,19 @@ impl LogWriter {
 
     /// Raises a log's start. Replies once that is durable: clients were told that the records are
     /// deleted.
-    pub(super) fn on_log_start(&mut self, lease: &Lease, start: Offset, reply: LogReply<Offset>) {
-        let result = self.remove_records(lease, |log| log.set_log_start(start));
+    pub(super) fn on_log_start(
+        &mut self,
+        lease: &Lease,
+        start: Offset,
+        kept_until: Option<TimestampMs>,
+        reply: LogReply<Offset>,
+    ) {
+        let result = self.remove_records(lease, |log| {
+            if let Some(until) = kept_until {
+                log.set_aside_below(start, until)?;
+            }
+            log.set_log_start(start)
+        });
         self.unconfirmed.push(Box::new(move |durable| reply(durable.and(result))));
     }
 }

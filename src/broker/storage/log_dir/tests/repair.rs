@@ -174,6 +174,34 @@ fn crash_at_any_step_of_a_repair_leaves_all_records_or_a_loss() {
 }
 
 #[test]
+fn deleted_records_are_kept_in_files_until_their_time() {
+    let config = LogConfig { retention: None, ..small() };
+    let until = TimestampMs(24 * HOUR);
+    let files = |bench: &Bench| {
+        let entries = bench.dir.disk().list(&directory()).unwrap().into_iter();
+        let names = entries.map(|entry| entry.name).filter(|name| name.ends_with(".delayed.log"));
+        let mut bases: Vec<i64> = names.map(|name| name[..20].parse().unwrap()).collect();
+        bases.sort_unstable();
+        bases
+    };
+    for (start, bases) in [(7, &[0, 6][..]), (12, &[0, 6]), (END - 1, &[0, 6, 12, 18, 24])] {
+        let (mut bench, lease) = filled(config.clone());
+        let raised = call(&bench.dir, |reply| {
+            bench.dir.set_log_start_keeping(&lease, Offset(start), Some(until), reply);
+        });
+        assert_eq!(raised, Ok(Offset(start)));
+
+        bench.stop_and_start();
+        let lease = bench.lease_with(config.clone());
+        assert_eq!((lease.view.log_start(), lease.view.log_end()), (Offset(start), Offset(END)));
+        bench.tick(23 * HOUR);
+        assert_eq!(files(&bench), bases);
+        bench.tick(24 * HOUR);
+        assert_eq!(files(&bench), [0; 0]);
+    }
+}
+
+#[test]
 fn damaged_file_is_kept_until_a_week_after_the_repair() {
     let (mut bench, lease) = filled(LogConfig { retention: None, ..small() });
     damage(&bench, &lease, 12);

@@ -181,7 +181,7 @@ pub(in crate::writer) fn dispose_of_old_log(writer: &mut LogWriter, id: LogId, f
     match fate {
         OldLogFate::Remove { verified_end } if log.is_complete_below(verified_end) => {
             if log.is_durable_below(verified_end) {
-                match set_aside::inherit_last_copies(&writer.files.disk, &old, &log.directory()) {
+                match set_aside::inherit_last_copies(&writer.files, &old, &log.directory()) {
                     Ok(()) => return writer.start(Job::RemoveDirectory(old)),
                     Err(error) => tracing::warn!(log = %id, %error, "cannot remove an old log"),
                 }
