@@ -1,12 +1,13 @@
 //! Holds back the source's settings that keep less, for the mirror's deletion delay.
 //!
 //! A change between `delete` and `compact` keeps less in one way and more in another, so the topic
-//! has neither policy while it waits. That is stored like any setting, and outlasts a failover.
+//! has neither policy while it waits. That is stored like any setting, and outlasts a failover. So
+//! does the [`PolicyChange`] that explains it.
 
 use std::collections::BTreeMap;
 
 use client::admin::configs::SET;
-use mirror::deletion::{CLEANUP_POLICY, keeps_less, policy_while_waiting};
+use mirror::deletion::{CLEANUP_POLICY, PolicyChange, keeps_less, policy_while_waiting};
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::incremental_alter_configs_request::AlterableConfig;
@@ -17,9 +18,6 @@ use raft::{ExplicitSettings, TopicImage};
 pub struct DelayedSettings {
     /// The new value of each key, and when it was first seen.
     waiting: BTreeMap<String, (String, TimestampMs)>,
-    /// The topic's policy from before it was left with none. The source may return to it without
-    /// a wait.
-    suspended_policy: Option<String>,
     /// The topic's last stop at that time. A later one drops them.
     stopped_at: Option<TimestampMs>,
 }
@@ -35,43 +33,45 @@ pub(in crate::mirrors) struct Delay<'a> {
     pub(in crate::mirrors) now: TimestampMs,
     /// Whether all partitions are MIRRORING.
     pub(in crate::mirrors) is_mirroring: bool,
-    /// Whether a drain is about to stop the topic. Its applications depend on the source's policy,
-    /// so that waits no longer.
-    pub(in crate::mirrors) is_drained: bool,
+    /// Whether the operator of a drain has chosen to apply what waits.
+    pub(in crate::mirrors) is_waived: bool,
+    /// What has left the topic without a policy, if that is stored.
+    pub(in crate::mirrors) policy_change: Option<&'a PolicyChange>,
 }
 
 impl DelayedSettings {
     /// Removes from `changes` what has to wait, or replaces it with the part that need not.
-    /// Forgets values that the source no longer has.
+    /// Forgets values that the source no longer has. Returns the change of the policy to store.
     pub(in crate::mirrors) fn hold_back(
         &mut self,
         topic: &TopicImage,
         changes: &mut Vec<AlterableConfig>,
         delay: &Delay<'_>,
-    ) {
+    ) -> Option<PolicyChange> {
         let mut earlier = std::mem::take(&mut self.waiting);
-        if std::mem::replace(&mut self.stopped_at, last_stop(topic)) != self.stopped_at {
+        if self.stopped_at.replace(topic.last_stop_time()) != self.stopped_at {
             earlier.clear();
-            self.suspended_policy = None;
-        }
-        if changes.iter().all(|change| change.name != CLEANUP_POLICY) {
-            self.suspended_policy = None;
         }
 
+        let mut policy_change = None;
         changes.retain_mut(|AlterableConfig { name, config_operation, value }| {
             let new = value.as_ref().or(delay.defaults.get(name));
             let Some(ours) = delay.ours.get(name) else { return true };
             let Some(new) = new else { return true };
             let is_policy = name == CLEANUP_POLICY;
-            let suspended = self.suspended_policy.as_ref();
-            let old = suspended.filter(|_| is_policy && ours.is_empty()).unwrap_or(ours);
+            let stored = delay.policy_change.filter(|_| is_policy && ours.is_empty());
+            if let Some(stored) = stored {
+                // It is needed until the controller has given the topic a policy.
+                policy_change = Some(stored.clone());
+            }
+            let old = stored.map_or(ours, |stored| &stored.former);
             if !keeps_less(name, old, new) {
                 return true;
             }
 
             let seen = earlier.get(name).filter(|(value, _)| value == new);
             let mut seen_at = seen.map_or(delay.now, |(_, seen_at)| *seen_at);
-            if is_policy && delay.is_drained && delay.is_mirroring {
+            if delay.is_waived && delay.is_mirroring {
                 // It stays due, so that a sync whose image lacks the change does not undo it.
                 seen_at = TimestampMs(delay.now.0.saturating_sub(delay.delay_ms));
             }
@@ -83,11 +83,24 @@ impl DelayedSettings {
             }
 
             let shared = policy_while_waiting(old, new);
-            self.suspended_policy = Some(old.clone());
+            if shared.is_empty() {
+                policy_change = Some(PolicyChange { former: old.clone(), wanted: new.clone() });
+            }
             let is_change = shared != *ours;
             (*config_operation, *value) = (SET, Some(shared));
             is_change
         });
+        policy_change
+    }
+
+    /// The changes that wait and are not in force, as `key=value`.
+    pub(in crate::mirrors) fn pending(
+        &self,
+        topic: &TopicImage,
+        ours: &ExplicitSettings,
+    ) -> Vec<String> {
+        let waiting = self.not_in_force(ours).filter(|_| !self.is_dropped(topic));
+        waiting.map(|(key, (value, _))| format!("{key}={value}")).collect()
     }
 
     /// Reports the changes that are not in force, if there are any.
@@ -97,9 +110,8 @@ impl DelayedSettings {
         ours: &ExplicitSettings,
         due_time: impl Fn(TimestampMs) -> String,
     ) -> Option<Problem> {
-        let waiting = self.waiting.iter().filter(|(key, (new, _))| ours.get(*key) != Some(new));
-        let is_dropped = last_stop(topic) != self.stopped_at;
-        let settings = waiting.map(|(key, (value, seen_at))| {
+        let is_dropped = self.is_dropped(topic);
+        let settings = self.not_in_force(ours).map(|(key, (value, seen_at))| {
             let key = key.clone();
             let value = value.clone();
             if is_dropped {
@@ -120,8 +132,15 @@ impl DelayedSettings {
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
-}
 
-fn last_stop(topic: &TopicImage) -> Option<TimestampMs> {
-    topic.partitions.values().map(|partition| partition.history.stopped_at).max()
+    fn not_in_force<'a>(
+        &'a self,
+        ours: &'a ExplicitSettings,
+    ) -> impl Iterator<Item = (&'a String, &'a (String, TimestampMs))> {
+        self.waiting.iter().filter(|(key, (new, _))| ours.get(*key) != Some(new))
+    }
+
+    fn is_dropped(&self, topic: &TopicImage) -> bool {
+        self.stopped_at != Some(topic.last_stop_time())
+    }
 }

@@ -8,13 +8,15 @@ use std::collections::BTreeSet;
 
 use client::admin::configs::SET;
 use config::{DynamicConfig, MirrorConfig};
+use mirror::deletion::PolicyChange;
 use mirror::patterns::PatternSet;
 use mirror::problem::Item;
-use protocol::ids::TopicName;
-use protocol::messages::IncrementalAlterConfigsRequest;
+use protocol::ids::{TopicId, TopicName};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
+use protocol::messages::record_mirror_status_request::TopicPolicyChange;
+use protocol::messages::{IncrementalAlterConfigsRequest, RecordMirrorStatusRequest};
 use raft::{ExplicitSettings, ResourceKind};
 
 use self::write_rules::refuses_more;
@@ -22,6 +24,7 @@ use super::context::{MirrorContext, send_to_controller};
 use super::delayed_settings::{Delay, DelayedSettings};
 use super::error::{Error, join_errors, refusal};
 use super::guard::{self, ChangePermit};
+use super::history;
 use super::locate::CopiedTopics;
 use super::source::{self, SOURCE_TIMEOUT, SourceSettings};
 use super::sync_status::OffsetSyncReason;
@@ -55,6 +58,7 @@ pub(super) async fn sync(
     let found =
         source::mirrored_configs(client, &image, context.mirror(), names, SOURCE_TIMEOUT).await;
     let mut resources = Vec::new();
+    let mut policies = Vec::new();
     let mut errors = Vec::new();
     let found =
         found.map_err(Error::from).inspect_err(|error| record_read_failure(context, error))?;
@@ -66,11 +70,7 @@ pub(super) async fn sync(
     for (name, theirs) in found {
         let Some(topic) = image.topics.by_name(&name) else { continue };
         let id = topic.id;
-        let left_out = theirs
-            .as_ref()
-            .map(|theirs| not_copied(theirs, &excluded))
-            .map_err(mirror::SourceError::problem);
-        context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
+        record_left_out(context, id, &theirs, &excluded);
         let wanted = match theirs {
             Ok(theirs) => to_copy(&theirs, &defaults),
             Err(error) => {
@@ -80,6 +80,8 @@ pub(super) async fn sync(
         };
         let explicit = image.configs.topic_settings(&name);
         let mut configs = changes(explicit, &wanted, &excluded);
+        let stored = image.last_known.policy_change(id);
+        let mut policy_change = None;
         context.shared.syncs.edit_topic(id, |status| {
             if delay_ms == 0 || configs.is_empty() {
                 status.delayed_settings = DelayedSettings::default();
@@ -91,10 +93,12 @@ pub(super) async fn sync(
                 delay_ms,
                 now: context.host.clock.now(),
                 is_mirroring: copied.mirroring.contains(&id),
-                is_drained: purpose.drains(&name),
+                is_waived: purpose.applies_deletions(&name),
+                policy_change: stored,
             };
-            status.delayed_settings.hold_back(topic, &mut configs, &delay);
+            policy_change = status.delayed_settings.hold_back(topic, &mut configs, &delay);
         });
+        policies.extend((policy_change.as_ref() != stored).then_some((id, policy_change)));
         if !configs.is_empty() && copied.all.contains(&id) {
             resources.push(AlterConfigsResource {
                 resource_type: ResourceKind::Topic.code(),
@@ -104,12 +108,45 @@ pub(super) async fn sync(
         }
     }
 
+    record_policies(context, policies).await;
     errors.extend(apply(context, &resources).await?);
     if has_changed {
         // The last comparison may have relied on the old settings.
         context.shared.check.changed.notify_one();
     }
     join_errors(errors)
+}
+
+/// Records the source's values of the settings that are not copied, or why they are unknown.
+fn record_left_out(
+    context: &MirrorContext,
+    id: TopicId,
+    theirs: &Result<SourceSettings, mirror::SourceError>,
+    excluded: &PatternSet,
+) {
+    let left_out = theirs
+        .as_ref()
+        .map(|theirs| not_copied(theirs, excluded))
+        .map_err(mirror::SourceError::problem);
+    context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
+}
+
+/// Has the controller store why topics are without a cleanup policy. Each sync tries that again.
+async fn record_policies(context: &MirrorContext, changes: Vec<(TopicId, Option<PolicyChange>)>) {
+    if changes.is_empty() || !context.host.image().has_mirror_ownership_formats() {
+        return;
+    }
+    let changes = changes.into_iter().map(|(id, change)| {
+        let (former, wanted) =
+            change.map(|change| (change.former, change.wanted)).unwrap_or_default();
+        TopicPolicyChange { topic_id: id.0, former, wanted }
+    });
+    let status = RecordMirrorStatusRequest {
+        mirror: context.mirror().to_owned(),
+        policy_changes: changes.collect(),
+        ..RecordMirrorStatusRequest::default()
+    };
+    history::record_status(&context.host, status).await;
 }
 
 /// Changes the topics' settings, and returns an error for each topic that was refused.

@@ -91,19 +91,20 @@ pub enum OffsetSyncReason {
     /// An operator waits for topics that were just started.
     Start,
     /// These topics are about to be stopped, so the records of others do not matter.
-    Drain { names: BTreeSet<String>, patterns: PatternSet },
+    Drain { names: BTreeSet<String>, patterns: PatternSet, applies_deletions: bool },
 }
 
 impl OffsetSyncReason {
-    /// Whether the topic is about to be stopped.
-    pub(super) fn drains(&self, topic: &str) -> bool {
-        matches!(self, OffsetSyncReason::Drain { .. }) && self.covers(topic)
+    /// Whether the operator has chosen to apply what the source has deleted in this topic.
+    pub(super) fn applies_deletions(&self, topic: &str) -> bool {
+        matches!(self, OffsetSyncReason::Drain { applies_deletions: true, .. })
+            && self.covers(topic)
     }
 
     pub(super) fn covers(&self, topic: &str) -> bool {
         match self {
             OffsetSyncReason::Periodic | OffsetSyncReason::Start => true,
-            OffsetSyncReason::Drain { names, patterns } => {
+            OffsetSyncReason::Drain { names, patterns, .. } => {
                 names.contains(topic) || patterns.matches(topic)
             }
         }

@@ -191,8 +191,8 @@ impl PartitionShared {
         let role = image.mirror_of(self.topic_id, self.partition);
 
         if let Some(compaction) = &mut config.compaction
-            && let Some(MirrorRole::Stopped { mirror, stop }) = &role
-            && image.configs.mirror(mirror).is_some_and(|all| config::keeps_tombstones(all))
+            && let Some(MirrorRole::Stopped { stop, .. }) = &role
+            && image.keeps_tombstones(self.topic_id)
         {
             compaction.tombstones_kept_from = Some(stop.last_mirrored_offset.next());
         }

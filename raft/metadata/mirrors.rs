@@ -15,6 +15,7 @@ pub(crate) mod history;
 mod hold;
 mod key_repair;
 pub(crate) mod loss;
+mod moves;
 pub(crate) mod patterns;
 pub(crate) mod source_ids;
 pub(crate) mod start;
@@ -119,6 +120,7 @@ impl MetadataImage {
     }
 
     /// Records the cluster id that a mirror's source reported. Repeating the same id succeeds.
+    /// That of a rebuilt source replaces the old one, unless a topic would follow it unasked.
     ///
     /// # Errors
     /// No such mirror (137); another id than the recorded one (104); this cluster's own (40).
@@ -127,8 +129,13 @@ impl MetadataImage {
         request: &RecordSourceClusterIdRequest,
     ) -> Result<Decision<RecordSourceClusterIdResponse>, Error> {
         let mirror = self.existing_mirror(&request.mirror)?;
-        self.check_source(&mirror, &request.cluster_id)?;
         let response = RecordSourceClusterIdResponse::default();
+        if request.is_rebuilt && self.has_stopped_all(&mirror) {
+            self.check_other_cluster(&request.cluster_id)?;
+            return Ok(Decision::new(vec![source_record(&mirror, &request.cluster_id)], response));
+        }
+
+        self.check_source(&mirror, &request.cluster_id)?;
         if self.mirrors.source_cluster_id(&mirror).is_some() {
             return Ok(Decision::unchanged(response));
         }

@@ -244,6 +244,11 @@ async fn report(
         delayed_deletion,
         gaps: partition.shared().view().map(|log| own_log::gaps(&log)).unwrap_or_default(),
         log_start_offset: partition.shared().view().map_or(-1, |view| view.log_start().0),
+        kept_tombstone_bytes: partition
+            .shared()
+            .view()
+            .filter(|_| image.keeps_tombstones(id.topic_id))
+            .map_or(0, |view| view.kept_tombstone_bytes().cast_signed()),
         ..DescribedMirrorPartition::default()
     };
     let mut described = row_of(id.partition, &role, state, row.as_ref(), lag, of_leader);

@@ -1,6 +1,7 @@
 //! CheckMirrorSource and CopyMirrorOffsets. The mirror's coordinator runs both, because only that
 //! broker copies offsets and remembers the source's topics.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
@@ -21,6 +22,8 @@ use tokio::time::{Instant, timeout_at};
 use super::admin_listener::{self, WrongListener};
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::{Host, leader_client};
+use crate::mirrors::context::MirrorContext;
+use crate::mirrors::deletions;
 use crate::mirrors::source_check::SourceChecker;
 use crate::mirrors::sync_status::{OffsetSyncReason, UncopiedOffsets};
 use crate::request::access::Denial;
@@ -111,7 +114,8 @@ async fn try_check(
     // can see at the source.
     let only_describes = (check.only_below_min_isr || check.except_mirrored_back)
         && check.patterns.is_empty()
-        && !check.include_groups;
+        && !check.include_groups
+        && !check.finds_deletions;
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };
     context.access().check(operation, ResourceType::ClusterMirror, name)?;
     let deadline = Instant::now() + timeout(check);
@@ -188,6 +192,18 @@ async fn query_source(
     let client = mirror.source_client(timeout(check)).await.ok_or_else(not_running)?;
     let checker = SourceChecker { host, shared: mirror.shared(), client, until: deadline };
     let mut status = checker.run(check, &uncopied).await;
+    if check.finds_deletions && status.errors.is_empty() {
+        let context = MirrorContext {
+            host: Arc::clone(host),
+            shared: Arc::clone(mirror.shared()),
+            client: checker.client,
+        };
+        match timeout_at(deadline, Box::pin(deletions::find(&context, check))).await {
+            Ok(Ok(found)) => status.deletions = found,
+            Ok(Err(error)) => status.errors.push(error.problem().encode()),
+            Err(_) => status.errors.push(Problem::SourceTimedOut.encode()),
+        }
+    }
     if status.heard_ms < 0 && Instant::now() < deadline {
         let refusal = timeout_at(deadline, mirror.source_refuses_connections());
         status.refuses_connections = refusal.await.unwrap_or(false);
@@ -201,13 +217,15 @@ fn copy_purpose(request: &CopyMirrorOffsetsRequest) -> Result<OffsetSyncReason, 
     }
     let check = &request.source_check;
     let patterns = PatternSet::new(&check.patterns)?;
-    Ok(OffsetSyncReason::Drain { names: check.topics.iter().cloned().collect(), patterns })
+    Ok(OffsetSyncReason::Drain {
+        names: check.topics.iter().cloned().collect(),
+        patterns,
+        applies_deletions: check.applies_deletions,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::request::listener_purpose::ListenerPurpose;
     use crate::test_nodes::TestNodes;

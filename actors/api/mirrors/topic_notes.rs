@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat};
+use mirror::deletion::CLEANUP_POLICY;
 use mirror::problem::{Item, List, Problem};
 use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
@@ -66,6 +67,7 @@ pub(super) fn local_notes(
             problems.push(Problem::WritingDenied);
         }
         problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
+        problems.extend(unsettled_policy(image, topic));
         let config = settings.topic(&topic.name);
         if source_may_compact(config)
             && topic.partitions.values().any(|partition| partition.may_keep_deleted_keys())
@@ -169,6 +171,13 @@ fn interruption_ms(topic: &TopicImage, now: TimestampMs) -> i64 {
         }
     });
     interruptions.max().unwrap_or(0)
+}
+
+/// Names the source's cleanup policy, if a stop has left the topic without one.
+fn unsettled_policy(image: &MetadataImage, topic: &TopicImage) -> Option<Problem> {
+    let change = image.last_known.policy_change(topic.id).filter(|_| !topic.is_running())?;
+    let ours = image.configs.topic_settings(&topic.name).get(CLEANUP_POLICY)?;
+    ours.is_empty().then(|| Problem::PolicyUnsettled { policy: change.wanted.clone() })
 }
 
 /// Reports the source's settings that the deletion delay holds back.

@@ -170,6 +170,7 @@ impl MirrorState {
         let request = RecordSourceClusterIdRequest {
             mirror: self.shared.name.to_string(),
             cluster_id: found.clone(),
+            is_rebuilt: false,
         };
         let host = Arc::clone(&self.host);
         let mirror = self.shared.name.clone();

@@ -1,6 +1,7 @@
 //! Tracks how long each copied offset has been missing at the source. The time is
 //! stored with the offset, so that it survives restarts, and the group's coordinator expires the
-//! offset when it reaches `offsets.retention.minutes`.
+//! offset when it reaches `offsets.retention.minutes`. A drain asks about such offsets, and can
+//! remove them at once.
 //!
 //! Kafka's lists silently leave out forbidden groups and topics, and the groups of a broker that
 //! is down. So an offset counts as missing only if its topic is visible, and its group's
@@ -18,7 +19,7 @@ use protocol::messages::OffsetCommitRequest;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use protocol::offset_origin::OffsetOrigin;
+use protocol::offset_origin::{MISSING_FOR_GOOD, OffsetOrigin};
 use raft::MetadataImage;
 use tokio::time::Instant;
 
@@ -32,12 +33,13 @@ use crate::mirrors::error::{Error, join_errors};
 use crate::mirrors::guard::{self, ChangePermit};
 use crate::mirrors::source::allowance::Allowance;
 use crate::mirrors::source::scan::MetadataScan;
+use crate::mirrors::sync_status::OffsetSyncReason;
 
 /// Each check writes the missing offsets again, so there are at most this many per retention time.
 const CHECKS_PER_RETENTION: u32 = 100;
 
 /// The origins of copied offsets, by group.
-type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
+pub(in crate::mirrors) type Copies = BTreeMap<String, BTreeMap<TopicIdPartition, OffsetOrigin>>;
 
 /// Records that the source is reachable, and checks the copied offsets if that is due.
 pub(in crate::mirrors) async fn sync(
@@ -98,44 +100,11 @@ async fn check(
     scan: &MetadataScan,
     previous: &Expiry,
 ) -> Result<(), Error> {
-    let image = context.host.image();
-    let visible_topics: BTreeMap<&str, TopicId> = image
-        .active_topics(context.mirror())
-        .filter(|topic| scan.partition_count(&topic.name, topic.id).is_some())
-        .map(|topic| (&*topic.name, topic.id))
-        .collect();
-    let listed = rewinds::local_groups(context, &image).await?;
-    // As in Kafka, the start offsets of share groups never expire.
-    let queries: Vec<_> =
-        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
-    if queries.is_empty() || visible_topics.is_empty() {
-        return Ok(());
-    }
-
-    let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
-    let mut results = Committed::default();
-    let reader = LocalReader::open(context, &mut results.errors).await;
-    let mut listed_offsets = None;
     let mut findings = Findings::default();
-    for queries in queries.chunks(GROUPS_PER_READ) {
-        let origins = reader.read(queries, &mut results.errors).await.origins;
-        let copies = select_copies(origins, &visible_topics, &included);
-        if copies.is_empty() {
-            continue;
-        }
-
-        if listed_offsets.is_none() {
-            let purpose = ReadPurpose::Comparison;
-            let read = groups::read(context, &image, config, &visible_topics, purpose).await;
-            // Without the lists, each group is queried by its name.
-            listed_offsets = Some(Arc::unwrap_or_clone(read.unwrap_or_default().offsets));
-        }
-        let listed =
-            copies.keys().filter_map(|group| listed_offsets.as_mut()?.remove_entry(group));
-        let listed = listed.collect();
-        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await?;
-        findings.add(&copies, &at_source, previous);
-    }
+    let visit =
+        |copies: Copies, at_source: &GroupOffsets| findings.add(&copies, at_source, previous);
+    let errors = compare(context, config, scan, &|_| true, visit).await?;
+    let mut results = Committed { errors, ..Committed::default() };
 
     // If nothing is missing, every new count is zero, and that needs no permit.
     let Findings { missing, counts } = findings;
@@ -153,6 +122,108 @@ async fn check(
     }
     stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
     join_errors(results.errors)
+}
+
+/// The copied offsets in the selected topics that the source lacks, of the groups that the mirror
+/// still copies. `scan` has the topics' local ids.
+pub(in crate::mirrors) async fn deleted(
+    context: &MirrorContext,
+    config: &MirrorConfig,
+    scan: &MetadataScan,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<Copies, Error> {
+    let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+    let mut deleted = Copies::new();
+    let visit = |copies: Copies, at_source: &GroupOffsets| {
+        for (group, mut origins) in copies {
+            let Some(source_offsets) = at_source.get(&group) else { continue };
+            origins.retain(|id, _| !source_offsets.contains_key(id));
+            if !origins.is_empty() && included.matches(&group) {
+                deleted.insert(group, origins);
+            }
+        }
+    };
+    join_errors(compare(context, config, scan, is_selected, visit).await?)?;
+    Ok(deleted)
+}
+
+/// Removes those offsets, in the topics for which the operator of a drain has chosen that.
+pub(in crate::mirrors) async fn remove_deleted(
+    context: &MirrorContext,
+    config: &MirrorConfig,
+    scan: MetadataScan,
+    purpose: &OffsetSyncReason,
+) -> Result<(), Error> {
+    let scan = scan.with_local_ids(&context.host.image());
+    let deleted =
+        deleted(context, config, &scan, &|topic| purpose.applies_deletions(topic)).await?;
+    if deleted.is_empty() {
+        return Ok(());
+    }
+
+    let permit = guard::permit_change(context).await?;
+    tracing::info!(mirror = context.mirror(), groups = deleted.len(), "removing deleted offsets");
+    let mut commits = Vec::new();
+    for (group, origins) in &deleted {
+        let topics = origins.iter().map(|(id, origin)| commit_entry(*id, origin)).collect();
+        commits.push((group, expiry_request(&permit, group, topics, MISSING_FOR_GOOD)));
+    }
+    let mut results = Committed::default();
+    stored::send_all(context, commits, &BTreeSet::new(), &mut results).await;
+    join_errors(results.errors)
+}
+
+/// Passes `visit` the copied offsets in the selected topics, for some groups at a time, and the
+/// source's offsets of those groups as far as they are certain. Returns why groups were left out.
+async fn compare(
+    context: &MirrorContext,
+    config: &MirrorConfig,
+    scan: &MetadataScan,
+    is_selected: &(dyn Fn(&str) -> bool + Sync),
+    mut visit: impl FnMut(Copies, &GroupOffsets) + Send,
+) -> Result<Vec<Error>, Error> {
+    let image = context.host.image();
+    let visible_topics: BTreeMap<&str, TopicId> = image
+        .active_topics(context.mirror())
+        .filter(|topic| is_selected(&topic.name))
+        .filter(|topic| scan.partition_count(&topic.name, topic.id).is_some())
+        .map(|topic| (&*topic.name, topic.id))
+        .collect();
+    let mut errors = Vec::new();
+    if visible_topics.is_empty() {
+        return Ok(errors);
+    }
+    let listed = rewinds::local_groups(context, &image).await?;
+    // As in Kafka, the start offsets of share groups never expire.
+    let queries: Vec<_> =
+        listed.iter().map(GroupQuery::of).filter(|query| !query.is_share).collect();
+    if queries.is_empty() {
+        return Ok(errors);
+    }
+
+    let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)?;
+    let reader = LocalReader::open(context, &mut errors).await;
+    let mut listed_offsets = None;
+    for queries in queries.chunks(GROUPS_PER_READ) {
+        let origins = reader.read(queries, &mut errors).await.origins;
+        let copies = select_copies(origins, &visible_topics, &included);
+        if copies.is_empty() {
+            continue;
+        }
+
+        if listed_offsets.is_none() {
+            let purpose = ReadPurpose::Comparison;
+            let read = groups::read(context, &image, config, &visible_topics, purpose).await;
+            // Without the lists, each group is queried by its name.
+            listed_offsets = Some(Arc::unwrap_or_clone(read.unwrap_or_default().offsets));
+        }
+        let listed =
+            copies.keys().filter_map(|group| listed_offsets.as_mut()?.remove_entry(group));
+        let listed = listed.collect();
+        let at_source = confirm(&context.client, &image, &visible_topics, &copies, listed).await?;
+        visit(copies, &at_source);
+    }
+    Ok(errors)
 }
 
 /// What a check has found so far.

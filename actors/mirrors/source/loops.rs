@@ -11,6 +11,7 @@ use mirror::MirroringState;
 use mirror::problem::Problem;
 use net::Client;
 use protocol::error_code::MirrorErrorCode;
+use protocol::messages::describe_mirror_details_response::DescribedMirrorTopic;
 use protocol::messages::list_mirrors_response::ListedMirror;
 use protocol::messages::{DescribeMirrorDetailsResponse, ListMirrorsRequest};
 use raft::ExplicitSettings;
@@ -130,11 +131,39 @@ pub async fn mirrored_back(
     topics: &BTreeSet<String>,
 ) -> BTreeSet<String> {
     // A topic that is not known to be mirrored back is reported as written to, which is safe.
-    let listed = list_mirrors(client).await.unwrap_or_default().unwrap_or_default();
-    let mut active = active_among(client, listed, topics).await.unwrap_or_default();
+    let copies = copies_from_here(host, client).await.unwrap_or_default();
+    let active = copies.into_iter().filter(is_active).map(|topic| topic.topic_name);
+    active.filter(|name| topics.contains(name)).collect()
+}
+
+/// The topics in those mirrors of the cluster of `client` whose source is this cluster.
+///
+/// # Errors
+/// That cluster does not respond, or refuses to describe its mirrors.
+pub async fn copies_from_here(
+    host: &Host,
+    client: &Client,
+) -> Result<Vec<DescribedMirrorTopic>, Error> {
+    let mut listed = list_mirrors(client).await?.unwrap_or_default();
     let image = host.image();
-    active.retain(|(listed, _)| image.cluster.id() == Some(&listed.source_cluster_id));
-    active.into_iter().flat_map(|(_, copied)| copied).collect()
+    listed.retain(|listed| image.cluster.id() == Some(&listed.source_cluster_id));
+    if listed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut mirrors = describe_all(client).await?.mirrors;
+    mirrors.retain(|mirror| listed.iter().any(|listed| listed.mirror_name == mirror.mirror_name));
+    Ok(mirrors.into_iter().flat_map(|mirror| mirror.topics).collect())
+}
+
+/// Whether a topic has a partition that is not STOPPED.
+pub fn is_active(topic: &DescribedMirrorTopic) -> bool {
+    topic.partitions.iter().any(|partition| partition.state != MirroringState::Stopped.name())
+}
+
+async fn describe_all(client: &Client) -> Result<DescribeMirrorDetailsResponse, Error> {
+    let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await;
+    let described: DescribeMirrorDetailsResponse = expect(described)?;
+    refusal("DescribeMirrors", described.error_code, None).map_or(Ok(described), Err)
 }
 
 /// The cluster's id, or a placeholder if it reports none.
@@ -190,21 +219,15 @@ async fn active_among(
     if mirrors.is_empty() {
         return Ok(Vec::new());
     }
-    let described = client.describe_mirrors(Vec::new(), CALL_TIMEOUT).await;
-    let described: DescribeMirrorDetailsResponse = expect(described)?;
-    if let Some(error) = refusal("DescribeMirrors", described.error_code, None) {
-        return Err(error);
-    }
+    let described = describe_all(client).await?;
 
     let mut active = Vec::new();
     for listed in mirrors {
         let own =
             described.mirrors.iter().filter(|mirror| mirror.mirror_name == listed.mirror_name);
-        let copied = own.flat_map(|mirror| &mirror.topics).filter(|topic| {
-            let stopped = MirroringState::Stopped.name();
-            topics.contains(&topic.topic_name)
-                && topic.partitions.iter().any(|partition| partition.state != stopped)
-        });
+        let copied = own
+            .flat_map(|mirror| &mirror.topics)
+            .filter(|topic| topics.contains(&topic.topic_name) && is_active(topic));
         let copied: BTreeSet<String> = copied.map(|topic| topic.topic_name.clone()).collect();
         if !copied.is_empty() {
             active.push((listed, copied));

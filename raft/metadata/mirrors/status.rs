@@ -42,6 +42,9 @@ fn status_records(
     mirror: MirrorName,
     request: &RecordMirrorStatusRequest,
 ) -> Vec<MetadataRecord> {
+    if !request.policy_changes.is_empty() || !request.returned_topics.is_empty() {
+        return image.move_records(&mirror, request);
+    }
     if !request.losses.is_empty() {
         return image.loss_records(&mirror, &request.losses);
     }

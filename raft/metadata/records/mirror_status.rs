@@ -1,5 +1,6 @@
 //! Metadata records that store a mirror's internal state, and what is known about its source.
 
+use mirror::deletion::PolicyChange;
 use mirror::protection::Timeline;
 use protocol::ids::{Offset, TimestampMs, TopicId, TopicIdPartition};
 use serde::{Deserialize, Serialize};
@@ -75,4 +76,18 @@ pub struct MirrorOffsetsCopied {
     pub topic_id: TopicId,
     /// A wall time or [`mirror::describe::NO_GROUPS`]; `None` once the copies go on.
     pub time: Option<TimestampMs>,
+}
+
+/// The source's change of `cleanup.policy` that leaves a copy without one. Needs level 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPolicyChange {
+    pub topic_id: TopicId,
+    /// `None` once the copy has the source's policy again.
+    pub change: Option<PolicyChange>,
+}
+
+/// The source of a stopped topic mirrors it, and has caught up. Needs level 3.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorTopicReturned {
+    pub topic_id: TopicId,
 }

@@ -586,6 +586,7 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let request = RecordSourceClusterIdRequest {
         mirror: args.word(0).to_owned(),
         cluster_id: args.word(1).to_owned(),
+        is_rebuilt: false,
     };
     let decision = script.image.decide_record_source_cluster_id(&request);
     finish(script, decision, |_| vec!["= known".to_owned()])

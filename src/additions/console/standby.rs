@@ -279,10 +279,12 @@ impl Takeover {
                     Clusters::MIRROR,
                 ))
             },
-            None if stopped.is_drain_abandoned() => StandbyOutcome::failure(
-                &Clusters::MIRROR.fill(standby::wording::switchover::ABANDONED),
-                failures,
-            ),
+            None if stopped.is_drain_abandoned() || stopped.needs_choice() => {
+                StandbyOutcome::failure(
+                    &Clusters::MIRROR.fill(standby::wording::switchover::ABANDONED),
+                    failures,
+                )
+            }
             Some(_) | None => StandbyOutcome::failure(
                 "Errors occurred during the move to the destination.",
                 failures,

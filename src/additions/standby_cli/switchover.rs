@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mirror::problem::Clusters;
 use operations::outcome::OperationError;
+use operations::request::{Deletions, TopicRequest};
 use operations::stop;
 use operations::stop::drain::DrainProgress;
 use standby::codes::StandbyNotice;
@@ -51,6 +52,10 @@ pub struct Arguments {
     /// Move even though the standby is NOT READY
     #[arg(long)]
     force: bool,
+    /// apply or keep: what becomes of topics and groups that were deleted on Kafka, and of its
+    /// delayed settings that keep less [default: refuse if there are any]
+    #[arg(long, value_name = "CHOICE")]
+    deletions: Option<Deletions>,
     #[command(flatten)]
     connection: connection::StandbyOptions,
     #[command(flatten)]
@@ -65,7 +70,7 @@ pub async fn run(machine: Arc<dyn Machine>, arguments: &Arguments) -> ExitCode {
 
 async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
     let connection = &arguments.connection.connect(dialog.machine()).await?;
-    let standby = failover::describe(dialog, connection).await?;
+    let mut standby = failover::describe(dialog, connection).await?;
     if standby.has_stopped() {
         let stopped = Box::pin(failover::continue_stop(dialog, connection, &standby)).await?;
         let verifying = standby::switchover::verify(&connection.admin, &standby, stopped);
@@ -83,9 +88,13 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
         .await?;
     let draining = dialog.cancellable(interruptible(arguments.timeout, show_drain));
     let stopping = dialog.cancellable(with_progress("Stopping", Duration::MAX));
-    let request = standby.stop_request();
+    let request = TopicRequest { deletions: arguments.deletions, ..standby.stop_request() };
     let stop = stop::after_drain(&connection.admin, &request, None, draining, stopping);
     let stopped = Box::pin(failover::unless_blocked(dialog, connection, stop)).await?;
+    if stopped.needs_choice() {
+        let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
+        return Err(Halt::Refused(dialog.record_errors(failures)));
+    }
     if stopped.is_drain_abandoned() {
         let failures = wording::outcome::failures(&stopped.outcome.failures, &connection.mirror);
         let mut lines = vec![dialog.record_errors(failures)];
@@ -96,6 +105,9 @@ async fn switch_over(dialog: &Dialog, arguments: &Arguments) -> DialogResult {
             connection.command("failover --force")
         ));
         return Err(Halt::failed(&lines));
+    }
+    if arguments.deletions == Some(Deletions::Apply) {
+        standby.deleted_topics.clear();
     }
     Box::pin(failover::conclude(dialog, connection, &standby, &stopped)).await
 }

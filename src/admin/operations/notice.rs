@@ -83,6 +83,11 @@ codes! {
         ForwardedWritesHeld = "forwarded-writes-held",
         RareWrites { partitions: PartitionsByTopic } = "rare-writes",
         WrittenAfterDrain = "written-after-drain",
+        DeletionsWait { deletions: List<Notice> } = "deletions-wait",
+        DeletedTopics { topics: List<String> } = "deleted-topics",
+        DeletedGroups { groups: List<String> } = "deleted-groups",
+        WaitingSettings { topics: List<String>, settings: Vec<String> } = "waiting-settings",
+        DeletedRecordsRemain { partitions: PartitionsByTopic } = "deleted-records-remain",
 
         // What a drain waits for.
         AwaitsFirstResponse = "awaits-first-response",

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
+use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, WaitingDeletion};
 
 use super::admin::{TopicOutcome, TopicPreview};
 use super::note::Note;
+use super::partitions::PartitionsByTopic;
 use super::request::LocalRecordsPolicy;
 use super::stop::activity::Activity;
 use super::wait::WaitError;
@@ -55,6 +56,10 @@ pub enum OperationError {
     },
     /// Nothing was stopped: these partitions of the source are or may be below their minimum ISR.
     BelowMinIsr(Vec<SourcePartitionStatus>),
+    /// Nothing was stopped, because the operator must choose what becomes of these.
+    DeletionsWait(Vec<WaitingDeletion>),
+    /// After a drain, these partitions still have records that the source has deleted.
+    DeletedRecordsRemain(PartitionsByTopic),
     /// The stop is recorded, but was not seen to complete.
     StopPending(WaitError),
     /// The topics of a drain had been stopped earlier, and the source does not respond.

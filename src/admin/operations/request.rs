@@ -1,5 +1,7 @@
 //! Which topics of which mirror an operation applies to.
 
+use std::str::FromStr;
+
 use config::StartPosition;
 use config::schema::split_list;
 use mirror::patterns::is_literal;
@@ -35,12 +37,21 @@ pub struct TopicRequest<'a> {
     pub redirect_clients: bool,
     /// Where a start begins to copy new topics, instead of `mirror.start.position`.
     pub from: Option<StartPosition>,
+    /// What a drain does with the source's deletions. Without a choice, it fails if there are any.
+    pub deletions: Option<Deletions>,
 }
 
 impl<'a> TopicRequest<'a> {
     /// Excludes nothing, and leaves the clients where they are.
     pub fn new(mirror: &'a str, topics: &'a TopicSelector) -> TopicRequest<'a> {
-        TopicRequest { mirror, topics, exclude: &[], redirect_clients: false, from: None }
+        TopicRequest {
+            mirror,
+            topics,
+            exclude: &[],
+            redirect_clients: false,
+            from: None,
+            deletions: None,
+        }
     }
 }
 
@@ -51,4 +62,26 @@ pub enum LocalRecordsPolicy {
     Keep,
     /// They are discarded.
     Discard,
+}
+
+/// What a drain does with the topics and groups that the source has deleted, and with its settings
+/// that keep less and still wait for the deletion delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deletions {
+    /// Clients find the destination as they have left the source.
+    Apply,
+    /// The destination keeps what it has, as in a failover.
+    Keep,
+}
+
+impl FromStr for Deletions {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Deletions, &'static str> {
+        match text {
+            "apply" => Ok(Deletions::Apply),
+            "keep" => Ok(Deletions::Keep),
+            _ => Err("use apply or keep"),
+        }
+    }
 }

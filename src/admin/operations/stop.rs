@@ -2,6 +2,7 @@
 //! continues without this client.
 
 pub mod activity;
+mod deletions;
 mod discovery;
 pub mod drain;
 pub mod groups;
@@ -140,11 +141,14 @@ async fn stop(
         outcome.failures.push(OperationError::SourceUnavailable);
     }
     if !grown.is_empty() {
-        if was_drain_skipped {
+        if was_drain_skipped && !source::precede_a_drain(&grown, &description.rows) {
             outcome.failures.push(OperationError::SourceAhead(grown));
         } else {
             outcome.notes.push(Note::SourceAhead(grown));
         }
+    }
+    if is_drained {
+        outcome.failures.extend(deletions::remaining_records(&before, &description.rows));
     }
     gaps::add_groups(admin, &mut description.rows).await;
     keep_gap_reasons(&before, &mut description.rows);

@@ -143,8 +143,12 @@ async fn perform(
     match &plan.action {
         MirrorsAction::Create { mirror, config } => create(admin, mirror, config).await,
         MirrorsAction::Start { mirror, topics, exclude, mode } => {
-            let request =
-                TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
+            let request = TopicRequest {
+                exclude,
+                redirect_clients,
+                from: arguments.from,
+                ..TopicRequest::new(mirror, topics)
+            };
             Box::pin(start_topics(admin, &request, mode, arguments.wait, verbosity)).await
         }
         MirrorsAction::Stop { mirror, topics, mode } => {

@@ -1,9 +1,34 @@
 //! Says what a drain is waiting for, and what the operator can do about it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use mirror::problem::List;
 use operations::notice::Notice;
 use operations::partitions::PartitionsByTopic;
 use operations::stop::activity::{Activity, GroupActivity, PartitionActivity, QuietPeriod};
+use protocol::messages::check_mirror_source_response::WaitingDeletion;
+
+/// Asks what becomes of the source's deletions. The operator decides by these lists, so they are
+/// complete.
+pub fn question(deletions: &[WaitingDeletion]) -> Notice {
+    let deleted = deletions.iter().filter(|deletion| !deletion.deleted_id.is_nil());
+    let topics = List::complete(deleted.map(|deletion| deletion.topic_name.clone())).non_empty();
+    let groups = deletions.iter().flat_map(|deletion| deletion.groups.iter().cloned());
+    let groups = List::complete(groups.collect::<BTreeSet<_>>()).non_empty();
+    let mut settings: BTreeMap<&[String], Vec<String>> = BTreeMap::new();
+    for deletion in deletions.iter().filter(|deletion| !deletion.settings.is_empty()) {
+        settings.entry(&deletion.settings).or_default().push(deletion.topic_name.clone());
+    }
+
+    let topics = topics.map(|topics| Notice::DeletedTopics { topics });
+    let groups = groups.map(|groups| Notice::DeletedGroups { groups });
+    let settings = settings.into_iter().map(|(settings, topics)| Notice::WaitingSettings {
+        topics: List::complete(topics),
+        settings: settings.to_vec(),
+    });
+    let deletions = List::complete(topics.into_iter().chain(groups).chain(settings));
+    Notice::DeletionsWait { deletions }
+}
 
 /// Completes "Waiting for".
 pub fn activity(activity: &Activity) -> Notice {

@@ -69,6 +69,10 @@ fn notices(error: &OperationError, mirror: &str) -> Vec<Notice> {
             }
         }
         OperationError::BelowMinIsr(partitions) => min_isr::refusal(partitions),
+        OperationError::DeletionsWait(deletions) => drain::question(deletions),
+        OperationError::DeletedRecordsRemain(partitions) => {
+            Notice::DeletedRecordsRemain { partitions: partitions.clone() }
+        }
         OperationError::StopPending(cause) => {
             Notice::StopPending { cause: why_pending(cause).into() }
         }

@@ -1,12 +1,13 @@
 //! Delays the deletions that a copy takes over from its source (`mirror.deletion.delay.ms`), so
 //! that an operator can pause or stop the mirror after a mistake there.
 //!
-//! Nothing here is stored. A new leader or coordinator sees each change as new and waits the whole
+//! No time is stored. A new leader or coordinator sees each change as new and waits the whole
 //! delay again, which is never too short.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use protocol::ids::{Offset, TimestampMs};
+use serde::{Deserialize, Serialize};
 
 /// The setting that says whether retention and compaction apply.
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -57,6 +58,16 @@ impl DelayedStarts {
         let due = |seen: TimestampMs| TimestampMs(seen.0.saturating_add(delay_ms));
         Some((due(self.moves.front()?.1), due(last.1)))
     }
+}
+
+/// A waiting change between two values of `cleanup.policy` that have nothing in common. The copy
+/// has neither meanwhile, so both are stored. This is a part of a metadata record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PolicyChange {
+    /// The copy's last policy. The source may return to it without a wait.
+    pub former: String,
+    /// The source's policy.
+    pub wanted: String,
 }
 
 /// Whether a topic may lose records that it would have kept, if a setting changes like this.

@@ -19,6 +19,7 @@ mod rating;
 pub mod remedy;
 mod rules;
 pub mod standby;
+mod stopped;
 pub mod waivers;
 pub(crate) mod wire;
 
@@ -66,12 +67,12 @@ impl Readiness {
         self.findings.iter().filter(|finding| self.needs_fixing(finding))
     }
 
-    /// The other faults. They no longer matter after a failover.
+    /// The other faults. After a failover, only those matter that it has left behind.
     pub fn warnings(&self) -> impl Iterator<Item = &Finding> {
         self.findings.iter().filter(|finding| {
             finding.severity != Severity::Ok
                 && !self.needs_fixing(finding)
-                && !self.verdict.is_stopped()
+                && (!self.verdict.is_stopped() || stopped::is_left_behind(&finding.problem))
         })
     }
 

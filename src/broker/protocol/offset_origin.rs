@@ -20,6 +20,9 @@ pub enum OffsetAuthor {
     Mirror = 2,
 }
 
+/// The [`OffsetOrigin::missing_ms`] with which a mirror has a copy removed at once.
+pub const MISSING_FOR_GOOD: i64 = i64::MAX;
+
 /// The history of one group's offset in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetOrigin {

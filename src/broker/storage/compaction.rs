@@ -146,6 +146,7 @@ impl CompactionJob {
             // The first ones may have been deleted since.
             let segments = self.segments_from(done);
             if segments.is_empty() {
+                self.view.set_kept_tombstone_bytes(rules.kept_tombstone_bytes as u64);
                 return Ok(Compacted { end: latest.end(), bytes_before, bytes_after });
             }
             let limit = if files.space.is_full() { GROUP_BYTES_WHEN_FULL } else { u32::MAX };

@@ -160,6 +160,7 @@ pub struct ReadView {
     /// above the high watermark. `i64::MAX` if there is none.
     first_unstable: AtomicI64,
     truncations: AtomicU64,
+    kept_tombstone_bytes: AtomicU64,
     incarnation: AtomicU64,
     fenced: AtomicU64,
     serving: AtomicU64,
@@ -198,6 +199,7 @@ impl ReadView {
             high_watermark: AtomicI64::new(0),
             first_unstable: AtomicI64::new(i64::MAX),
             truncations: AtomicU64::new(0),
+            kept_tombstone_bytes: AtomicU64::new(0),
             incarnation: AtomicU64::new(0),
             fenced: AtomicU64::new(0),
             serving: AtomicU64::new(Serving::OFFLINE.to_word()),
@@ -518,6 +520,17 @@ impl ReadView {
         if let Some(listener) = listener {
             listener();
         }
+    }
+
+    /// The size of the keys of the tombstones that the last compaction has kept for a failback.
+    /// It is 0 until the log is compacted for the first time after it was opened.
+    #[must_use]
+    pub fn kept_tombstone_bytes(&self) -> u64 {
+        self.kept_tombstone_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_kept_tombstone_bytes(&self, bytes: u64) {
+        self.kept_tombstone_bytes.store(bytes, Ordering::Relaxed);
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mirror::problem::Clusters;
-use operations::request::{TopicRequest, TopicSelector};
+use operations::request::{Deletions, TopicRequest, TopicSelector};
 use operations::wait::WaitOptions;
 use operations::{catch_up, stop};
 
@@ -99,7 +99,10 @@ impl MirroredPair {
 
     fn stop_topics(&self, drain_timeout: Option<Duration>) -> Result<()> {
         let topics = TopicSelector::parse(ALL_TOPICS);
-        let request = TopicRequest::new(Self::MIRROR, &topics);
+        let request = TopicRequest {
+            deletions: Some(Deletions::Apply),
+            ..TopicRequest::new(Self::MIRROR, &topics)
+        };
         let failures = self.destination.admin(async |admin| {
             let options = WaitOptions::silent(TIMEOUT);
             let stopped = match drain_timeout {

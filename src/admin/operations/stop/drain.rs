@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::activity::{Activity, GroupActivity, PartitionActivity};
+use super::deletions::DeletionCheck;
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
 use super::source::{end, ends};
@@ -108,20 +109,20 @@ async fn poll(
     let mut copy_offsets = false;
     let mut forwards_reported = false;
     let mut was_running = false;
+    let mut deletions = DeletionCheck::new(request.deletions);
     loop {
         let sent = Instant::now();
         let gap_topics = drain.periods.topics_to_measure();
         let query = if copy_offsets { Query::CopyOffsetsFirst } else { Query::CheckOnly };
-        let (status, rows) = match sample(admin, request, gap_topics, query).await {
-            Ok(sample) => sample,
-            Err(error) if error.refusal_code().is_some() => return Err(error),
-            Err(error) => {
-                let errors = vec![Problem::other(format!("{error:#}")).encode()];
-                (SourceStatus { errors, ..SourceStatus::default() }, Vec::new())
-            }
-        };
+        let sampled = sample(admin, request, gap_topics, query, deletions.request(copy_offsets));
+        let (mut status, rows) = sampled.await.or_else(failed_sample)?;
         if let Some(failure) = refuse_below_min_isr(&status, &rows) {
             return Ok(failure.into());
+        }
+        if let Some(question) =
+            Box::pin(deletions.on_status(admin, &mut status, copy_offsets)).await?
+        {
+            return Ok(question.into());
         }
         let is_running = !rows.iter().all(PartitionRow::has_left_source);
         if was_running && !is_running && !rows.is_empty() && !status.errors.is_empty() {
@@ -169,6 +170,15 @@ async fn poll(
     }
 }
 
+/// Turns the failure of a [`sample`] into an error of the source, unless the cluster has refused.
+fn failed_sample(error: client::Error) -> Result<(SourceStatus, Vec<PartitionRow>)> {
+    if error.refusal_code().is_some() {
+        return Err(error);
+    }
+    let errors = vec![Problem::other(format!("{error:#}")).encode()];
+    Ok((SourceStatus { errors, ..SourceStatus::default() }, Vec::new()))
+}
+
 /// Fails the drain if source partitions are below their minimum ISR. Waiting would not help: they
 /// stay so until an operator repairs the source.
 fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<OperationError> {
@@ -199,6 +209,7 @@ async fn sample(
     request: &TopicRequest<'_>,
     gap_topics: Vec<String>,
     query: Query,
+    check: SourceCheck,
 ) -> Result<(SourceStatus, Vec<PartitionRow>)> {
     let options =
         DescribeMirrorDetailsRequest { write_gap_topics: gap_topics, ..Default::default() };
@@ -209,7 +220,7 @@ async fn sample(
         Query::CheckOnly => CHECK_TIMEOUT_MS,
         Query::CopyOffsetsFirst => COPY_TIMEOUT_MS,
     };
-    let check = SourceCheck { timeout_ms, include_groups: true, ..Default::default() };
+    let check = SourceCheck { timeout_ms, include_groups: true, ..check };
     let status = match query {
         Query::CheckOnly => admin.check_source(request, check).await?,
         Query::CopyOffsetsFirst => {

@@ -9,6 +9,7 @@ use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::{SourcePartitionStatus, SourceStatus};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::QUIET_PERIOD_MIN;
 use crate::admin::MirrorAdmin;
 use crate::request::TopicRequest;
 use crate::rows::PartitionRow;
@@ -103,6 +104,22 @@ impl StopObservation {
     pub fn may_grow(&self, topic: &str) -> bool {
         self.is_unconfirmed || self.growing.contains(topic) || self.below_min_isr.contains(topic)
     }
+}
+
+/// Whether these topics were stopped before the drain of another topic began. Such a drain only
+/// notes that their source is ahead, and must do the same when it is repeated. The partitions of
+/// one stop have slightly different times, but a drain lasts for a quiet period.
+pub(super) fn precede_a_drain(topics: &[String], rows: &[PartitionRow]) -> bool {
+    let earlier = rows.iter().filter(|row| topics.contains(&row.topic));
+    let Some(stopped_ms) = earlier.filter_map(|row| row.stop.failover.time_ms).max() else {
+        return false;
+    };
+    let is_drained_later = |row: &PartitionRow| {
+        let since =
+            row.stop.failover.time_ms.and_then(|time| u64::try_from(time - stopped_ms).ok());
+        row.stop.is_complete && since.map(Duration::from_millis) >= Some(QUIET_PERIOD_MIN)
+    };
+    rows.chunk_by(|a, b| a.topic == b.topic).any(|topic| topic.iter().all(is_drained_later))
 }
 
 /// The partitions that are MIRRORING.

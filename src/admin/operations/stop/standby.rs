@@ -21,6 +21,11 @@ impl Stopped {
             [OperationError::DrainAbandoned { .. } | OperationError::BelowMinIsr(_)]
         )
     }
+
+    /// Whether a drain has stopped nothing, because its operator must choose first.
+    pub fn needs_choice(&self) -> bool {
+        matches!(self.outcome.failures[..], [OperationError::DeletionsWait(_)])
+    }
 }
 
 /// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the

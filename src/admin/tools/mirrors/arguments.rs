@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use operations::request::Deletions;
 use wording::importance::Verbosity;
 
 /// The heading of the options that KIP-1279 does not have.
@@ -43,7 +44,8 @@ Exit codes:
   1  failure; the reason is on standard error. This includes:
      - --wait was interrupted, or --stop took over 30 s without it; the cluster
        continues the work
-     - --drain was interrupted or timed out; the topics are still mirrored
+     - --drain was interrupted, timed out or needs --deletions; the topics are
+       still mirrored
      - a client wrote to the source just after --drain had finished waiting
   2  --verify found a difference";
 
@@ -156,6 +158,10 @@ pub struct Arguments {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) timeout: Option<Duration>,
+    /// With --drain: apply or keep. Says what becomes of topics and groups that the source has
+    /// deleted, and of its delayed settings that keep less [default: fail if there are any]
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "CHOICE")]
+    pub(super) deletions: Option<Deletions>,
     /// With --verify: count a copy that lags or is PARTIAL as different
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) complete: bool,

@@ -158,6 +158,9 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     if (arguments.quiet_period.is_some() || arguments.timeout.is_some()) && !arguments.drain {
         return refuse("--quiet-period and --timeout are only valid with --drain");
     }
+    if arguments.deletions.is_some() && !arguments.drain {
+        return refuse("--deletions is only valid with --drain");
+    }
     if arguments
         .timeout
         .is_some_and(|timeout| timeout <= arguments.quiet_period.unwrap_or(QUIET_PERIOD_MIN))
@@ -371,6 +374,7 @@ mod tests {
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
         assert!(stop("--timeout 5s").ends_with("only valid with --drain"));
+        assert!(stop("--deletions keep").ends_with("only valid with --drain"));
         assert!(stop("--drain --timeout 5s --quiet-period 1m").contains("must be longer"));
         assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);

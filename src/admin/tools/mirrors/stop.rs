@@ -42,6 +42,7 @@ pub(super) async fn run(
         StopMode::Drain { quiet_period, timeout } => {
             let on_progress = move |progress| show_drain(progress, verbosity);
             let draining = waiting::interruptible(timeout.unwrap_or(Duration::MAX), on_progress);
+            let request = &TopicRequest { deletions: arguments.deletions, ..*request };
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };

@@ -87,6 +87,11 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::SourceMinIsrDenied { .. }
         | Notice::RareWrites { .. }
         | Notice::WrittenAfterDrain
+        | Notice::DeletionsWait { .. }
+        | Notice::DeletedTopics { .. }
+        | Notice::DeletedGroups { .. }
+        | Notice::WaitingSettings { .. }
+        | Notice::DeletedRecordsRemain { .. }
         | Notice::AwaitsFirstResponse
         | Notice::AwaitsSource { .. }
         | Notice::AwaitsRetry { .. }

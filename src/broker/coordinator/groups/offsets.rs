@@ -12,12 +12,13 @@ use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
-use protocol::offset_origin::OffsetOrigin;
+use protocol::offset_origin::{MISSING_FOR_GOOD, OffsetOrigin};
 use protocol::transaction::TransactionGuard;
 
 use super::commands::Committer;
 use super::mirrored::{is_from_owner, next_origin, partition_id, truncation_of_commit};
 use super::offset_store::{CommittedOffset, OffsetPlace, name_of};
+use super::removal::{Removal, RemovalReply};
 use super::{Context, GroupMachine, GroupResponse, Groups, OffsetName, Pending, records};
 use crate::machine::{
     CoordinatorEffect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
@@ -191,6 +192,11 @@ pub(super) fn store(
 ) {
     if commit.offsets.is_empty() {
         return cx.reply(to, GroupResponse::CommitOffsets(commit.response));
+    }
+    if commit.offsets.iter().all(|(_, offset)| offset.origin.missing_ms == MISSING_FOR_GOOD) {
+        let offsets = commit.places().map(|place| name_of(group_id, place)).collect();
+        let removal = Removal { offsets, ..Removal::default() };
+        return cx.remove(removal, RemovalReply::Copies(to, commit));
     }
     let records = commit
         .offsets

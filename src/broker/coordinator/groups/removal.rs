@@ -14,6 +14,7 @@ use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use super::mirrored::partition_id;
 use super::offset_access::Retention;
 use super::offset_store::{CommittedOffset, OffsetPlace, first_name_of, name_of};
+use super::offsets::PendingCommit;
 use super::{
     Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
 };
@@ -34,6 +35,8 @@ pub(super) enum RemovalReply {
     Nobody,
     DeleteGroup(RequestId),
     DeleteOffsets(RequestId, OffsetDeleteResponse),
+    /// A mirror removes copies that its source has deleted.
+    Copies(RequestId, PendingCommit),
     TopicsDeleted(RequestId),
     Removed(RequestId, BTreeSet<String>),
 }
@@ -49,6 +52,9 @@ impl RemovalReply {
                         OffsetDeleteResponse { error_code: code.code(), ..Default::default() };
                 }
                 cx.reply(to, GroupResponse::DeleteOffsets(response));
+            }
+            RemovalReply::Copies(to, commit) => {
+                cx.reply(to, GroupResponse::CommitOffsets(commit.into_response(code)));
             }
             RemovalReply::Removed(to, group_ids) => {
                 let result = if code == ErrorCode::None { Ok(group_ids) } else { Err(code) };

@@ -39,6 +39,8 @@ pub(super) struct CompactionRules<'a> {
     pub(super) tombstones_kept_from: Option<Offset>,
     /// Whether tombstones and markers stay although their time has passed.
     pub(super) keeps_expired: bool,
+    /// The size of the keys of the tombstones that `tombstones_kept_from` has kept so far.
+    pub(super) kept_tombstone_bytes: usize,
 }
 
 /// Which records belong to aborted transactions.
@@ -87,6 +89,7 @@ impl<'a> CompactionRules<'a> {
             delete_retention_ms: i64::MAX,
             tombstones_kept_from: None,
             keeps_expired: false,
+            kept_tombstone_bytes: 0,
         }
     }
 
@@ -113,14 +116,19 @@ impl<'a> CompactionRules<'a> {
             .is_none_or(|from| header.last_offset() < from && !header.is_transactional());
         let keeps_tombstones =
             !expires || header.delete_horizon().is_none_or(|horizon| self.keeps_until(horizon));
+        let mut tombstone_bytes = 0;
         let kept = batch.filtered(|record| {
             if is_aborted || record.offset >= self.latest.end() {
                 return !is_aborted;
             }
             let Some(key) = record.key.as_deref() else { return false };
-            self.latest.get(key).is_none_or(|newest| newest <= record.offset)
-                && (record.value.is_some() || keeps_tombstones)
+            let is_newest = self.latest.get(key).is_none_or(|newest| newest <= record.offset);
+            if is_newest && record.value.is_none() && !expires {
+                tombstone_bytes += key.len();
+            }
+            is_newest && (record.value.is_some() || keeps_tombstones)
         });
+        self.kept_tombstone_bytes += tombstone_bytes;
         let kept = kept.map_err(Error::from_batch_error)?;
         if kept.is_empty() {
             let may_come_again =

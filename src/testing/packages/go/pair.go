@@ -66,7 +66,7 @@ func (p *MirroredPair) FailOver(t testing.TB) map[string]any {
 // groups are copied, and then fails over.
 func (p *MirroredPair) FailOverAfterDrain(t testing.TB) map[string]any {
 	t.Helper()
-	return p.failOver(t, "--drain")
+	return p.failOver(t, "--drain", "--deletions=apply")
 }
 
 // Stop ends both clusters and deletes their data.
@@ -91,9 +91,9 @@ func (p *MirroredPair) catchUp() error {
 	return err
 }
 
-func (p *MirroredPair) failOver(t testing.TB, how string) (report map[string]any) {
+func (p *MirroredPair) failOver(t testing.TB, how ...string) (report map[string]any) {
 	t.Helper()
-	text, err := p.run("", "--stop", "--topics", ".*", how, "--json")
+	text, err := p.run("", append(how, "--stop", "--topics", ".*", "--json")...)
 	must(t, err)
 	p.hasFailedOver.Store(true)
 	must(t, json.Unmarshal([]byte(text), &report))

@@ -41,8 +41,8 @@ class MirroredPair {
 
   /** @param {{ drain?: boolean, timeoutMs?: number }} options */
   async failOver({ drain = false, timeoutMs } = {}) {
-    const how = drain ? '--drain' : '--wait'
-    const report = await this.#run(['--stop', '--topics', '.*', how, '--json'], timeoutMs)
+    const how = drain ? ['--drain', '--deletions=apply'] : ['--wait']
+    const report = await this.#run(['--stop', '--topics', '.*', ...how, '--json'], timeoutMs)
     this.#hasFailedOver = true
     return JSON.parse(report)
   }

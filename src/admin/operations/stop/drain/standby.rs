@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use mirror::problem::Problem;
+use protocol::messages::check_mirror_source_request::SourceCheck;
 use protocol::messages::check_mirror_source_response::SourcePartitionStatus;
 use tokio::time::Instant;
 
@@ -32,7 +33,8 @@ pub(super) async fn settle(
     loop {
         tokio::time::sleep(HOLD_PAUSE).await;
         let sent = Instant::now();
-        let (status, rows) = match sample(admin, request, Vec::new(), Query::CheckOnly).await {
+        let sampled = sample(admin, request, Vec::new(), Query::CheckOnly, SourceCheck::default());
+        let (status, rows) = match sampled.await {
             Ok(sample) => sample,
             Err(error) => return vec![Activity::StepFailed(Problem::other(error))],
         };

@@ -46,8 +46,8 @@ class MirroredPair:
         With `drain` it first waits until the source's clients have left, and all records and
         offsets of groups are copied. Returns the report of `kafka-mirrors --stop --json`.
         """
-        how = "--drain" if drain else "--wait"
-        report = self._run("--stop", "--topics", ".*", how, "--json", timeout=timeout)
+        how = ["--drain", "--deletions=apply"] if drain else ["--wait"]
+        report = self._run("--stop", "--topics", ".*", *how, "--json", timeout=timeout)
         self._has_failed_over = True
         return dict(json.loads(report))
 

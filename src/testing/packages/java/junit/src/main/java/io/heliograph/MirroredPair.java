@@ -72,7 +72,9 @@ public final class MirroredPair implements AutoCloseable {
      * left, and all records and offsets of groups are copied.
      */
     public Map<String, Object> failOver(boolean drain, Duration timeout) {
-        var report = onAllTopics(timeout, "--stop", drain ? "--drain" : "--wait", "--json");
+        var report = drain
+                ? onAllTopics(timeout, "--stop", "--drain", "--deletions=apply", "--json")
+                : onAllTopics(timeout, "--stop", "--wait", "--json");
         hasFailedOver = true;
         return Json.read(report);
     }

@@ -1,0 +1,115 @@
+//! Finds what a drain must ask about: the topics and groups that the source has deleted and this
+//! cluster still has, and the settings that wait for the deletion delay. Any of them may be an
+//! accident, and a source that has lost its offsets looks as if its groups were deleted.
+
+use std::collections::BTreeMap;
+
+use mirror::patterns::PatternSet;
+use protocol::ids::{TopicId, TopicName};
+use protocol::messages::check_mirror_source_request::SourceCheck;
+use protocol::messages::check_mirror_source_response::WaitingDeletion;
+
+use super::context::MirrorContext;
+use super::error::Error;
+use super::offsets::expiry;
+use super::source::{self, CallError, SOURCE_TIMEOUT};
+use super::sync_status::OffsetSyncReason;
+use super::{locate, settings};
+
+/// Selects topics by their names.
+type Selection<'a> = &'a (dyn Fn(&str) -> bool + Sync);
+
+/// The deletions in the topics of `check`. Only the mirror's coordinator knows the settings.
+pub(crate) async fn find(
+    context: &MirrorContext,
+    check: &SourceCheck,
+) -> Result<Vec<WaitingDeletion>, Error> {
+    let patterns = PatternSet::new(&check.patterns)?;
+    let is_named = |name: &str| check.topics.iter().any(|topic| topic == name);
+    let is_selected = |name: &str| patterns.matches(name) || is_named(name);
+    let mut settings = current_settings(context, &is_selected).await?;
+    let mut groups = deleted_groups(context, &is_selected).await?;
+
+    let image = context.host.image();
+    let mut deletions = Vec::new();
+    for topic in image.mirror_topics(context.mirror()).filter(|topic| is_selected(&topic.name)) {
+        // An operator who names such a copy has chosen to use it.
+        let is_deleted = image.is_deleted_copy(topic) && !is_named(&topic.name);
+        let deletion = WaitingDeletion {
+            topic_name: topic.name.to_string(),
+            deleted_id: if is_deleted { topic.id.0 } else { TopicId::ZERO.0 },
+            settings: settings.remove(&topic.id).unwrap_or_default(),
+            groups: groups.remove(&topic.id).unwrap_or_default(),
+        };
+        if is_deleted || !deletion.settings.is_empty() || !deletion.groups.is_empty() {
+            deletions.push(deletion);
+        }
+    }
+    Ok(deletions)
+}
+
+/// Like [`waiting_settings`], without the changes that the source has taken back since the last
+/// sync.
+async fn current_settings(
+    context: &MirrorContext,
+    is_selected: Selection<'_>,
+) -> Result<BTreeMap<TopicId, Vec<String>>, Error> {
+    if waiting_settings(context, is_selected).is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let config = context.host.image().mirror_config(context.mirror())?;
+    let copied = locate::copied_topics(context).await;
+    // After a failure, the earlier findings still hold. The periodic sync reports it.
+    drop(Box::pin(settings::sync(context, &config, &copied, &OffsetSyncReason::Periodic)).await);
+    Ok(waiting_settings(context, is_selected))
+}
+
+fn waiting_settings(
+    context: &MirrorContext,
+    is_selected: Selection<'_>,
+) -> BTreeMap<TopicId, Vec<String>> {
+    let image = context.host.image();
+    let topics = image.followed_topics(context.mirror()).filter(|topic| is_selected(&topic.name));
+    let mut found = BTreeMap::new();
+    for topic in topics {
+        let delayed = context.shared.syncs.topic(topic.id).delayed_settings;
+        if delayed.is_empty() {
+            continue;
+        }
+        let explicit = image.configs.topic_settings(&topic.name);
+        let ours = settings::effective(explicit, context.host.settings().broker());
+        found.insert(topic.id, delayed.pending(topic, &ours));
+    }
+    found.retain(|_, settings| !settings.is_empty());
+    found
+}
+
+/// The groups that have copied offsets in each topic, and lack them at the source. This compares
+/// the stored offsets, because a coordinator that has restarted has seen no group vanish.
+async fn deleted_groups(
+    context: &MirrorContext,
+    is_selected: Selection<'_>,
+) -> Result<BTreeMap<TopicId, Vec<String>>, Error> {
+    let image = context.host.image();
+    let topics = image.followed_topics(context.mirror()).filter(|topic| is_selected(&topic.name));
+    let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
+    let mut found: BTreeMap<TopicId, Vec<String>> = BTreeMap::new();
+    if names.is_empty() {
+        return Ok(found);
+    }
+
+    let config = image.mirror_config(context.mirror())?;
+    context.client.refresh(SOURCE_TIMEOUT).await.map_err(CallError::from)?;
+    let scan = source::scan(&context.client, Some(&names), SOURCE_TIMEOUT).await?;
+    let scan = scan.with_local_ids(&image);
+    for (group, offsets) in Box::pin(expiry::deleted(context, &config, &scan, is_selected)).await?
+    {
+        for id in offsets.keys() {
+            let groups = found.entry(id.topic_id).or_default();
+            if groups.last() != Some(&group) {
+                groups.push(group.clone());
+            }
+        }
+    }
+    Ok(found)
+}
