@@ -26,7 +26,7 @@ use super::offsets::expiry;
 use super::offsets::group_settings::{self, ErrorReporting};
 use super::source::scan::MetadataScan;
 use super::sync_status::{OffsetSyncReason, StepResult, UncopiedOffsets};
-use super::{guard, locate, settings};
+use super::{guard, locate, round_trip, settings};
 
 /// Runs all steps once.
 pub async fn run(context: MirrorContext) {
@@ -72,6 +72,7 @@ pub async fn run(context: MirrorContext) {
     drop(copy_offsets(&context, &OffsetSyncReason::Periodic).await);
     record(SyncStep::Epochs, epochs::sync(&context, &scan).await.map(|()| None));
     Box::pin(expiry::sync(&context, &config, &scan)).await;
+    Box::pin(round_trip::sync(&context)).await;
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns
@@ -84,11 +85,12 @@ pub async fn before_stop(
     purpose: &OffsetSyncReason,
 ) -> Result<UncopiedOffsets, Error> {
     let permit = context.shared.offset_copies.acquire().await;
-    let (config, _scan) = scan_source(context).await?;
+    let (config, scan) = scan_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
     let result = settings::sync(context, &config, &copied, purpose).await;
+    Box::pin(expiry::remove_deleted(context, &config, scan, purpose)).await?;
     drop(permit);
     // This also finds the share groups that are new.
     let uncopied = copy_offsets(context, purpose).await;

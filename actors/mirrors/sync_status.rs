@@ -95,6 +95,11 @@ pub enum OffsetSyncReason {
 }
 
 impl OffsetSyncReason {
+    /// Whether the topic is about to be stopped.
+    pub(super) fn drains(&self, topic: &str) -> bool {
+        matches!(self, OffsetSyncReason::Drain { .. }) && self.covers(topic)
+    }
+
     /// Whether the operator has chosen to apply what the source has deleted in this topic.
     pub(super) fn applies_deletions(&self, topic: &str) -> bool {
         matches!(self, OffsetSyncReason::Drain { applies_deletions: true, .. })

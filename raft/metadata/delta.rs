@@ -100,6 +100,7 @@ impl MetadataDelta {
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
             | MetadataRecord::MirrorTopicLoss(_)
+            | MetadataRecord::MirrorPolicyChange(_)
             | MetadataRecord::MirrorSourceEnd(_)
             | MetadataRecord::MirrorOffsetsCopied(_)
             | MetadataRecord::MirrorSourceTopicId(_)
@@ -128,6 +129,7 @@ impl MetadataDelta {
             }
             MetadataRecord::Swap(r) => self.note_mirror_topic(before, r.topic_id),
             MetadataRecord::MirrorTopicRemoved(r) => self.note_mirror_topic(before, r.topic_id),
+            MetadataRecord::MirrorTopicReturned(r) => self.note_mirror_topic(before, r.topic_id),
             MetadataRecord::MirrorPartitionStopped(r) => {
                 self.note_partition(r.topic_id, r.partition);
             }

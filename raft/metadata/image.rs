@@ -131,6 +131,8 @@ impl MetadataImage {
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::MirrorQuota(r) => self.quotas.replay_copy(r),
             MetadataRecord::MirrorTopicLoss(r) => self.mirrors.replay_loss(r),
+            MetadataRecord::MirrorPolicyChange(r) => self.last_known.replay_policy_change(r),
+            MetadataRecord::MirrorTopicReturned(r) => self.replay_topic_returned(r.topic_id)?,
             MetadataRecord::MirrorSourceEnd(r) => self.last_known.replay_end(r),
             MetadataRecord::MirrorOffsetsCopied(r) => self.last_known.replay_offset_copy(r),
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),

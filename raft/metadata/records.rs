@@ -19,8 +19,8 @@ pub use mirror_history::{
     KeyRepair, MirrorHistory, MirrorKeyRepair, MirrorPartitionHistory, Truncation,
 };
 pub use mirror_status::{
-    MirrorHold, MirrorOffsetsCopied, MirrorSourceEnd, MirrorSourceTopicId, MirrorStatus,
-    MirrorStoppedPatterns, MirrorTopicLoss, SourceEnd,
+    MirrorHold, MirrorOffsetsCopied, MirrorPolicyChange, MirrorSourceEnd, MirrorSourceTopicId,
+    MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss, MirrorTopicReturned, SourceEnd,
 };
 pub use mirror_stop::{Failover, MirrorStop};
 
@@ -97,6 +97,10 @@ pub enum MetadataRecord {
     MirrorHold(MirrorHold),
     /// A topic's loss at the source.
     MirrorTopicLoss(MirrorTopicLoss),
+    /// The change of a topic's cleanup policy that waits for the deletion delay.
+    MirrorPolicyChange(MirrorPolicyChange),
+    /// A stopped topic needs no failback any more.
+    MirrorTopicReturned(MirrorTopicReturned),
     /// The patterns that stops have removed from a mirror.
     MirrorStoppedPatterns(MirrorStoppedPatterns),
     /// The last known end of a partition at its source.

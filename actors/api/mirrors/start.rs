@@ -38,6 +38,7 @@ use crate::error::Error;
 use crate::host::controller_client::{self, ForwardingInfo};
 use crate::host::peers::typed_response;
 use crate::mirrors::MirrorHandle;
+use crate::mirrors::round_trip::accept_rebuilt_source;
 use crate::mirrors::source::loops;
 use crate::mirrors::source::scan::TopicListing;
 use crate::mirrors::start_parts::parts;
@@ -312,11 +313,22 @@ async fn list_source(
     let is_optional = !lists_all
         && request.topics.iter().all(|topic| is_resolved(topic) && exists_at_destination(topic));
     let names = request.topics.iter().map(|topic| TopicName::from(topic.topic_name.as_str()));
-    let names = (!lists_all).then(|| names.collect());
+    let names: Option<Vec<_>> = (!lists_all).then(|| names.collect());
     let timeout = if is_optional { OPTIONAL_TIMEOUT } else { SOURCE_TIMEOUT };
     let list = async {
         let mirror = handle(context, &request.mirror_name).await?;
-        mirror.list_topics(names, timeout).await.map_err(|error| refusal_of(&error))
+        let mut listed = mirror.list_topics(names.clone(), timeout).await;
+        if let Err(SourceError::ClusterChanged { found, .. }) = &listed
+            && Box::pin(accept_rebuilt_source(&context.broker.host, &request.mirror_name, found))
+                .await
+        {
+            listed = mirror.list_topics(names.clone(), timeout).await;
+            // The mirror reconnects for the new id, which may have interrupted that request.
+            if listed.is_err() {
+                listed = mirror.list_topics(names, timeout).await;
+            }
+        }
+        listed.map_err(|error| refusal_of(&error))
     };
     match list.await {
         Ok(listing) => Ok(Some(listing)),

@@ -8,8 +8,8 @@ use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, KeyRepair, MetadataRecord,
     MirrorClientsRedirected, MirrorHistory, MirrorHold, MirrorPartitionStarted,
     MirrorPartitionStopped, MirrorSourceClusterId, MirrorStatus, MirrorStoppedPatterns,
-    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
-    TopicRecord,
+    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicReturned, MirrorTopicState,
+    PartitionRecord, ProducerIds, TopicRecord,
 };
 use crate::metadata::standby;
 
@@ -172,6 +172,9 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             is_drained: mirror.is_drained,
             is_automatic: mirror.is_automatic,
         }));
+        if mirror.is_returned {
+            records.push(MetadataRecord::MirrorTopicReturned(MirrorTopicReturned { topic_id }));
+        }
     } else if topic.log_incarnation != MirrorIncarnation::NONE {
         let log_incarnation = topic.log_incarnation;
         records.push(MetadataRecord::MirrorTopicRemoved(MirrorTopicRemoved {

@@ -82,6 +82,8 @@ pub struct MirrorTopic {
     pub is_drained: bool,
     /// Whether the topic was stopped by an automatic failover.
     pub is_automatic: bool,
+    /// Whether the source has mirrored the topic back since its stop.
+    pub is_returned: bool,
 }
 
 impl MirrorTopic {
@@ -372,6 +374,7 @@ impl TopicImage {
             keeps_local_records: true,
             is_drained: false,
             is_automatic: false,
+            is_returned: false,
         };
         let stop = match &partition.stop {
             StopState::Stopped(stop) => StopState::Restarted(Arc::clone(stop)),
@@ -548,9 +551,17 @@ impl MetadataImage {
             keeps_local_records: record.keeps_local_records,
             is_drained: record.is_drained,
             is_automatic: record.is_automatic,
+            is_returned: false,
         });
         topic.log_incarnation = record.log_incarnation;
         self.mirrors.note_incarnation(record.incarnation);
+        Ok(())
+    }
+
+    pub(super) fn replay_topic_returned(&mut self, topic_id: TopicId) -> Result<(), ReplayError> {
+        if let Some(member) = &mut self.topics.topic_mut(topic_id)?.mirror {
+            member.is_returned = true;
+        }
         Ok(())
     }
 

@@ -47,6 +47,8 @@ numbered!(MetadataRecord {
     81 => MirrorOffsetsCopied(record),
     82 => MirrorDenial(record),
     83 => KeptDenials(record),
+    88 => MirrorPolicyChange(record),
+    89 => MirrorTopicReturned(record),
 });
 
 numbered!(ResourceKind {

@@ -109,6 +109,14 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
         }),
         MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: true }),
         MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: 3 }),
+        MetadataRecord::MirrorPolicyChange(MirrorPolicyChange {
+            topic_id,
+            change: Some(mirror::deletion::PolicyChange {
+                former: "delete".to_owned(),
+                wanted: "compact".to_owned(),
+            }),
+        }),
+        MetadataRecord::MirrorTopicReturned(MirrorTopicReturned { topic_id }),
         MetadataRecord::MirrorSourceEnd(MirrorSourceEnd {
             partition: TopicIdPartition { topic_id, partition },
             end: Some(SourceEnd {

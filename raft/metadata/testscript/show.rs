@@ -60,6 +60,8 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::Scram(r) => format!("{r:?}"),
         MetadataRecord::MirrorStoppedPatterns(r) => format!("{r:?}"),
         MetadataRecord::MirrorTopicLoss(r) => format!("{r:?}"),
+        MetadataRecord::MirrorPolicyChange(r) => format!("{r:?}"),
+        MetadataRecord::MirrorTopicReturned(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceEnd(r) => format!("{r:?}"),
         MetadataRecord::MirrorOffsetsCopied(r) => format!("{r:?}"),
         MetadataRecord::MirrorHold(r) => format!("{r:?}"),

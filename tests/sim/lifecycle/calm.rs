@@ -49,7 +49,11 @@ pub async fn run(runner: &mut Runner<'_>) {
     } else {
         format!("kafka-mirrors --stop --topics .* {DRAIN}")
     };
-    runner.take(&command(B, &drain), false).await;
+    // Giving up the last copy of a topic is a decision that no message takes.
+    let view = &runner.view;
+    let has_own_topics = view.on(B).any(|(partition, _)| view.get(A, partition).is_none());
+    let choice = if has_own_topics { "" } else { " --deletions apply" };
+    runner.take(&command(B, &format!("{drain}{choice}")), false).await;
 }
 
 /// Returns the topics that have failed over to A, and says whether that has worked.

@@ -3,15 +3,17 @@
 use std::time::Duration;
 
 use mirror::problem::Problem;
+use operations::request::Deletions;
 use tokio::time::sleep;
 
 use super::tombstones;
 use crate::harness::mirroring::clients::Producer;
 use crate::harness::mirroring::kafka_tools::commands_in;
-use crate::harness::mirroring::operator::{Start, TOPIC_RESOURCE};
-use crate::harness::mirroring::pair::{self, Pair};
+use crate::harness::mirroring::operator::{MIRROR, Start, TOPIC_RESOURCE};
+use crate::harness::mirroring::pair::{self, Pair, restart};
 use crate::harness::mirroring::site::{Records, TOPIC, retry};
 use crate::harness::mirroring::tool::Tool;
+use crate::harness::simulation::Crash;
 use crate::standby::remedies::desk::{self, Desk, OTHER_TOPIC, Setup, values};
 
 const POLICY: &str = "cleanup.policy";
@@ -58,8 +60,8 @@ async fn fail_over(pair: &Pair) {
     pair.row("STOPPED", |row| row.state == "STOPPED").await;
 }
 
-async fn drain(pair: &Pair) {
-    let failures = Tool::new(pair).drain().await.unwrap().outcome.failures;
+async fn drain(pair: &Pair, deletions: Deletions) {
+    let failures = Tool::new(pair).drain_with(Some(deletions)).await.unwrap().outcome.failures;
     assert!(failures.is_empty(), "{failures:?}");
 }
 
@@ -84,7 +86,7 @@ fn drain_after_a_change_to_compaction_keeps_every_key() {
     run("delete", async |pair| {
         let newest = write(pair).await.split_off(&5);
         change(pair, &[(POLICY, "compact"), ("retention.ms", "1")]).await;
-        drain(pair).await;
+        drain(pair, Deletions::Apply).await;
 
         assert_eq!(survivors(pair).await, newest);
         assert_eq!(policy(pair), "compact");
@@ -93,19 +95,49 @@ fn drain_after_a_change_to_compaction_keeps_every_key() {
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
-fn drain_applies_a_waiting_policy_but_no_shorter_retention() {
-    for (old, new) in
-        [("compact", "delete"), ("compact", "compact,delete"), ("delete", "compact,delete")]
-    {
+fn drain_asks_about_waiting_settings_and_applies_or_keeps_them() {
+    for (old, new, choice, expected) in [
+        ("compact", "delete", Deletions::Apply, ["delete", "1"]),
+        ("delete", "compact,delete", Deletions::Apply, ["compact,delete", "1"]),
+        ("compact", "delete", Deletions::Keep, ["", "20000"]),
+    ] {
         run(old, async |pair| {
             change(pair, &[(POLICY, new), ("retention.ms", "1")]).await;
-            drain(pair).await;
+            assert!(Tool::new(pair).drain().await.unwrap().needs_choice());
+            pair.row("MIRRORING", |row| row.state == "MIRRORING").await;
 
-            assert_eq!(policy(pair), new);
-            let retention = RETENTION.as_millis().to_string();
-            assert_eq!(pair.copied_setting("retention.ms"), Some(retention));
+            drain(pair, choice).await;
+            assert_eq!([policy(pair), pair.copied_setting("retention.ms").unwrap()], expected);
         });
     }
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn waiting_policy_outlasts_restarts_and_is_named_after_a_failover_until_it_is_settled() {
+    run("delete", async |pair| {
+        change(pair, &[(POLICY, "compact")]).await;
+        restart(&mut pair.standby, Crash::Kill).await;
+        change(pair, &[(POLICY, "delete")]).await;
+        let is_undone = async || (policy(pair) == "delete").then_some(()).ok_or_else(String::new);
+        retry("the old policy", is_undone).await;
+
+        change(pair, &[(POLICY, "compact")]).await;
+        fail_over(pair).await;
+        restart(&mut pair.standby, Crash::Kill).await;
+        let unsettled = Problem::PolicyUnsettled { policy: "compact".to_owned() };
+        let is_named = async || {
+            let readiness = Tool::new(pair).standby().check(MIRROR, Duration::ZERO).await;
+            let readiness = readiness.map_err(|error| error.to_string())?;
+            Ok::<_, String>(readiness.warnings().any(|finding| finding.problem == unsettled))
+        };
+        retry("the warning", async || is_named().await?.then_some(()).ok_or_else(String::new))
+            .await;
+
+        pair.standby.set(TOPIC_RESOURCE, TOPIC, POLICY, "compact").await;
+        sleep(SYNC).await;
+        assert_eq!(is_named().await, Ok(false));
+    });
 }
 
 #[test]

@@ -3,15 +3,19 @@
 use std::time::Duration;
 
 use mirror::problem::{Item, Problem};
+use operations::request::Deletions;
+use protocol::messages::DeleteGroupsRequest;
 use protocol::messages::describe_mirror_details_response::LogGaps;
+use storage::disk::Disk;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::harness::mirroring::clients::{Consumer, Producer};
+use crate::harness::mirroring::clients::{Consumer, GROUP, Producer};
 use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair, restart};
 use crate::harness::mirroring::site::{Records, TOPIC, retry};
+use crate::harness::mirroring::tool::Tool;
 use crate::harness::seeds::seeds;
-use crate::harness::simulation::Crash;
+use crate::harness::simulation::{Crash, log_directory};
 
 const DELAY: Duration = Duration::from_secs(12);
 /// Too short for a deletion to be due.
@@ -86,6 +90,47 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
             |problem: &Problem| matches!(problem, Problem::DelayedSettingsDropped { .. });
         pair.standby.has_topic_problem(is_dropped).await.unwrap();
     });
+}
+
+#[test]
+fn drain_deletes_the_waiting_records_and_each_replica_keeps_them_in_a_file() {
+    run(2, async |pair, mut held| {
+        set_delay(pair, DAY_MS).await;
+        delete(pair, 3, 3).await;
+        let failures = Tool::new(pair).drain().await.unwrap().outcome.failures;
+        assert!(failures.is_empty(), "{failures:?}");
+
+        let held = held.split_off(&3);
+        retry("the deletion", async || pair.standby_holds(&held)).await;
+        for (node, _) in pair.standby.replicas(0) {
+            let disk = Disk::Memory(pair.standby.cluster.disk(node).clone());
+            let entries = disk.list(&log_directory(node).join(format!("{TOPIC}-0"))).unwrap();
+            let is_kept =
+                |name: &str| name.starts_with(&"0".repeat(20)) && name.ends_with(".delayed.log");
+            assert!(entries.iter().any(|entry| is_kept(&entry.name)), "node {node}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn drain_asks_about_a_deleted_group_even_after_a_restart() {
+    for (choice, expected) in [(Deletions::Apply, None), (Deletions::Keep, Some(5))] {
+        run(1, async |pair, _| {
+            pair.source.commit(0, 5).await;
+            retry("the offset", async || pair.standby.committed(0).await.ok_or_else(String::new))
+                .await;
+            let request = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+            assert_eq!(pair.source.call_any(request).await.unwrap().results[0].error_code, 0);
+            restart(&mut pair.standby, Crash::Kill).await;
+
+            assert!(Tool::new(pair).drain().await.unwrap().needs_choice());
+            assert_eq!(pair.standby.committed(0).await, Some(5));
+            let stopped = Tool::new(pair).drain_with(Some(choice)).await.unwrap();
+            assert!(stopped.outcome.failures.is_empty(), "{:?}", stopped.outcome.failures);
+            assert_eq!(pair.standby.committed(0).await, expected);
+        });
+    }
 }
 
 #[test]

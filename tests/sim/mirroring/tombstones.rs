@@ -15,9 +15,10 @@ use raft::PartitionImage;
 use storage::ReadView;
 use tokio::time::{sleep, timeout};
 
-use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, TOPIC_RESOURCE};
+use crate::harness::mirroring::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use crate::harness::mirroring::pair::{self, Pair};
 use crate::harness::mirroring::site::{Site, TOPIC, accepted, batches, retry};
+use crate::harness::mirroring::tool::Tool;
 use crate::harness::seeds::{check_seeds, seeds};
 use crate::harness::simulation::WAIT_TIMEOUT;
 
@@ -229,6 +230,34 @@ async fn miss_a_tombstone_after_the_stop(pair: &mut Pair) {
 fn replica_that_was_away_from_a_stopped_topic_brings_back_no_key() {
     let run = |seed| pair::run(seed, miss_a_tombstone_after_the_stop);
     check_seeds(seeds_with_three_nodes().take(1), run);
+}
+
+#[test]
+#[ignore = "slow: seconds of processor time"]
+fn verdict_shows_kept_tombstones_until_the_source_has_mirrored_them_back() {
+    pair::run(1, async |pair| {
+        begin(pair).await;
+        pair.standby.stop().await;
+        pair.row("STOPPED", |row| row.state == "STOPPED").await;
+        write(&pair.standby, &[7], None).await;
+        let kept = Problem::TombstonesKept { bytes: 1 };
+        let compact_until = async |is_shown: bool| {
+            retry("the verdict", async || {
+                sleep(Duration::from_millis(600)).await;
+                write(&pair.standby, &[FILLER], Some(b"")).await;
+                let readiness = Tool::new(pair).standby().check(MIRROR, Duration::ZERO).await;
+                let readiness = readiness.map_err(|error| error.to_string())?;
+                let is_found = readiness.warnings().any(|finding| finding.problem == kept);
+                (is_found == is_shown).then_some(()).ok_or_else(|| format!("{readiness:?}"))
+            })
+            .await;
+        };
+        compact_until(true).await;
+
+        pair.source.start(Start::Discard).await;
+        compact_until(false).await;
+        outlast_tombstone(&pair.standby, &pair.standby, 7).await;
+    });
 }
 
 async fn return_soon(pair: &mut Pair) {

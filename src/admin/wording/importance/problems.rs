@@ -58,6 +58,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::SettingsNotCopied { .. }
         | Problem::SettingsDelayed { .. }
         | Problem::DelayedSettingsDropped { .. }
+        | Problem::TombstonesKept { .. }
         | Problem::GroupsLeftOut
         | Problem::GroupsSkipped { .. }
         | Problem::DenialsOnStoppedTopics { .. }
@@ -209,6 +210,7 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::KeyRepairNeedsUpgrade
         | Problem::KeysLostAtSource { .. }
         | Problem::KeysRemoved { .. }
+        | Problem::PolicyUnsettled { .. }
         | Problem::SettingsCopyFailed { .. }
         | Problem::GroupsDenied
         | Problem::GroupsHidden

@@ -142,6 +142,7 @@ codes! {
         KeyRepairNeedsUpgrade = "key-repair-needs-upgrade",
         KeysLostAtSource { offset: i64 } = "keys-lost-at-source",
         KeysRemoved { records: i64 } = "keys-removed",
+        TombstonesKept { bytes: i64 } = "tombstones-kept",
         SettingsEqual = "settings-equal",
         SettingsStricter = "settings-stricter",
         SettingsDiffer = "settings-differ",
@@ -150,6 +151,7 @@ codes! {
         SettingsCopyFailed { cause: Box<Problem> } = "settings-copy-failed",
         SettingsDelayed { settings: List<Item> } = "settings-delayed",
         DelayedSettingsDropped { settings: List<Item> } = "delayed-settings-dropped",
+        PolicyUnsettled { policy: String } = "policy-unsettled",
 
         // Groups and their offsets.
         GroupsComplete = "groups-complete",

@@ -93,6 +93,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::UpgradeUnfinished => (Health, Warning, None),
         P::FullDisksBlockWrites { .. } => (Disks, Blocker, None),
         P::FullDisksReduceReplicas { .. } => (Disks, Warning, None),
+        P::TombstonesKept { .. } => (Disks, Warning, None),
         P::OlderClientsRefused | P::MinIsrLower => (Subject::Note, Ok, None),
         P::RecommendedSettingsUnset => (Standby, Warning, None),
 
@@ -137,6 +138,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::SettingsEqual => (Settings, Ok, None),
         P::SettingsStricter => (Settings, Blocker, Some(Remedy::AlterTopics)),
         P::SettingsDiffer => (Settings, Warning, None),
+        P::PolicyUnsettled { .. } => (Settings, Warning, None),
         P::SettingsNotCompared => (Settings, Unknown, None),
 
         P::UsersComplete => (Logins, Ok, None),

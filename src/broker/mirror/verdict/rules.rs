@@ -41,6 +41,7 @@ pub(super) fn findings(
     findings.extend(full_disks(&facts.cluster));
     findings.extend(damage(facts));
     findings.extend(deleted_keys(facts));
+    findings.extend(super::stopped::findings(facts));
 
     let is_running = matches!(copy.phase, CopyPhase::Copying | CopyPhase::Interrupted);
     if is_running && super::loss::disaster(facts).is_none() {
@@ -311,6 +312,7 @@ fn topic_problems(facts: &Facts<'_>) -> Vec<Finding> {
             problem,
             Problem::SettingsNotCopied { .. }
                 | Problem::WritingDenied
+                | Problem::PolicyUnsettled { .. }
                 | Problem::CopyDamaged { .. }
                 | Problem::MayLackTombstones
         ) {

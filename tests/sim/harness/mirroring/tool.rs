@@ -7,7 +7,7 @@ use std::time::Duration;
 use client::admin::{Admin, TIMEOUT};
 use net::{Client, ClientOptions};
 use operations::admin::MirrorAdmin;
-use operations::request::{TopicRequest, TopicSelector};
+use operations::request::{Deletions, TopicRequest, TopicSelector};
 use operations::stop::{self, Stopped};
 use operations::wait::WaitOptions;
 
@@ -101,10 +101,15 @@ impl Tool {
 
     /// Runs `--stop --drain` once.
     pub async fn drain(&self) -> client::Result<Stopped> {
+        self.drain_with(None).await
+    }
+
+    /// The same with `--deletions`.
+    pub async fn drain_with(&self, deletions: Option<Deletions>) -> client::Result<Stopped> {
         let topics = TopicSelector::parse(TOPIC);
         Box::pin(stop::after_drain(
             &self.standby(),
-            &TopicRequest::new(MIRROR, &topics),
+            &TopicRequest { deletions, ..TopicRequest::new(MIRROR, &topics) },
             Some(QUIET_PERIOD),
             WaitOptions::silent(WAIT_TIMEOUT),
             WaitOptions::silent(WAIT_TIMEOUT),
