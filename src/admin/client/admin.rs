@@ -8,6 +8,7 @@ pub mod fetch;
 pub mod group;
 pub mod leaders;
 pub mod offsets;
+pub mod quorum;
 pub mod quotas;
 pub mod replicas;
 pub mod topics;

@@ -1,16 +1,12 @@
 //! Queries the state of the metadata quorum, and formats it as Kafka's tool does.
 
 use anyhow::{Context, Result};
-use client::admin::Admin;
-use client::{check_code, only};
+use client::admin::{Admin, quorum};
 use config::HostPort;
 use protocol::ids::DirectoryId;
 use protocol::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
-use protocol::messages::{DescribeQuorumRequest, describe_quorum_request};
 use wording::table::widths;
 use wording::text::printable;
-
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 const HEADER: [&str; 7] = [
     "NodeId",
@@ -33,7 +29,7 @@ pub struct Quorum {
 impl Quorum {
     /// Queries the quorum's state. If the quorum has no leader, waits for one.
     pub async fn read(admin: &Admin) -> Result<Quorum> {
-        let (log, nodes) = admin.retry(|| describe_quorum(admin)).await?;
+        let (log, nodes) = quorum::describe(admin).await?;
         // A leader that is removing itself is an observer.
         let mut replicas = log.current_voters.iter().chain(&log.observers);
         let leader = replicas.find(|replica| replica.replica_id == log.leader_id).cloned();
@@ -126,20 +122,6 @@ impl Quorum {
         }
         format!("{{{fields}}}")
     }
-}
-
-/// The state of the metadata log, and the addresses of its voters.
-async fn describe_quorum(admin: &Admin) -> client::Result<(PartitionData, Vec<Node>)> {
-    let topics = vec![describe_quorum_request::TopicData {
-        topic_name: METADATA_TOPIC.to_owned(),
-        partitions: vec![describe_quorum_request::PartitionData { partition_index: 0 }],
-    }];
-    let response = admin.send(DescribeQuorumRequest { topics }).await?;
-    check_code(response.error_code, response.error_message.as_deref())?;
-    let topic = only(METADATA_TOPIC, response.topics)?;
-    let log = only(METADATA_TOPIC, topic.partitions)?;
-    check_code(log.error_code, log.error_message.as_deref())?;
-    Ok((log, response.nodes))
 }
 
 /// Formats a listener as it is written in settings: `NAME://HOST:PORT`.

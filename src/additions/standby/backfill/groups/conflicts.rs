@@ -6,14 +6,17 @@ use std::ops::Range;
 
 use client::admin::Admin;
 use client::admin::offsets::OffsetSpec;
+use client::admin::quorum::controller_time_ms;
 use client::topic::{Isolation, PartitionReader, Topic};
 use mirror::keys::coordinator_of;
 use protocol::batch::RecordBatch;
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TopicPartition};
+use tokio::time::Instant;
 
 use crate::backfill::concurrency::concurrently;
+use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::offsets::LogOffset;
 use crate::backfill::report::{Cost, OffsetConflict};
@@ -27,20 +30,43 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// A group, and a partition that it reads.
 pub type ReadingGroup = (String, TopicPartition);
 
-/// Finds the `readers` for which the source has stored a commit since `time_ms`. No API of
-/// Kafka reports the time of a commit, so this reads the end of its offsets topic. Returns `None`
-/// if the user may not read that topic, or if the source hides it.
+/// Finds the `readers` for which the source has stored a commit since the standby's clock showed
+/// `time_ms`. No API of Kafka reports the time of a commit, so this reads the end of its offsets
+/// topic. Returns `None` if the user may not read that topic, or if the source hides it or its
+/// clock.
 pub async fn committed_since(
-    source: &Admin,
+    context: &BackfillContext<'_>,
     readers: &BTreeSet<ReadingGroup>,
     time_ms: i64,
 ) -> Result<Option<BTreeSet<ReadingGroup>>> {
-    match Box::pin(read_commits(source, readers, time_ms)).await {
+    let Some(time_ms) = Box::pin(on_source_clock(context, time_ms)).await? else {
+        return Ok(None);
+    };
+    match Box::pin(read_commits(&context.source, readers, time_ms)).await {
         Err(Error::Client(error)) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
             Ok(None)
         }
         found => found,
     }
+}
+
+/// Converts a time of the standby's clock by its age, so that the two clocks need not agree.
+async fn on_source_clock(context: &BackfillContext<'_>, time_ms: i64) -> Result<Option<i64>> {
+    let began = Instant::now();
+    let (on_standby, at_source) = tokio::try_join!(
+        Box::pin(controller_time_ms(&context.standby)),
+        Box::pin(controller_time_ms(&context.source))
+    )?;
+    let error_ms = i64::try_from(began.elapsed().as_millis())? + 1;
+
+    Ok(on_standby.zip(at_source).map(|(on_standby, at_source)| {
+        let lead_ms = at_source.saturating_sub(on_standby);
+        if lead_ms.saturating_abs() <= error_ms {
+            return time_ms;
+        }
+        // A time that is too early can only cause a question.
+        time_ms.saturating_add(lead_ms).saturating_sub(error_ms).max(0)
+    }))
 }
 
 async fn read_commits(

@@ -161,7 +161,7 @@ async fn find_work_on_both<'c, 'p: 'c>(
         return Ok(());
     };
     let readers = moved.iter().map(|compared| compared.reader()).collect();
-    let recent = Box::pin(conflicts::committed_since(&context.source, &readers, time_ms)).await?;
+    let recent = Box::pin(conflicts::committed_since(context, &readers, time_ms)).await?;
     let starts = Box::pin(context.source_starts(&topics::ids_at_source(partitions))).await?;
     for compared in moved {
         // The start offsets of share groups are not in the offsets topic.
