@@ -65,7 +65,7 @@ use self::event::Events;
 pub use self::event::{BackfillEvent, PassProgress, ProgressStep};
 pub use self::exports::DivergedLogs;
 pub(crate) use self::groups::conflicts::OFFSETS_TOPIC;
-use self::groups::lost_offsets::GroupsBeyondEnd;
+use self::groups::lost_offsets::{self, GroupsBeyondEnd};
 pub(crate) use self::groups::search::group_patterns;
 use self::groups::search::{PendingOffsets, find_groups};
 pub use self::groups::{BackfillGroup, Obstacle};
@@ -205,6 +205,8 @@ impl<'a> Backfill<'a> {
         let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
         let (mut groups, refusal) = Box::pin(self.choose_offsets(PendingOffsets::Ignore)).await?;
         refusals.extend(refusal);
+        let lowering = lost_offsets::preview(&self.context, &self.partitions, &groups);
+        refusals.extend(Box::pin(lowering).await?);
         if refusals.is_empty() {
             Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
         }

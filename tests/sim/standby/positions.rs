@@ -327,7 +327,7 @@ fn standby_keeps_a_swapped_offset_that_kafka_forgets_and_the_next_failback_resto
 }
 
 #[test]
-fn offset_beyond_kafkas_end_is_replaced_despite_dead_members_or_else_named() {
+fn offset_beyond_kafkas_end_is_replaced_despite_dead_members_or_else_lowered() {
     run(async |trip| {
         trip.fail_over().await;
         trip.standby.write(100..110).await;
@@ -335,8 +335,10 @@ fn offset_beyond_kafkas_end_is_replaced_despite_dead_members_or_else_named() {
             trip.kafka.site.commit_for(group, 0, 15).await;
         }
         trip.kafka.add_dead_member("idle").await;
-        assert_eq!(named_by(&trip.run("failback").await, "groups-beyond-end"), json!(["unknown"]));
+        let result = trip.run("failback").await;
+        assert_eq!(named_by(&result, "groups-moved-to-end"), json!(["idle", "unknown"]));
         trip.expect_on_both(&[("idle", 6)]).await;
+        trip.kafka.expect(&[("unknown", 100)]).await;
     });
 }
 

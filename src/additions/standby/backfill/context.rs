@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use client::admin::configs::{MIRROR, SettingsResource};
 use client::admin::group::GroupClient;
-use client::admin::group::commits::Commits;
+use client::admin::group::commits::{CommitMetadata, Commits, Committer};
 use client::admin::group::standby::GroupHandles;
 use client::admin::offsets::OffsetSpec;
 use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
@@ -86,6 +86,20 @@ impl BackfillContext<'_> {
 
     pub fn group_at_source(&self, group: &BackfillGroup) -> GroupClient {
         self.source_groups.get(&group.id, &group.group_type)
+    }
+
+    /// Sets a group's offsets at the source.
+    pub async fn commit_at_source(
+        &self,
+        group: &BackfillGroup,
+        commits: &Commits,
+        metadata: &CommitMetadata,
+    ) -> client::Result<()> {
+        let at_source = self.group_at_source(group);
+        if group.reads_other_topics_at_source {
+            return Box::pin(at_source.commit_beside_members(commits, metadata)).await;
+        }
+        Box::pin(at_source.commit_with_metadata(&Committer::OUTSIDER, commits, metadata)).await
     }
 
     /// The offsets that a group has committed at the source.

@@ -33,6 +33,8 @@ pub struct BackfillGroup {
     /// The part of `metadata` that is still valid at its placements.
     pub(crate) placed_metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
+    /// Whether it has members at the source, which need not leave because they read other topics.
+    pub(crate) reads_other_topics_at_source: bool,
     /// The offsets that it had at the source when the run chose between the two clusters.
     pub(crate) compared_with: Commits,
     /// The partitions in which it keeps the offset that it has at the source.

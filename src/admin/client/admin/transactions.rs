@@ -66,7 +66,7 @@ pub async fn fence(admin: &Admin, id: &str) -> Result<()> {
     admin.retry(attempt).await
 }
 
-async fn coordinator_of(admin: &Admin, id: &str) -> Result<i32> {
+pub(super) async fn coordinator_of(admin: &Admin, id: &str) -> Result<i32> {
     let brokers = admin.brokers().await?;
     let broker = brokers.first().ok_or(Error::refused(id, ErrorCode::CoordinatorNotAvailable))?;
     admin.find_coordinator(*broker, TRANSACTION_KEY_TYPE, id).await

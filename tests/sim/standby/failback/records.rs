@@ -144,7 +144,7 @@ fn group_that_only_kafka_knows_skips_nothing_after_a_loss_between_runs() {
 
 #[test]
 #[ignore = "slow: seconds of processor time"]
-fn loss_between_runs_lowers_a_group_that_only_kafka_knows_or_else_names_it() {
+fn loss_between_runs_lowers_the_groups_that_only_kafka_knows() {
     story::run(1, Setup::default(), async |story| {
         story.go_through(Outage { disaster: Disaster::EqualLogs, ..Outage::default() }).await;
         story.pair.standby.set(MIRROR_RESOURCE, "main", "mirror.groups.exclude", "excluded").await;
@@ -160,10 +160,10 @@ fn loss_between_runs_lowers_a_group_that_only_kafka_knows_or_else_names_it() {
         story.restore_kafka(logs, None).await;
 
         let result = copy(story).await;
-        assert_eq!(note(&result, "groups-beyond-end")["groups"], json!(["excluded"]));
-        for (group, offset) in [("unknown", intact_end), ("excluded", end)] {
+        assert_eq!(note(&result, "groups-moved-to-end")["groups"], json!(["excluded", "unknown"]));
+        for group in ["unknown", "excluded"] {
             let commits = story.kafka.admin.group(group).committed().await.unwrap();
-            assert_eq!(commits[&input()].offset, offset, "{group}");
+            assert_eq!(commits[&input()].offset, intact_end, "{group}");
         }
     });
 }

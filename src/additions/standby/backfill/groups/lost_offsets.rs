@@ -3,14 +3,19 @@
 //! Once the backfill has put other records in front of such an offset, it looks valid, and its
 //! group would skip those records. MovingGroups replaces it, but that is too late if the run is
 //! interrupted, or if another crash of the source loses the commits of that phase. It also leaves
-//! out the groups that have no offset on the standby.
+//! out the groups that have no offset on the standby, so no record is copied until those are
+//! lowered.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use client::admin::group::commits::{Commits, Committer, GroupCommit};
+use client::admin::group::commits::{CommitMetadata, Commits, GroupCommit};
+use client::wait::Wait;
 use protocol::error_code::ErrorCode;
 
-use super::search::{PendingOffsets, find_groups, find_groups_at_source, group_patterns};
+use super::search::{
+    PendingOffsets, denied_among, find_groups, find_groups_at_source, reads_other_topics,
+};
 use super::{BackfillGroup, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
@@ -19,7 +24,9 @@ use crate::backfill::event::BackfillEvent;
 use crate::backfill::rules::lowering::{lowered, lowered_without_copy};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
-use crate::codes::FailbackNote;
+use crate::codes::{Blocker, FailbackDetail, FailbackNote, FailbackPermission};
+
+const POLL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The groups that this run has found beyond the end of a log at the source.
 #[derive(Default)]
@@ -28,8 +35,6 @@ pub struct GroupsBeyondEnd {
     lowered: BTreeMap<String, Commits>,
     /// The groups for which the source has refused the last attempt.
     refused: BTreeSet<String>,
-    /// The groups that were beyond the end of a partition in which the standby cannot place them.
-    without_copy: BTreeSet<String>,
 }
 
 /// The offsets of one group that have to be lowered.
@@ -46,23 +51,66 @@ impl GroupsBeyondEnd {
         context: &BackfillContext<'_>,
         partitions: &mut [PartitionPair],
     ) -> Result<()> {
-        let has_later_loss = partitions.iter().any(has_loss_during_backfill);
-        if !has_later_loss && !partitions.iter().any(has_offsets_to_lower) {
-            return Ok(());
-        }
-
         let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
         groups.retain(|group| !group.is_local());
-        let mut plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
-        if has_later_loss {
-            let others = Box::pin(plan_without_copies(context, partitions, &groups)).await?;
-            self.without_copy.extend(others.iter().map(|plan| plan.group.id.clone()));
-            plans.extend(others);
-        }
-        if plans.is_empty() {
+        Box::pin(self.lower_without_copies(context, partitions, &groups)).await?;
+        if !partitions.iter().any(has_offsets_to_lower) {
             return Ok(());
         }
 
+        let plans = Box::pin(plan_lowering(context, partitions, &groups)).await?;
+        let mut newly_refused = Box::pin(self.commit(context, partitions, &plans)).await?;
+        for plan in plans.iter().filter(|plan| !newly_refused.contains(&plan.group.id)) {
+            self.refused.remove(&plan.group.id);
+        }
+        newly_refused.retain(|id| self.refused.insert(id.clone()));
+        // An interrupted run has no report, and these offsets will look valid to the next run.
+        if !newly_refused.is_empty() {
+            context.events.send(BackfillEvent::OffsetsNotLowered(&newly_refused));
+        }
+        Ok(())
+    }
+
+    /// No later step would correct these offsets, so this waits for the groups' members to leave.
+    async fn lower_without_copies(
+        &mut self,
+        context: &BackfillContext<'_>,
+        partitions: &mut [PartitionPair],
+        ours: &[BackfillGroup],
+    ) -> Result<()> {
+        let wait = Wait::new(context.options.timeout, POLL_PAUSE);
+        loop {
+            let mut plans = Box::pin(plan_without_copies(context, partitions, ours)).await?;
+            if let Some(blocker) = missing_permission(context, &plans).await? {
+                return Err(Error::Refused(vec![blocker]));
+            }
+            for Lowering { group, .. } in &mut plans {
+                group.reads_other_topics_at_source =
+                    Box::pin(reads_other_topics(context, partitions, group)).await?;
+            }
+            let groups = Box::pin(self.commit(context, partitions, &plans)).await?;
+            if groups.is_empty() {
+                return Ok(());
+            }
+
+            let activity = FailbackDetail::GroupsActiveAtSource { groups: groups.clone() };
+            context.events.send(BackfillEvent::DrainWaiting(&[activity]));
+            if !wait.pause().await {
+                return Err(Error::Refused(vec![Blocker::ConsumersAtSource { groups }]));
+            }
+        }
+    }
+
+    /// Returns the groups that the source has refused to change.
+    async fn commit(
+        &mut self,
+        context: &BackfillContext<'_>,
+        partitions: &mut [PartitionPair],
+        plans: &[Lowering],
+    ) -> Result<Vec<String>> {
+        if plans.is_empty() {
+            return Ok(Vec::new());
+        }
         // This is stored first, so that no run mistakes these commits for those of clients.
         for PartitionPair { id, checkpoint, .. } in &mut *partitions {
             let moved = plans.iter().filter_map(|plan| {
@@ -73,37 +121,28 @@ impl GroupsBeyondEnd {
         context.store.save(partitions).await?;
 
         let commits = plans.iter().map(async |plan| {
-            match context.group_at_source(&plan.group).commit(&Committer::OUTSIDER, &plan.to).await
-            {
+            match context.commit_at_source(&plan.group, &plan.to, &CommitMetadata::new()).await {
                 Ok(()) => Ok((plan, true)),
                 Err(error) if is_refusal(&error) => Ok((plan, false)),
                 Err(error) => Err(Error::MoveGroup(error)),
             }
         });
-        let mut newly_refused = Vec::new();
+        let mut refused = Vec::new();
         for (Lowering { group, from, .. }, is_lowered) in concurrently(commits).await? {
             if is_lowered {
                 self.lowered.entry(group.id.clone()).or_default().extend(from.clone());
-                self.refused.remove(&group.id);
-            } else if self.refused.insert(group.id.clone()) {
-                newly_refused.push(group.id.clone());
+            } else {
+                refused.push(group.id.clone());
             }
         }
-
-        // An interrupted run has no report, and these offsets will look valid to the next run.
-        if !newly_refused.is_empty() {
-            context.events.send(BackfillEvent::OffsetsNotLowered(&newly_refused));
-        }
-        Ok(())
+        Ok(refused)
     }
 
     /// Names the groups that were lowered, and those that not even MovingGroups could move.
     pub fn warnings(&self, groups: &[BackfillGroup]) -> Vec<FailbackNote> {
-        let GroupsBeyondEnd { lowered, refused, without_copy } = self;
-        let is_moved = |id: &str| {
-            !without_copy.contains(id)
-                && groups.iter().any(|group| group.id == id && !group.moved.is_empty())
-        };
+        let GroupsBeyondEnd { lowered, refused } = self;
+        let is_moved =
+            |id: &str| groups.iter().any(|group| group.id == id && !group.moved.is_empty());
         let lowered: Vec<_> =
             lowered.keys().filter(|id| !refused.contains(*id)).cloned().collect();
         let left: Vec<_> = refused.iter().filter(|id| !is_moved(id)).cloned().collect();
@@ -152,15 +191,42 @@ async fn plan_lowering(
     Ok(plans.filter(|plan| !plan.to.is_empty()).collect())
 }
 
-/// Finds the groups that a loss during the backfill has left beyond the end of a log, and for
-/// which `ours` has no offset there. Warns of those that a failback may not or cannot lower.
+/// The refusal of a run that may not lower the groups for which `ours` has no offset.
+pub async fn preview(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    ours: &[BackfillGroup],
+) -> Result<Option<Blocker>> {
+    let plans = Box::pin(plan_without_copies(context, partitions, ours)).await?;
+    missing_permission(context, &plans).await
+}
+
+async fn missing_permission(
+    context: &BackfillContext<'_>,
+    plans: &[Lowering],
+) -> Result<Option<Blocker>> {
+    let groups = plans.iter().map(|plan| plan.group.id.clone()).collect();
+    let names = Box::pin(denied_among(context, groups)).await?;
+    let permission = FailbackPermission::CommitOffsets;
+    Ok((!names.is_empty()).then_some(Blocker::MissingPermission { permission, names }))
+}
+
+/// Finds the groups that are beyond the end of a log, and for which `ours` has no offset there.
+/// Warns of those that cannot be lowered.
 async fn plan_without_copies(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
     ours: &[BackfillGroup],
 ) -> Result<Vec<Lowering>> {
-    let patterns = group_patterns(&context.standby, &context.options.mirror).await?;
-    let at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
+    let mut at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
+    for (group, commits) in &mut at_source {
+        let known = ours.iter().find(|known| known.id == group.id && !known.is_local());
+        commits.retain(|id, _| known.is_none_or(|known| !known.commits.contains_key(id)));
+    }
+    at_source.retain(|(_, commits)| !commits.is_empty());
+    if at_source.is_empty() {
+        return Ok(Vec::new());
+    }
     // The ends are read after the offsets, because applications may still run at the source.
     let ids = topics::ids_at_source(partitions);
     let starts = context.source_starts(&ids).await?;
@@ -169,18 +235,16 @@ async fn plan_without_copies(
     let mut plans = Vec::new();
     let mut left = BTreeSet::new();
     for (group, mut from) in at_source {
-        let known = ours.iter().find(|known| known.id == group.id);
         let beyond_end = partitions.iter().filter_map(|partition| {
             let PartitionPair { id, checkpoint, .. } = partition;
             let log = *starts.get(id)?..*ends.get(id)?;
             let offset = lowered_without_copy(checkpoint, log, source_offset_in(&from, id)?)?;
-            let has_copy = known.is_some_and(|known| known.commits.contains_key(id));
-            (has_loss_during_backfill(partition) && !has_copy).then_some((partition, offset.get()))
+            Some((partition, offset.get()))
         });
 
         let mut to = Commits::new();
         for (partition, offset) in beyond_end {
-            if patterns.matches(&group.id) && has_offsets_to_lower(partition) {
+            if allows_lowering(partition) {
                 to.insert(partition.id.clone(), GroupCommit { offset, leader_epoch: -1 });
             } else {
                 left.insert(group.id.clone());
@@ -198,23 +262,24 @@ async fn plan_without_copies(
     Ok(plans)
 }
 
-/// Whether the source has lost records since the first run, whose plan names the groups that an
-/// earlier loss has left beyond the end.
-fn has_loss_during_backfill(partition: &PartitionPair) -> bool {
-    partition.checkpoint.known_offsets.losses() > 0
+/// Whether the source is known to have lost records, behind which offsets have to be lowered.
+pub(super) fn may_have_lost_offsets(partition: &PartitionPair) -> bool {
+    has_offsets_to_lower(partition)
+        || (partition.source_lost_mirrored_records() && allows_lowering(partition))
 }
 
-/// Whether groups may have offsets beyond the source's end that must be lowered. A frozen copy has
-/// the lost records themselves, so its restore makes those offsets right. If the whole log is
-/// written again, a lowered offset would not stay valid, because the padding is deleted.
-fn has_offsets_to_lower(
-    PartitionPair { topic, checkpoint, is_frozen, .. }: &PartitionPair,
-) -> bool {
-    let is_rewritten = topic.is_lost || checkpoint.restored_from.is_some();
-    checkpoint.known_offsets.has_lost_offsets() && !is_frozen && !is_rewritten
+fn has_offsets_to_lower(partition: &PartitionPair) -> bool {
+    partition.checkpoint.known_offsets.has_lost_offsets() && allows_lowering(partition)
 }
 
-/// Whether the group has members, or may not be changed. Neither is a reason to delay the copy.
+/// A frozen copy has the lost records themselves, so its restore makes the offsets right. If the
+/// whole log is written again, a lowered offset would not stay valid, because the padding is
+/// deleted.
+fn allows_lowering(PartitionPair { topic, checkpoint, is_frozen, .. }: &PartitionPair) -> bool {
+    !is_frozen && !topic.is_lost && checkpoint.restored_from.is_none()
+}
+
+/// Whether the group has members, or may not be changed.
 fn is_refusal(error: &client::Error) -> bool {
     let refusals = [
         ErrorCode::UnknownMemberId,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::admin::group::commits::{Commits, Committer, GroupCommit, PendingCommits};
+use client::admin::group::commits::{Commits, GroupCommit, PendingCommits};
 use protocol::commit_metadata::CommitMove;
 use protocol::ids::TopicPartition;
 
@@ -171,8 +171,7 @@ async fn move_group(
         }
     }
     context
-        .group_at_source(group)
-        .commit_with_metadata(&Committer::OUTSIDER, &requested, &group.placed_metadata)
+        .commit_at_source(group, &requested, &group.placed_metadata)
         .await
         .map_err(Error::MoveGroup)?;
     group.moved = commits;

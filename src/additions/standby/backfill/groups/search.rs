@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use client::admin::Admin;
 use client::admin::configs::{MIRROR, SettingsResource};
 use client::admin::group::commits::{CommitMetadata, Commits, PendingCommits};
-use client::admin::group::description::is_absent;
+use client::admin::group::description::{MemberDescription, is_absent};
 use client::admin::group::{GroupClient, GroupListing};
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
@@ -16,11 +16,12 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::HeartbeatRequest;
 
-use super::{BackfillGroup, Obstacle};
+use super::{BackfillGroup, Obstacle, lost_offsets};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
 use crate::backfill::error::{Error, Result};
 use crate::backfill::rules::choice::is_progress;
+use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
 use crate::codes::FailbackNote;
 use crate::settings::waives_coordinator_check;
@@ -60,19 +61,26 @@ pub async fn find_groups(
         backfilled: partitions.iter().map(|partition| &partition.id).collect(),
         active_at_source: active_at_source.map(|listing| listing.id).collect(),
     };
-    let listings = Box::pin(list_groups(&context.standby, &context.options.mirror)).await?;
+    let listings = Box::pin(list_groups(context, &context.standby)).await?;
     let groups = listings.iter().map(|listing| examine_group(context, listing, &search));
     Ok(concurrently(groups).await?.into_iter().flatten().collect())
 }
 
 /// The source's groups that have offsets in these partitions, each with those offsets. The standby
-/// may not know them. Warns of the groups that cannot be read now.
-pub(super) async fn find_groups_at_source(
+/// may not know them. After a loss of records, a group that is overlooked could skip the copied
+/// ones, so every group must be readable. Otherwise this warns of those that are not.
+pub(in crate::backfill) async fn find_groups_at_source(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
 ) -> Result<Vec<(BackfillGroup, Commits)>> {
     let ids: BTreeSet<_> = partitions.iter().map(|partition| &partition.id).collect();
-    let mut listings = context.source.groups().await.map_err(Error::at_source)?;
+    let needs_all = partitions.iter().any(lost_offsets::may_have_lost_offsets);
+    let listings = if needs_all {
+        Box::pin(list_groups(context, &context.source)).await
+    } else {
+        context.source.groups().await
+    };
+    let mut listings = listings.map_err(Error::at_source)?;
     listings.retain(GroupListing::has_offsets);
 
     let unchecked = RefCell::new(BTreeSet::new());
@@ -80,13 +88,13 @@ pub(super) async fn find_groups_at_source(
         let group = BackfillGroup { id, group_type, ..BackfillGroup::default() };
         let mut theirs = match context.group_at_source(&group).committed().await {
             Ok(theirs) => theirs,
+            Err(error) if is_absent(&error) => return Ok(None),
+            Err(error) if needs_all => return Err(Error::at_source(error)),
             // The group may have nothing to do with these topics, so the failback goes on.
-            Err(error) if error.is_retriable() => {
+            Err(_) => {
                 unchecked.borrow_mut().insert(group.id);
                 return Ok(None);
             }
-            // A failback overlooks the groups that its user may not describe.
-            Err(_) => return Ok(None),
         };
         theirs.retain(|id, _| ids.contains(id));
         Ok((!theirs.is_empty()).then_some((group, theirs)))
@@ -100,12 +108,16 @@ pub(super) async fn find_groups_at_source(
     Ok(found)
 }
 
-/// The standby's groups. One that is overlooked here would not be moved.
-async fn list_groups(standby: &Admin, mirror: &str) -> client::Result<Vec<GroupListing>> {
-    if waives_coordinator_check(standby, mirror, CoordinatorKind::Group).await? {
-        standby.groups().await
+/// All groups of one cluster. Fails if some may be missing, unless the operator has waived that.
+async fn list_groups(
+    context: &BackfillContext<'_>,
+    cluster: &Admin,
+) -> client::Result<Vec<GroupListing>> {
+    let mirror = &context.options.mirror;
+    if waives_coordinator_check(&context.standby, mirror, CoordinatorKind::Group).await? {
+        cluster.groups().await
     } else {
-        standby.all_groups().await
+        cluster.all_groups().await
     }
 }
 
@@ -142,6 +154,9 @@ async fn examine_group(
     let is_unsupported = group.is_share_group()
         && at_source.committed().await.is_err_and(|error| is_absent(&error));
     let is_active_at_source = search.active_at_source.contains(&group.id);
+    group.reads_other_topics_at_source = is_active_at_source
+        && !group.commits.is_empty()
+        && Box::pin(reads_other_topics(context, search.partitions, &group)).await?;
     // The source has no position in a lost topic, and accepts one only for an empty group.
     let reads_lost_topic = search
         .partitions
@@ -158,12 +173,37 @@ async fn examine_group(
         Some(Obstacle::MembersOnStandby)
     } else if stays_at_source {
         Some(Obstacle::StaysAtSource)
-    } else if is_active_at_source {
+    } else if is_active_at_source && !group.reads_other_topics_at_source {
         Some(Obstacle::MembersAtSource)
     } else {
         None
     };
     Ok((is_reading_on_standby || !group.commits.is_empty()).then_some(group))
+}
+
+/// Whether the group's members at the source are known to read none of the backfilled topics, and
+/// its offsets can be set while they stay.
+pub(super) async fn reads_other_topics(
+    context: &BackfillContext<'_>,
+    partitions: &[PartitionPair],
+    group: &BackfillGroup,
+) -> Result<bool> {
+    let at_source = context.group_at_source(group);
+    let Some(description) = at_source.describe().await.map_err(Error::at_source)? else {
+        return Ok(false);
+    };
+    let is_backfilled = |name: &str| topics::of(partitions).any(|topic| topic.name() == name);
+    let is_elsewhere = |member: &MemberDescription| {
+        let assigned = member.assignment.iter().map(|id| id.topic.as_str());
+        let mut names = member.topics.iter().map(String::as_str).chain(assigned).peekable();
+        names.peek().is_some() && !names.any(is_backfilled)
+    };
+    // While a group rebalances, a member with a pattern does not show what it will read.
+    let is_settled = description.is_stable() && !description.is_share_group();
+
+    Ok(is_settled
+        && description.members.iter().all(is_elsewhere)
+        && at_source.may_commit_beside_members().await.map_err(Error::at_source)?)
 }
 
 /// Removes the metadata that may describe records which a frozen copy has never received. For any
@@ -192,15 +232,23 @@ async fn remove_metadata_beyond_copy(
     Ok(())
 }
 
-/// The groups whose commits the source would refuse. The test is a heartbeat of an unknown
-/// member, which needs the same permission as a commit, and changes nothing.
+/// The standby's groups whose commits the source would refuse.
 pub async fn denied_groups(
     context: &BackfillContext<'_>,
     partitions: &[PartitionPair],
 ) -> Result<Vec<String>> {
     let mut groups = find_groups(context, partitions, PendingOffsets::Ignore).await?;
     groups.retain(|group| !group.is_left_out());
-    let denied = concurrently(groups.into_iter().map(async |BackfillGroup { id, .. }| {
+    denied_among(context, groups.into_iter().map(|group| group.id).collect()).await
+}
+
+/// The test is a heartbeat of an unknown member, which needs the same permission as a commit, and
+/// changes nothing.
+pub(super) async fn denied_among(
+    context: &BackfillContext<'_>,
+    groups: Vec<String>,
+) -> Result<Vec<String>> {
+    let denied = concurrently(groups.into_iter().map(async |id| {
         let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
         let response = context.source.send(request).await?;
         Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))

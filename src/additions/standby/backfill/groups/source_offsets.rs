@@ -4,7 +4,6 @@ use client::admin::group::commits::Commits;
 use client::admin::group::standby::origins::Origins;
 
 use super::conflicts::{self, ReadingGroup};
-use super::search::find_groups_at_source;
 use super::{BackfillGroup, Obstacle, source_offset_in};
 use crate::backfill::concurrency::concurrently;
 use crate::backfill::context::BackfillContext;
@@ -15,7 +14,6 @@ use crate::backfill::report::OffsetConflict;
 use crate::backfill::rules::choice::{self, CommitTime, GroupFinding, OffsetPair};
 use crate::backfill::topics;
 use crate::backfill::topics::partition::PartitionPair;
-use crate::codes::FailbackNote;
 
 /// A group's offsets on both clusters.
 struct BothOffsets {
@@ -95,7 +93,6 @@ pub async fn compare_offsets(
     partitions: &mut [PartitionPair],
     groups: &mut [BackfillGroup],
 ) -> Result<Vec<OffsetConflict>> {
-    Box::pin(warn_of_other_lost_offsets(context, partitions, groups)).await?;
     let mut groups: Vec<_> = groups.iter_mut().filter(|group| !group.is_local()).collect();
     let reads = groups.iter().map(|group| read_offsets(context, group));
     let comparisons = Box::pin(concurrently(reads)).await?;
@@ -124,7 +121,8 @@ pub async fn compare_offsets(
             if !compared.iter().any(|compared| must_leave_source(compared, cluster(compared))) {
                 continue;
             }
-            group.obstacle = Some(Obstacle::MembersAtSource);
+            group.obstacle =
+                (!group.reads_other_topics_at_source).then_some(Obstacle::MembersAtSource);
         }
         group.compared_with.clone_from(&comparison.at_source);
         comparison.note_missing(group, partitions);
@@ -172,35 +170,6 @@ async fn find_work_on_both<'c, 'p: 'c>(
         };
         let start = starts.get(&compared.partition.id).copied().unwrap_or_default();
         compared.has_worked_on_both = choice::has_worked_on_both(&compared.pair, time, start);
-    }
-    Ok(())
-}
-
-/// Names the source's groups that are beyond the end of its log, and have no offset on the
-/// standby that could replace theirs. That shows only before the first record is backfilled.
-async fn warn_of_other_lost_offsets(
-    context: &BackfillContext<'_>,
-    partitions: &[PartitionPair],
-    ours: &[BackfillGroup],
-) -> Result<()> {
-    if partitions.iter().all(|partition| partition.is_stored) {
-        return Ok(());
-    }
-
-    let at_source = Box::pin(find_groups_at_source(context, partitions)).await?;
-    let skipping = at_source.into_iter().filter(|(group, theirs)| {
-        let known = ours.iter().find(|known| known.id == group.id && !known.is_local());
-        partitions.iter().any(|partition| {
-            !partition.is_stored
-                && known.is_none_or(|group| !group.commits.contains_key(&partition.id))
-                && source_offset_in(theirs, &partition.id)
-                    .is_some_and(|offset| offset > partition.checkpoint.origin)
-        })
-    });
-
-    let groups: Vec<_> = skipping.map(|(group, _)| group.id).collect();
-    if !groups.is_empty() {
-        context.warn(FailbackNote::GroupsBeyondEnd { groups });
     }
     Ok(())
 }

@@ -125,12 +125,15 @@ async fn check_mirror_may_read<O: Operator>(
     refuse_if_any((!topics.is_empty()).then_some(Blocker::MirrorCannotRead { topics }))
 }
 
-/// The groups that the failback will move, and that have members at the source.
+/// The groups that the failback will move, and whose members must leave the source.
 pub(super) async fn groups_with_members(
     source: &Admin,
     preview: &BackfillReport,
 ) -> client::Result<Vec<String>> {
-    let moving = preview.groups.iter().filter(|group| !group.is_left_out());
+    let moving = preview
+        .groups
+        .iter()
+        .filter(|group| !group.is_left_out() && !group.reads_other_topics_at_source);
     let moving: BTreeSet<_> = moving.map(|group| &group.id).collect();
     let mut listings = source.groups().await?;
     listings.retain(|listing| listing.has_members() && moving.contains(&listing.id));

@@ -1,5 +1,6 @@
 //! The operations on groups that only the standby's failback needs.
 
+mod beside_members;
 pub mod origins;
 
 use std::cell::RefCell;
