@@ -3,6 +3,7 @@
 
 mod backfill;
 mod commands;
+mod differences;
 mod exactly_once;
 mod failback;
 mod forwarding;

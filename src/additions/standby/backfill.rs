@@ -1,9 +1,11 @@
 //! The means to produce the standby's records to the source, and to move the groups there. A
-//! backfill is a client of both clusters, and deletes nothing at the source but its own padding.
-//! The phases of [`crate::failback`] use these parts, roughly in this order:
+//! backfill is a client of both clusters. Unless the operator chooses otherwise, it deletes
+//! nothing at the source but its own padding. The phases of [`crate::failback`] use these parts,
+//! roughly in this order:
 //!
 //! - `checkpoint`: each partition's progress, which the standby stores for later runs.
 //! - `comparison`: where the logs diverge, and which records only the source has.
+//! - `differences`: what the standby has deleted, and the source still has.
 //! - `exports`: saves those records to a file.
 //! - `repetitions`: leaves out the transactions that applications have repeated at the source.
 //! - `settings` and `padding`: prepare the topics that the source has lost.
@@ -21,6 +23,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod comparison;
 pub(crate) mod concurrency;
 pub(crate) mod context;
+pub mod differences;
 mod error;
 mod event;
 pub(crate) mod exports;
@@ -59,6 +62,7 @@ pub use self::checkpoint::{Shift, backfilled_offsets};
 pub use self::comparison::outcomes::Disagreement;
 use self::comparison::{LogComparison, transactions};
 use self::context::BackfillContext;
+use self::differences::{ChangeSubject, LogDifference};
 pub use self::error::Error;
 pub(crate) use self::error::Result;
 use self::event::Events;
@@ -156,6 +160,7 @@ impl<'a> Backfill<'a> {
             opened_at: now,
             forwards_transactions: false,
             warnings: RefCell::default(),
+            uncopied_offsets: RefCell::default(),
         };
         let settings = context.mirror_settings(&[config::standby::TRANSACTIONAL_IDS]).await?;
         context.forwards_transactions = !config::standby::transactional_ids(&settings).is_empty();
@@ -186,8 +191,12 @@ impl<'a> Backfill<'a> {
         Ok(())
     }
 
-    /// Reports what a run would do, and why it would be refused. Changes nothing.
-    pub async fn dry_run(mut self) -> Result<BackfillReport> {
+    /// Reports what a run would do, why it would be refused, and how these `subjects` would still
+    /// differ. Changes nothing.
+    pub async fn dry_run(
+        mut self,
+        subjects: &[ChangeSubject],
+    ) -> Result<(BackfillReport, Vec<LogDifference>)> {
         let preview = transactions::preview_transactions(&self.context, &self.partitions);
         let ends = Box::pin(preview).await?;
         let mut comparison = Box::pin(LogComparison::make(&mut self, ends)).await?;
@@ -200,6 +209,9 @@ impl<'a> Backfill<'a> {
         }
         let mut refusals = comparison.refusals();
         comparison.apply_to(partitions);
+        let step = context.events.begin(ProgressStep::ReadingSource);
+        let differences = Box::pin(differences::find(context, partitions, subjects)).await?;
+        drop(step);
         refusals.extend(Box::pin(repetitions::decide(context, partitions, None)).await?);
         Box::pin(pass::count_all(context, partitions)).await?;
         let round_trip = Box::pin(records::estimate::measure_round_trip(&context.source)).await?;
@@ -211,7 +223,7 @@ impl<'a> Backfill<'a> {
             Box::pin(moves::preview_moves(&self.context, &self.partitions, &mut groups)).await?;
         }
         self.groups = groups;
-        Ok(BackfillReport { refusals, round_trip, ..self.report() })
+        Ok((BackfillReport { refusals, round_trip, ..self.report() }, differences))
     }
 
     /// Waits for the source's transactions, of which only the `confirmed` ones may hang, and then

@@ -11,6 +11,7 @@
 pub mod access;
 pub mod blocker;
 pub mod changes;
+pub mod choices;
 pub mod conflicts;
 pub mod creation;
 pub mod error;

@@ -3,7 +3,7 @@
 
 mod difference;
 mod error;
-mod keys;
+pub mod keys;
 mod partition;
 mod side;
 

@@ -327,7 +327,7 @@ def test_topic_that_only_kafka_compacts_is_refused_in_the_plan_and_before_the_sw
     trip.fail_over()
     trip.write(standby, 20, key="same")
     producer = trip.begin(standby)
-    run = trip.spawn_failback("--quiet-period", "200ms")
+    run = trip.spawn_failback("--quiet-period", "200ms", "--differences", "settings=kafka")
     run.wait_output("Stop your applications")
     alter(trip.kafka, trip.topic, cleanup_policy="compact")
     producer.abort_transaction(30)
@@ -377,6 +377,48 @@ def test_group_with_members_is_not_moved_and_holds_back_the_drain(trip, standby,
     assert_ends(run, 0)
     trip.assert_equal()
     trip.assert_groups_resume()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_group_moves_while_its_member_on_kafka_reads_another_topic(trip, standby, unique, protocol):
+    trip.fail_over()
+    trip.write(standby, 5)
+    trip.place_groups([13])
+    (group,) = trip.groups
+    other = harness.create_topic(trip.kafka, unique("other"), 1)
+    settings = {"group.protocol": protocol}
+    with contextlib.closing(confluent.consumer(trip.kafka, group, **settings)) as member:
+        member.subscribe([other])
+        harness.eventually(lambda: (member.poll(0.1), member.assignment())[1])
+        assert trip.complete("--timeout", "20s")["groupsMoved"] == 1
+    trip.assert_groups_resume()
+
+
+@pytest.mark.long
+def test_group_that_only_kafka_knows_skips_nothing_after_a_lost_tail(rough, standby, unique):
+    group = unique("audit")
+    rough.fail_over()
+    with lost_in_a_power_cut(rough):
+        rough.write(rough.kafka, 3)
+        confluent.commit(rough.kafka, group, rough.topic, [13])
+    rough.kafka.restart()
+    rough.write(standby, 5)
+    rough.complete()
+    assert rough.position(group).offset == 10
+
+
+@pytest.mark.long
+def test_deletions_and_settings_reach_kafka_once_they_are_chosen(trip, standby):
+    trip.fail_over()
+    trip.write(standby, 5)
+    delete_records(standby, trip.topic, 4)
+    alter(standby, trip.topic, retention_ms="-1")
+    (refusal,) = trip.complete(code=REFUSED)["errors"]
+    assert refusal["fields"] == {"subjects": ["records", "settings"]}
+    assert len(trip.read(trip.kafka)) == 10
+    trip.complete("--differences", "standby")
+    trip.assert_equal()
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept, p
               pytest.mark.timeout(300)]
 
 EAGER = {"cleanup_policy": "compact", "segment_ms": "100", "min_cleanable_dirty_ratio": "0"}
+KEEP_SETTINGS = ("--differences", "settings=kafka")
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +53,7 @@ def discarded(trip):
 
 
 def assert_only_compacted_records_are_saved(trip):
-    done = trip.complete("--export", trip.directory / "again.jsonl")
+    done = trip.complete("--export", trip.directory / "again.jsonl", *KEEP_SETTINGS)
 
     overwritten = [record for record in trip.remembered if record.key == b"same"][:-1]
     assert len(overwritten) == 99 and discarded(trip) == overwritten, done
@@ -89,7 +90,7 @@ def test_compaction_that_both_clusters_allow_needs_no_consent(trip, lag_ms):
     alter(trip.kafka, trip.topic, **EAGER)
     compact_on_kafka(trip)
 
-    trip.complete()
+    trip.complete(*KEEP_SETTINGS)
 
     assert discarded(trip) == []
     trip.assert_mirroring()

@@ -222,7 +222,7 @@ def test_group_gets_backfilled_records_that_were_compacted_locally_since(trip, s
         return sum(record.key == b"overwritten" for record in trip.read(standby)) == 1
     harness.eventually(is_compacted, 60, "a compaction")
     readers.move(standby, 15)
-    trip.complete()
+    trip.complete("--differences", "settings=kafka")
     readers.assert_unread_on_kafka(unread + trip.remembered[14:])
 
 

@@ -365,7 +365,8 @@ def test_failback_takes_new_topics_home_and_lists_changed_settings(operator, opt
     harness.eventually(lambda: operator.run(*failback, "--dry-run"))
     assert new not in tool(kafka, "kafka-topics", "--list")
     before = read(standby, new, 1)
-    assert "retention.ms=123456789 on the standby" in operator.run(*failback, "--yes")
+    done = operator.run(*failback, "--yes", "--differences", "settings=kafka")
+    assert "retention.ms=123456789 on the standby" in done
 
     for topic in new, empty, unmatched:
         described = [tool(cluster, "kafka-topics", "--describe", "--topic", topic)
@@ -423,7 +424,7 @@ def test_failback_moves_a_new_group_and_can_be_abandoned(operator, unique):
 
 
 @pytest.mark.long
-def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
+def test_failback_asks_about_changed_acls_and_quotas_and_lists_new_users(tmp_path):
     arguments = ["--acls", "--user", "admin:secret"]
     with (harness.Heliograph(1, arguments=[*arguments, "--topic", "wages:1"]) as kafka,
           harness.Heliograph(1, arguments=arguments) as standby):
@@ -442,11 +443,14 @@ def test_failback_lists_the_users_acls_and_quotas_that_have_changed(tmp_path):
         administer(standby, f"kafka-acls --add {reading} User:new")
         for setting in "SCRAM-SHA-256=[password=secret]", "producer_byte_rate=1000":
             administer(standby, f"kafka-configs --user new --alter --add-config {setting}")
-        output = operator.run("failback", "--yes")
+        output = operator.run("failback", "--yes", code=REFUSED)
         assert "Only the standby has the user new." in output
         assert "Only the standby has the ACL ALLOW User:new READ on TOPIC wages." in output
         assert "Only Kafka has the ACL ALLOW User:old READ on TOPIC wages." in output
         assert "producer_byte_rate=1000" in output
+        operator.run("failback", "--yes", "--differences", "standby")
+        acls = tool(kafka, "kafka-acls", "--list", "--command-config", files[kafka])
+        assert "User:new" in acls and "User:old" not in acls
 
 
 @pytest.mark.long

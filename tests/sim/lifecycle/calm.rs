@@ -250,7 +250,8 @@ async fn answer(runner: &mut Runner<'_>, line: &str) -> bool {
         let Some(step) = advice(result).find(|step| !is_repetition(step)) else { break };
         runner.take(&step, true).await;
     }
-    follow(runner, B, &format!("{line} {ANSWERS}")).await
+    let differences = if line.contains("failback") { "--differences standby" } else { "" };
+    follow(runner, B, &format!("{line} {ANSWERS} {differences}")).await
 }
 
 /// Runs a command that the manual prescribes, and says whether it has succeeded.

@@ -5,6 +5,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use regex::Regex;
+use standby::backfill::BackfillCluster;
+use standby::backfill::differences::ChangeSubject;
+use standby::failback::choices::Choices;
 
 use super::names::Topic;
 use crate::harness::mirroring::kafka_tools::unwrapped;
@@ -56,6 +59,12 @@ impl CommandLine {
     /// Whether it gives up records that only its cluster has.
     pub fn discards(&self) -> bool {
         self.does(&["drop"]) || (self.does(&["--start"]) && self.has("--discard-local-records"))
+    }
+
+    /// Whose state a failback is told to keep, if the clusters differ in this subject.
+    pub fn choice(&self, subject: ChangeSubject) -> Option<BackfillCluster> {
+        let choices: Choices = self.value("--differences")?.parse().ok()?;
+        choices.get(subject).filter(|_| self.does(&["failback"]))
     }
 
     pub fn selects(&self, topic: Topic) -> bool {

@@ -97,6 +97,10 @@ codes! {
         MirrorCannotConnect { servers: String, message: String } = "mirror-cannot-connect",
         /// The source has ACLs of its own, and the operator has not said whose count.
         AclsDiffer = "acls-differ",
+        /// Clients would notice differences in these subjects, and the operator has not chosen.
+        ClustersDiffer { subjects: Vec<String> } = "clusters-differ",
+        /// These subjects may differ, and the run cannot give the source the standby's state.
+        DifferencesStay { subjects: Vec<String> } = "differences-stay",
         /// Restored records would be open to everybody.
         SourceChecksNoAcls = "source-checks-no-acls",
         /// The source's empty topic would delete restored records, because of this setting.
@@ -118,13 +122,15 @@ pub enum FailbackPermission {
     CreateTopics,
     WriteTopics,
     AddPartitions,
-    /// Needed to relax the settings of lost topics.
+    /// Needed to relax the settings of lost topics, and to take along the standby's.
     ChangeSettings,
     /// Needed to restore ACLs and quotas. It applies to the whole cluster.
     RestoreAccess,
     CommitOffsets,
     /// Needed to keep the offsets of a restored log that does not begin at 0.
     DeletePadding,
+    /// Needed to delete the records that were deleted on the standby.
+    DeleteRecords,
     /// Needed to keep offsets equal. It applies to the whole cluster.
     WriteFillers,
     /// Needed only if transactions hang. It applies to the whole cluster too.

@@ -9,6 +9,7 @@ use operations::wait::{WaitOptions, WaitStatus};
 use protocol::ids::TimestampMs;
 
 use super::blocker::Blocker;
+use super::changes::{Changes, StandbyDifference};
 use super::error::RunFailure;
 use super::phases::Phase;
 use super::plan::FailbackPlan;
@@ -49,7 +50,7 @@ pub enum Question<'a> {
     /// Copy records and offsets to the source as planned?
     Backfill { scope: &'a FailbackScope, plan: &'a FailbackPlan },
     /// Follow the source again? It lacks nothing, so there is nothing to copy.
-    Follow { scope: &'a FailbackScope, plan: &'a FailbackPlan },
+    Follow(&'a FailbackPlan),
     /// Restore the mirror's patterns and the bootstrap port? No topic is left to fail back.
     Resume,
     /// Give up these records, which the source has deleted? They are saved first.
@@ -68,6 +69,11 @@ pub enum FailbackEvent<'a> {
     CannotResumeYet(Box<RunFailure>),
     /// The clusters are compared. The run may still be refused.
     Previewed(&'a BackfillReport),
+    /// What clients would notice. It comes again if a later check finds a difference without a
+    /// choice.
+    Compared(&'a Changes),
+    /// The source has been changed, so that these differences are gone.
+    DifferencesTaken(&'a [StandbyDifference]),
     /// The mirror has this new address of the source.
     AddressChanged(&'a str),
     BackfillProgress(backfill::BackfillEvent<'a>),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use operations::request::TopicSelector;
 
+use super::choices::Choices;
 use crate::backfill::BackfillCluster;
 
 /// The options of one run.
@@ -33,6 +34,8 @@ pub struct FailbackOptions {
     pub shifted_topics: Vec<String>,
     /// Whose offsets count for groups that have worked on both clusters since the failover.
     pub preferred_offsets: Option<BackfillCluster>,
+    /// Whose state counts where the clusters differ in something else that clients would notice.
+    pub differences: Choices,
     /// Whether to go on although both clusters have registered schemas since the failover,
     /// records that the source has lost would follow newer ones, the source checks no ACLs, or an
     /// interrupted restore has skipped records that a failover has since committed.

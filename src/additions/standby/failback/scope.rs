@@ -495,6 +495,7 @@ mod tests {
             shifts_offsets: false,
             shifted_topics: Vec::new(),
             preferred_offsets: None,
+            differences: crate::failback::choices::Choices::default(),
             is_forced: false,
             rate_mb: None,
             drain: Drain { quiet_period: Duration::ZERO, timeout: Duration::MAX },

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use config::schema::split_list;
 use standby::backfill::BackfillCluster;
+use standby::failback::choices::Choices;
 use standby::failback::options::{AclChoice, Drain, FailbackOptions, Goal};
 use wording::shell::shell_word;
 
@@ -20,7 +21,7 @@ const QUIET_PERIOD: &str = "5s";
 pub const TOPICS: &str = "Topics";
 const KAFKA: &str = "Kafka";
 pub const COPY: &str = "The copy";
-const CONFLICTS: &str = "If the clusters disagree";
+pub const CONFLICTS: &str = "If the clusters disagree";
 const WAITING: &str = "Waiting for applications";
 
 #[derive(clap::Args)]
@@ -160,6 +161,7 @@ impl CommonArguments {
                 Offsets::Kafka => BackfillCluster::Source,
                 Offsets::Standby => BackfillCluster::Standby,
             }),
+            differences: Choices::default(),
             is_forced: self.force,
             rate_mb: self.rate,
             drain: Drain {

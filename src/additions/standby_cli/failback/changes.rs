@@ -1,16 +1,23 @@
-//! Prints the users, ACLs, quotas and settings in which the standby differs from Kafka.
+//! Prints what differs between the standby and Kafka for their clients.
 
+use std::collections::BTreeMap;
+
+use client::text::plural;
 use mirror::problem::escape;
-use serde_json::Map;
+use serde_json::{Map, Value};
+use standby::backfill::BackfillCluster;
+use standby::backfill::differences::{ChangeSubject, DifferingKeys, LogDifference};
 use standby::failback::FailbackPlan;
 use standby::failback::changes::{Changes, StandbyDifference};
-use standby::failback::scope::FailbackScope;
+use standby::failback::options::FailbackOptions;
 use tools::acls::binding::summary;
 use tools::configs::quotas;
-use tools::progress::with_spinner;
+use wording::text::{partition_list, some_of};
 
-use crate::connection::{Kafka, StandbyConnection};
 use crate::dialog::Dialog;
+
+/// How much of a key is printed.
+const KEY_BYTES_MAX: usize = 40;
 
 /// How many entries of each list are printed. `--json` has all of them.
 const SHOWN_MAX: usize = 10;
@@ -52,53 +59,87 @@ fn show_list(dialog: &Dialog, key: &str, heading: &str, sentences: Vec<String>, 
     dialog.set(key, sentences);
 }
 
-/// Prints the other differences, and what could not be compared.
-pub async fn show(
-    dialog: &Dialog,
-    connection: &StandbyConnection,
-    kafka: &Kafka,
-    scope: &FailbackScope,
-    plan: &FailbackPlan,
-) {
-    let mut topics = scope.selected_topics.clone();
-    topics.retain(|topic| !plan.lost_topics.contains(topic));
-    let stays = |change: &&StandbyDifference| {
-        !plan.access.as_ref().is_some_and(|access| change.is_covered_by(access))
-    };
-    let StandbyConnection { admin, mirror, .. } = connection;
-    let principal = kafka.principal();
-    let finding = Changes::find(admin, mirror, &kafka.admin, principal.as_deref(), &topics);
-    let Changes { users, acls, quotas, settings } =
-        with_spinner("Looking for changes", Box::pin(finding)).await;
-    let lists = [("users", users), ("ACLs", acls), ("quotas", quotas), ("settings", settings)];
+/// Prints the differences with what happens to them, and what could not be compared.
+pub fn show(dialog: &Dialog, changes: &Changes, options: &FailbackOptions) {
+    let Changes { to_choose, others, not_compared, .. } = changes;
+    let headings = [
+        (None, "The clusters differ:"),
+        (Some(BackfillCluster::Standby), "Kafka will be made like the standby in these points:"),
+        (Some(BackfillCluster::Source), "Kafka will stay as it is in these points:"),
+    ];
+    for (choice, heading) in headings {
+        let chosen = to_choose.iter();
+        let chosen = chosen.filter(|found| options.differences.get(found.subject()) == choice);
+        show_by_subject(dialog, heading, chosen);
+    }
+    let heading = "These differences are not taken to Kafka. If your applications depend on them, \
+        make the same changes on Kafka:";
+    show_by_subject(dialog, heading, others.iter());
+
     let mut json = Map::new();
-    let mut lines = Vec::new();
-    for (subject, changes) in lists {
-        let changes =
-            changes.map(|changes| changes.iter().filter(stays).map(sentence).collect::<Vec<_>>());
-        match &changes {
-            Ok(changes) => {
-                lines.extend(changes.iter().take(SHOWN_MAX).map(|change| format!("- {change}")));
-                if changes.len() > SHOWN_MAX {
-                    lines.push(format!("- More {subject} differ. --json lists them all."));
-                }
+    let mut sentences = by_subject(to_choose.iter().chain(others));
+    for subject in ChangeSubject::CHOOSABLE.into_iter().chain([ChangeSubject::Users]) {
+        let list = match not_compared.get(&subject) {
+            Some(error) => {
+                dialog.say(&format!("The {subject} could not be compared: {error}"));
+                Value::Null
             }
-            Err(error) => dialog.say(&format!("The {subject} could not be compared: {error}")),
-        }
-        json.insert(subject.to_lowercase(), changes.ok().into());
+            None => sentences.remove(&subject).unwrap_or_default().into(),
+        };
+        json.insert(subject.name().to_owned(), list);
     }
     dialog.set("changes", json);
-    if !lines.is_empty() {
-        dialog.say(
-            "These differences are not taken to Kafka, and Kafka's settings will replace the \
-             standby's. If your applications depend on the differences, make the same changes on \
-             Kafka:",
-        );
-        dialog.say_all(lines.iter().map(|line| escape(line).into_owned()));
+}
+
+/// Prints the differences that the run has ended.
+pub fn show_taken(dialog: &Dialog, taken: &[StandbyDifference]) {
+    show_by_subject(dialog, "Changed Kafka to end these differences:", taken.iter());
+}
+
+fn show_by_subject<'a>(
+    dialog: &Dialog,
+    heading: &str,
+    differences: impl Iterator<Item = &'a StandbyDifference>,
+) {
+    let subjects = by_subject(differences);
+    if !subjects.is_empty() {
+        dialog.say(heading);
     }
-    if connection.security.has_login() {
-        dialog.say("If you have changed a password on the standby, change it on Kafka too.");
+    for (subject, sentences) in subjects {
+        let shown = sentences.iter().take(SHOWN_MAX);
+        dialog.say_all(shown.map(|sentence| format!("- {}", escape(sentence))));
+        if sentences.len() > SHOWN_MAX {
+            dialog.say(&format!("- More {subject} differ. --json lists them all."));
+        }
     }
+}
+
+fn by_subject<'a>(
+    differences: impl Iterator<Item = &'a StandbyDifference>,
+) -> BTreeMap<ChangeSubject, Vec<String>> {
+    let mut sentences = BTreeMap::<_, Vec<_>>::new();
+    for difference in differences {
+        sentences.entry(difference.subject()).or_default().push(sentence(difference));
+    }
+    sentences
+}
+
+fn keys_sentence(keys: &DifferingKeys) -> String {
+    let kinds = [
+        (false, "only Kafka has", "The standby may have deleted them, or never have had them."),
+        (true, "Kafka lacks the standby's values of", "Kafka may have deleted or lost them."),
+    ];
+    let sentences = kinds.into_iter().filter_map(|(has_value, finding, cause)| {
+        let found = keys.records.iter().filter(|(_, record)| record.value.is_some() == has_value);
+        let names: Vec<_> = found
+            .map(|(key, _)| key[..key.len().min(KEY_BYTES_MAX)].escape_ascii().to_string())
+            .collect();
+        (!names.is_empty()).then(|| {
+            let count = plural(names.len(), "key");
+            format!("In {}, {finding} {count}: {}. {cause}", keys.partition, some_of(&names))
+        })
+    });
+    sentences.collect::<Vec<_>>().join(" ")
 }
 
 fn sentence(change: &StandbyDifference) -> String {
@@ -117,6 +158,18 @@ fn sentence(change: &StandbyDifference) -> String {
             "The topic {topic} has {key}={} on the standby, and {} on Kafka.",
             on_standby.as_deref().unwrap_or_default(),
             at_source.as_deref().unwrap_or("no value")
+        ),
+        StandbyDifference::Log(LogDifference::Records(records)) => format!(
+            "Below offset {} of {}, Kafka has records that were deleted on the standby{}.",
+            records.end,
+            records.partition,
+            if records.includes_uncopied { ", and others that were never copied" } else { "" }
+        ),
+        StandbyDifference::Log(LogDifference::Keys(keys)) => keys_sentence(keys),
+        StandbyDifference::Log(LogDifference::Offsets { group, partitions }) => format!(
+            "Only Kafka has offsets of the group {group} in {}. They may have been deleted on the \
+             standby.",
+            partition_list(partitions)
         ),
     }
 }

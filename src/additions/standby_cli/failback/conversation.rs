@@ -91,7 +91,7 @@ impl Operator for Conversation<'_> {
         self.progress.borrow_mut().hide_spinner();
         match question {
             Question::Backfill { scope, plan } => Box::pin(self.confirm_plan(scope, plan)).await,
-            Question::Follow { scope, plan } => Box::pin(self.confirm_follow(scope, plan)).await,
+            Question::Follow(plan) => Box::pin(self.confirm_follow(plan)).await,
             Question::Resume => self.confirm_resume().await,
             Question::Discard(discards) => self.confirm_discard(discards).await,
         }
@@ -130,6 +130,8 @@ impl Operator for Conversation<'_> {
                 });
             }
             FailbackEvent::Previewed(preview) => json::set_preview(self.dialog, preview),
+            FailbackEvent::Compared(found) => changes::show(self.dialog, found, self.options),
+            FailbackEvent::DifferencesTaken(taken) => changes::show_taken(self.dialog, taken),
             FailbackEvent::AddressChanged(address) => self.show_address(address),
             FailbackEvent::BackfillProgress(event) => {
                 self.progress.borrow_mut().show(event, self.dialog)
@@ -308,18 +310,12 @@ impl<'a> Conversation<'a> {
         dialog.set("newTopics", scope.new_topics.names());
         self.users_reminder.replace(plan.access.as_ref().and_then(losses::users_reminder));
         changes::show_planned(dialog, plan);
-        if !self.options.is_restore {
-            Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
-        }
-        if self.options.is_dry_run {
-            dialog
-                .say_all(plan.questions.iter().map(|blocker| blocker_text(blocker, self.options)));
-        }
+        self.show_reminders(plan);
         let action = if self.options.is_restore { "Restore these topics" } else { "Fail back" };
         dialog.confirm(&format!("{action} to Kafka at {}?", kafka.servers)).await
     }
 
-    async fn confirm_follow(&self, scope: &FailbackScope, plan: &FailbackPlan) -> DialogResult {
+    async fn confirm_follow(&self, plan: &FailbackPlan) -> DialogResult {
         let dialog = self.dialog;
         let kafka = self.kafka().await?;
         json::set_plan(dialog, plan, self.options);
@@ -327,12 +323,24 @@ impl<'a> Conversation<'a> {
         dialog.set("notes", json!([]));
         dialog.set("offsetMapping", json!([]));
         dialog.say(&format!(
-            "{UNUSED} It only has to mirror Kafka again, so nothing is exported or written to \
-             Kafka. Applications on Kafka can keep running."
+            "{UNUSED} It only has to mirror Kafka again, so no record is exported or copied \
+             to Kafka. Applications on Kafka can keep running."
         ));
         dialog.say_all(standby::wording::failback::plan::idle_consumers(&plan.preview));
-        Box::pin(changes::show(dialog, self.connection, kafka, scope, plan)).await;
+        self.show_reminders(plan);
         dialog.confirm(&format!("Follow Kafka at {} again?", kafka.servers)).await
+    }
+
+    /// The last lines of a plan.
+    fn show_reminders(&self, plan: &FailbackPlan) {
+        let dialog = self.dialog;
+        if !self.options.is_restore && self.connection.security.has_login() {
+            dialog.say("If you have changed a password on the standby, change it on Kafka too.");
+        }
+        if self.options.is_dry_run {
+            dialog
+                .say_all(plan.questions.iter().map(|blocker| blocker_text(blocker, self.options)));
+        }
     }
 
     async fn confirm_resume(&self) -> DialogResult {

@@ -71,9 +71,8 @@ impl EndedRun<'_> {
             ));
         } else if self.phase == Phase::Following {
             lines.push(format!(
-                "Kafka was not changed, and the standby has kept its records, but may be \
-                 read-only. To continue, run this again:\n{}\nTo make the standby writable, \
-                 run:\n{}",
+                "The standby has kept its records, but may be read-only. To continue, run this \
+                 again:\n{}\nTo make the standby writable, run:\n{}",
                 self.connection.command(&self.repetition),
                 self.stop_command(self.own_topics.map(Vec::as_slice))
             ));

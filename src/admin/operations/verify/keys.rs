@@ -15,21 +15,35 @@ use super::difference::Location;
 /// Other partitions get a turn after this many keys.
 const KEYS_PER_TURN: usize = 50_000;
 
+/// A key to which the two sides give different values.
+pub struct DifferingKey {
+    /// The value that is the key's newest on one side, but not on the other.
+    pub offset: Offset,
+    /// The key's value at the destination, unless it has none there.
+    pub at_destination: Option<Offset>,
+}
+
 /// The committed records of both sides.
-pub(super) struct ComparedKeys {
+pub struct ComparedKeys {
     table: KeyTable,
     /// How many records only one side has.
     pub(super) on_one_side: i64,
 }
 
+impl Default for ComparedKeys {
+    fn default() -> ComparedKeys {
+        ComparedKeys::new()
+    }
+}
+
 impl ComparedKeys {
-    pub(super) fn new() -> ComparedKeys {
+    pub fn new() -> ComparedKeys {
         // It uses the directory for temporary files once it outgrows its memory.
         let table = KeyTable::new(SortSpace::new(tempfile::tempfile));
         ComparedKeys { table, on_one_side: 0 }
     }
 
-    pub(super) fn add(&mut self, location: Location, record: &Record) -> io::Result<()> {
+    pub fn add(&mut self, location: Location, record: &Record) -> io::Result<()> {
         let side = match location {
             Location::Source => LogSide::Deciding,
             Location::Destination => LogSide::Holding,
@@ -43,21 +57,37 @@ impl ComparedKeys {
         &mut self,
         compared: Range<i64>,
     ) -> io::Result<Option<i64>> {
+        let mut first = None;
+        let note = |key: DifferingKey| {
+            first = Some(first.map_or(key.offset.0, |first: i64| first.min(key.offset.0)));
+        };
+        self.for_each_difference(compared, note).await?;
+        Ok(first)
+    }
+
+    /// Visits each key that has such a value.
+    pub async fn for_each_difference(
+        &mut self,
+        compared: Range<i64>,
+        mut visit: impl FnMut(DifferingKey),
+    ) -> io::Result<()> {
         let read = LogRead::complete(Offset(compared.start)..Offset(compared.end));
         let mut keys = self.table.take_keys(Uncommitted::default())?;
-        let mut first = None;
 
         for count in 1_usize.. {
             let Some(at_source) = keys.next_key()? else { break };
             let here = KeyState { newest: keys.next_held()?, open_from: None };
             let found = [(here.newest, at_source), (at_source.newest, here)]
                 .map(|(held, other)| held.filter(|held| differs(&read, *held, other)));
-            first = found.into_iter().flatten().map(|held| held.offset.0).chain(first).min();
+            if let Some(offset) = found.into_iter().flatten().map(|held| held.offset).min() {
+                let value = here.newest.filter(|newest| !newest.is_tombstone);
+                visit(DifferingKey { offset, at_destination: value.map(|value| value.offset) });
+            }
             if count.is_multiple_of(KEYS_PER_TURN) {
                 tokio::task::yield_now().await;
             }
         }
-        Ok(first)
+        Ok(())
     }
 }
 

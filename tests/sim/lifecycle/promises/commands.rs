@@ -123,6 +123,7 @@ impl<'a> Run<'a> {
     /// Whether a failback or a restore has stopped because the operator must choose something.
     fn asks_question(&self) -> bool {
         let questions = [
+            "differences-stay",
             "lost-values-overtaken",
             "source-compacts-more",
             "topics-exist-at-source",

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use mirror::MirroringState::Mirroring;
+use standby::backfill::BackfillCluster;
+use standby::backfill::differences::ChangeSubject;
 
 use super::{Promise, Violation};
 use crate::lifecycle::command_line::CommandLine;
@@ -155,7 +157,21 @@ impl Move<'_> {
             let details = format!("{partition} has moved from {from} to {to}, but {details}");
             Violation::new(format!("moves/{rule}-after-{direction}"), details)
         };
-        differences.into_iter().flatten().map(violation).collect()
+        let differences = differences.into_iter().flatten();
+        differences.filter(|(rule, _)| !self.is_chosen(rule)).map(violation).collect()
+    }
+
+    /// Whether the operator has told a failback to leave this kind of difference on Kafka.
+    fn is_chosen(&self, rule: &str) -> bool {
+        let subject = match rule {
+            "deleted-record-back" => ChangeSubject::Records,
+            "key-differs" | "deleted-key-back" => ChangeSubject::Keys,
+            "deleted-group-back" => ChangeSubject::Groups,
+            "policy-differs" | "setting-differs" => ChangeSubject::Settings,
+            "reader-added" | "reader-missing" => ChangeSubject::Acls,
+            _ => return false,
+        };
+        self.command.choice(subject) == Some(BackfillCluster::Source)
     }
 
     fn is_failback(&self) -> bool {

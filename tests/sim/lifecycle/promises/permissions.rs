@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 
 use mirror::MirroringState::{Mirroring, Stopped};
+use standby::backfill::BackfillCluster;
+use standby::backfill::differences::ChangeSubject;
 
 use super::{Pairing, Promise, Rest, Violation, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
@@ -81,8 +83,12 @@ impl Permissions {
         let mut violations = Vec::new();
         let is_failback =
             event.command().is_some_and(|(_, command, _)| command.does(&["failback", "restore"]));
+        let takes_acls = event.command().is_some_and(|(_, command, _)| {
+            command.choice(ChangeSubject::Acls) == Some(BackfillCluster::Standby)
+        });
         let changes_acls = |cluster| match *event.step {
             HistoryStep::Deny(target, ..) | HistoryStep::Revoke(target, ..) => target == cluster,
+            _ if takes_acls && cluster == Cluster::A => true,
             _ => event.step.damaged_cluster() == Some(cluster),
         };
         for (cluster, partition, before) in event.before.all() {

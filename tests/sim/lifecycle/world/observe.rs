@@ -153,7 +153,7 @@ fn logs(venue: &Venue, topic: &TopicDescription, partition: Partition) -> Option
 /// Takes the aborted transactions from the index that consumers get with a fetch.
 fn read(view: &ReadView) -> Log {
     let aborted = view.aborted_transactions(view.log_start(), view.log_end());
-    let mut records = BTreeMap::new();
+    let mut records = BTreeMap::<_, StoredRecord>::new();
     for batch in batches(view).into_iter().filter(|batch| !batch.header.is_control()) {
         let header = batch.header;
         let is_aborted = header.is_transactional()
@@ -163,6 +163,11 @@ fn read(view: &ReadView) -> Log {
                         .contains(&header.base_offset)
             });
         for record in batch.records().unwrap().map(Result::unwrap) {
+            // A failback's own tombstone has no id. The key's records count as compacted by it.
+            if let Some(key) = record.key.as_ref().filter(|_| is_bare_tombstone(&record)) {
+                records.retain(|_, earlier| earlier.key.to_be_bytes()[..] != key[..]);
+                continue;
+            }
             let Some(stored) = stored(&record, header.leader_epoch.0) else {
                 // A failback may pad a log, but no consumer must get those records.
                 let is_hidden = is_aborted || record.offset < view.log_start();
@@ -176,6 +181,10 @@ fn read(view: &ReadView) -> Log {
     let start = view.log_start().0;
     let stable_end = view.last_stable_offset().0;
     Log { start, stable_end, end: view.log_end().0, records: records.split_off(&start) }
+}
+
+fn is_bare_tombstone(record: &Record) -> bool {
+    record.value.is_none() && record.headers.is_empty()
 }
 
 fn stored(record: &Record, leader_epoch: i32) -> Option<StoredRecord> {

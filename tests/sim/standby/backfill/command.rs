@@ -12,6 +12,7 @@ use protocol::ids::TimestampMs;
 use protocol::record::Record;
 use standby::backfill::{self, BackfillCluster, BackfillGroup, PartitionReport};
 use standby::codes::FailbackNote;
+use standby::failback::choices::Choices;
 use standby::failback::error::{Error, RunFailure};
 use standby::failback::operator::{FailbackEvent, Operator, Question};
 use standby::failback::options::{Drain, FailbackOptions, Goal};
@@ -76,6 +77,7 @@ impl Command {
             shifts_offsets: false,
             shifted_topics: Vec::new(),
             preferred_offsets: Some(BackfillCluster::Standby),
+            differences: Choices::all(BackfillCluster::Source),
             is_forced: false,
             rate_mb: None,
             drain: Drain { quiet_period: QUIET_PERIOD, timeout: WAIT_TIMEOUT },

@@ -52,6 +52,8 @@ pub struct Story {
     pub is_paused: bool,
     /// Whether Kafka has lost records since the last complete failback.
     pub has_kafka_lost_records: bool,
+    /// Whether records were ever deleted on the standby, about which a failback asks.
+    has_deleted_on_standby: bool,
     /// Whether the last disaster was a [`Disaster::Loss`].
     pub follows_loss: bool,
     /// Whether nobody has failed over since that loss, so that the way back is `standby restore`.
@@ -98,6 +100,7 @@ impl Story {
             kafka,
             is_paused: false,
             has_kafka_lost_records: false,
+            has_deleted_on_standby: false,
             follows_loss: false,
             is_restoring: false,
             pair,
@@ -142,7 +145,9 @@ impl Story {
         self.laptops.push(Arc::clone(&laptop));
         self.only_on_kafka_before.push(self.applications.ledger.only_on_kafka.clone());
         let consent = if command.starts_with("status") { "" } else { "--yes" };
-        let line = format!("{command} {consent} --on {STANDBY}");
+        let must_choose = self.has_deleted_on_standby && command.starts_with("failback");
+        let choice = if must_choose { "--differences records=kafka" } else { "" };
+        let line = format!("{command} {consent} {choice} --on {STANDBY}");
         Box::pin(async move {
             let result = timeout(COMMAND_TIMEOUT, Box::pin(laptop.run(&line))).await;
             result.unwrap_or_else(|_| panic!("`{line}` is stuck"))
@@ -348,6 +353,7 @@ impl Story {
             positions.push((group, self.standby.position(&id, group).await));
         }
         let values = self.delete_some(&self.pair.standby, &self.pair.source, limit).await;
+        self.has_deleted_on_standby = true;
         let start = self.standby.connection.log(&id).await.log_start().0;
         let ledger = &mut self.applications.ledger;
         ledger.deleted.extend(values);

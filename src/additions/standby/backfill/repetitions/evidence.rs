@@ -131,7 +131,7 @@ async fn working_producers(
     }
     if !in_doubt.is_empty() {
         let readers = in_doubt.iter().map(|&(_, reader)| reader.clone()).collect();
-        let recent = Box::pin(committed_since(&context.source, &readers, failover_ms)).await?;
+        let recent = Box::pin(committed_since(context, &readers, failover_ms)).await?;
         // If the source hides the times of its commits, the operator has to decide.
         in_doubt.retain(|&(_, reader)| recent.as_ref().is_none_or(|found| found.contains(reader)));
         working.extend(in_doubt.into_iter().map(|(producer, _)| producer));

@@ -1,5 +1,5 @@
 //! The phase Following: the whole failback of a standby that has nothing which the source lacks.
-//! It starts mirroring again, and leaves the source and its applications alone.
+//! It starts mirroring again, and changes at the source only what the operator has chosen.
 
 use std::time::Duration;
 
@@ -14,26 +14,30 @@ use protocol::messages::update_backfill_request::BackfillUpdate;
 use super::Phase;
 use super::resuming::Resuming;
 use crate::backfill;
+use crate::backfill::differences::ChangeSubject;
 use crate::codes::FailbackFailure;
 use crate::failback::error::RunFailure;
 use crate::failback::operator::{FailbackEvent, Operator};
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::start;
+use crate::failback::{FailbackPlan, choices, start};
 use crate::requests::checkpoints;
 use crate::usage::{self, Usage};
 
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The plan has found the standby unused, and the operator has agreed.
-pub(in crate::failback) struct Following;
+pub(in crate::failback) struct Following {
+    pub(super) plan: Box<FailbackPlan>,
+}
 
 impl Following {
     /// Returns `None` if somebody has used the standby after all, which is then writable again.
     pub async fn run<O: Operator>(
-        self,
+        mut self,
         run: &FailbackRun<'_, O>,
     ) -> RunResult<O, Option<Resuming>> {
         run.enter(Phase::Following);
+        Box::pin(choices::settle(run, &mut self.plan, None, &ChangeSubject::CHOOSABLE)).await?;
         let FailbackRun { admin, options, scope, .. } = *run;
         let mirror = &options.mirror;
         let topics = &scope.selected_topics;

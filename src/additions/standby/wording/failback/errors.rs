@@ -91,7 +91,7 @@ fn acl(permission: Permission) -> (&'static [&'static str], &'static str) {
         Permission::RestoreAccess => (&["Alter", "AlterConfigs"], "cluster"),
         Permission::WriteTopics => (&["Write"], "topic"),
         Permission::AddPartitions => (&["Alter"], "topic"),
-        Permission::DeletePadding => (&["Delete"], "topic"),
+        Permission::DeletePadding | Permission::DeleteRecords => (&["Delete"], "topic"),
         Permission::CommitOffsets => (&["Read"], "group"),
         Permission::WriteFillers | Permission::AbortTransactions => {
             (&["ClusterAction"], "cluster")

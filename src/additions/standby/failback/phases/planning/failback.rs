@@ -6,6 +6,7 @@ use operations::start::needs_consent;
 use super::AfterPlanning;
 use super::steps::{self, FoundSource};
 use crate::backfill::BackfillReport;
+use crate::backfill::differences::ChangeSubject;
 use crate::failback::blocker::Blocker;
 use crate::failback::error::refuse_if_any;
 use crate::failback::operator::{FailbackEvent, Operator, Question};
@@ -15,7 +16,7 @@ use crate::failback::phases::catching_up::CatchingUp;
 use crate::failback::phases::following::Following;
 use crate::failback::phases::resuming::Resuming;
 use crate::failback::run::{FailbackRun, RunResult};
-use crate::failback::start;
+use crate::failback::{FailbackPlan, choices, start};
 use crate::usage::{self, Usage};
 
 pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, AfterPlanning> {
@@ -30,7 +31,9 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
         Some(_) => Vec::new(),
         None => Box::pin(start::check_can_start(run, &source.lost_topics)).await?,
     };
-    let mut plan = Box::pin(steps::compare(run, source, scope.backfill_options(options))).await?;
+    let subjects = (options.goal == Goal::Mirroring).then(|| options.differences.relevant());
+    let plan = steps::compare(run, source, scope.backfill_options(options), subjects.as_deref());
+    let mut plan = Box::pin(plan).await?;
     plan.restarts_mirror = true;
     if plan.has_lost_data {
         plan.access = Some(Box::pin(steps::plan_access(run, &plan.source)).await?);
@@ -47,13 +50,38 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     }
     plan.is_source_in_use = is_source_in_use(run, &plan.preview).await?;
     plan.groups_at_source = groups_with_members(&plan.source, &plan.preview).await?;
+    let open_differences = Box::pin(find_open_differences(run, &mut plan)).await?;
     if plan.is_standby_unused {
-        run.confirm(Question::Follow { scope, plan: &plan }).await?;
-        return Ok(AfterPlanning::Follow(Following));
+        refuse_if_any(open_differences)?;
+        run.confirm(Question::Follow(&plan)).await?;
+        return Ok(AfterPlanning::Follow(Following { plan }));
     }
-    refuse_if_any(Box::pin(steps::find_blockers(run, &mut plan)).await?)?;
+    let blockers = Box::pin(steps::find_blockers(run, &mut plan)).await?;
+    refuse_if_any(blockers.into_iter().chain(open_differences))?;
     Box::pin(steps::confirm(run, &plan)).await?;
     Ok(AfterPlanning::Bind(Binding { plan }))
+}
+
+/// Shows what clients would notice, and returns the refusals for it. A dry run shows its plan
+/// anyway, with these as its questions.
+async fn find_open_differences<O: Operator>(
+    run: &FailbackRun<'_, O>,
+    plan: &mut FailbackPlan,
+) -> RunResult<O, Vec<Blocker>> {
+    let subjects = [&ChangeSubject::CHOOSABLE[..], &[ChangeSubject::Users]].concat();
+    let logs = plan.log_differences.clone().unwrap_or_default();
+    let changes = Box::pin(choices::compare(run, plan, &subjects, logs)).await?;
+    run.show(FailbackEvent::Compared(&changes));
+    if plan.log_differences.is_none() {
+        return Ok(Vec::new());
+    }
+
+    let mut blockers = run.options.differences.blockers(&changes);
+    if run.options.is_dry_run {
+        plan.questions.append(&mut blockers);
+    }
+    blockers.extend(Box::pin(choices::missing_permissions(run, &plan.source, &changes)).await?);
+    Ok(blockers)
 }
 
 /// Either nothing has failed over, or an earlier run has ended after its swap.

@@ -44,7 +44,7 @@ pub(super) async fn plan<O: Operator>(run: &FailbackRun<'_, O>) -> RunResult<O, 
     let source = Box::pin(FoundSource::examine(run)).await?;
     let backfill_options =
         backfill::BackfillOptions { are_frozen: true, ..scope.backfill_options(options) };
-    let mut plan = Box::pin(steps::compare(run, source, backfill_options)).await?;
+    let mut plan = Box::pin(steps::compare(run, source, backfill_options, None)).await?;
     plan.topics_to_freeze.clone_from(&scope.selected_topics);
     let has_followed_acls = plan.rebinding.is_none() && is_mere_deletion(run).await?;
     if plan.has_lost_data && !has_followed_acls {

@@ -7,6 +7,7 @@ use mirror::loss::TopicLoss;
 use operations::request::TopicSelector;
 use protocol::messages::describe_staged_topics_request::QueriedTopic;
 
+use crate::backfill::differences::{ChangeSubject, LogDifference};
 use crate::backfill::staging::{missing_space, needed_bytes};
 use crate::backfill::{self, Backfill, BackfillReport, topics};
 use crate::failback::access::{self, MissingAccess};
@@ -60,11 +61,13 @@ impl FoundSource {
     }
 }
 
-/// Compares the clusters. Returns a plan that only creates topics and copies records.
+/// Compares the clusters, and their logs in any `subjects`. Returns a plan that only creates
+/// topics and copies records.
 pub(super) async fn compare<O: Operator>(
     run: &FailbackRun<'_, O>,
     source: FoundSource,
     backfill_options: backfill::BackfillOptions,
+    subjects: Option<&[ChangeSubject]>,
 ) -> RunResult<O, Box<FailbackPlan>> {
     let creation = Box::pin(plan_creation(run, &source.admin, &source.lost_topics)).await?;
     if creation.missing.len() + creation.existing.len() < source.lost_topics.len() {
@@ -76,7 +79,8 @@ pub(super) async fn compare<O: Operator>(
         // dry run's reads wait for the seal to end instead.
         run.staging_lease.client().unseal().await?;
     }
-    let preview = Box::pin(preview_backfill(run, &source, &backfill_options)).await?;
+    let preview = preview_backfill(run, &source, &backfill_options, subjects.unwrap_or_default());
+    let (preview, log_differences) = Box::pin(preview).await?;
     run.show(FailbackEvent::Previewed(&preview));
     let has_lost_data = source.has_lost_mirrored_topics
         || run.scope.rows.iter().any(|row| row.loss.is_some_and(TopicLoss::is_disaster))
@@ -90,6 +94,7 @@ pub(super) async fn compare<O: Operator>(
         time_since_failover: time_since_failover(run).filter(|_| !has_lost_data),
         has_lost_data,
         backfill_options,
+        log_differences: subjects.map(|_| log_differences),
         access: None,
         space_needed: None,
         questions: Vec::new(),
@@ -106,7 +111,8 @@ async fn preview_backfill<O: Operator>(
     run: &FailbackRun<'_, O>,
     source: &FoundSource,
     options: &backfill::BackfillOptions,
-) -> backfill::Result<BackfillReport> {
+    subjects: &[ChangeSubject],
+) -> backfill::Result<(BackfillReport, Vec<LogDifference>)> {
     let FailbackScope { selected_topics, new_topics, left_behind, .. } = run.scope;
     let options = backfill::BackfillOptions {
         // The new topics cannot be opened, because they are not in the mirror yet.
@@ -119,7 +125,7 @@ async fn preview_backfill<O: Operator>(
         &|event: backfill::BackfillEvent<'_>| run.show(FailbackEvent::BackfillProgress(event));
     let now = run.operator.now();
     let opening = Backfill::open(run.admin, source.admin.clone(), options, now, on_progress);
-    Box::pin(Box::pin(opening).await?.dry_run()).await
+    Box::pin(Box::pin(opening).await?.dry_run(subjects)).await
 }
 
 fn time_since_failover<O: Operator>(run: &FailbackRun<'_, O>) -> Option<Duration> {

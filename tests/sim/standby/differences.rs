@@ -1,0 +1,140 @@
+//! A failback asks about what clients would notice, and about nothing else.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actors::runtime::clock::Clock;
+use protocol::batch::BatchBuilder;
+use protocol::ids::TopicPartition;
+use protocol::messages::DeleteGroupsRequest;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::remedies::desk::{self, Desk, Setup, values, write};
+use crate::harness::mirroring::clients::GROUP;
+use crate::harness::mirroring::operator::TOPIC_RESOURCE;
+use crate::harness::mirroring::site::{Site, TOPIC, retry};
+
+const FAILBACK: &str = "failback --quiet-period 1s";
+
+/// Both clusters then have the values 100 and 101, and the offset 0 of one group.
+async fn fail_over(desk: &Desk) {
+    write(&desk.pair.source, TOPIC, 101).await;
+    desk.create("").await;
+    let is_copied = async || desk.pair.standby.committed_by(GROUP, 0).await.ok_or(String::new());
+    retry("the copied offset", is_copied).await;
+    desk.confirm("failover --force").await;
+}
+
+/// Runs a failback that must be refused, and returns the subjects that need a choice.
+async fn open_subjects(desk: &Desk, options: &str) -> serde_json::Value {
+    let output = desk.standby(&format!("{FAILBACK} --yes {options}")).await;
+    assert_eq!(output.reason(), "clusters-differ", "{}", output.text);
+    output.json["errors"][0]["fields"]["subjects"].clone()
+}
+
+async fn retention_on_kafka(desk: &Desk) -> String {
+    let settings = desk.tool.source().topic_settings(&[TOPIC.to_owned()]).await.unwrap();
+    settings[TOPIC]["retention.ms"].value.clone().unwrap()
+}
+
+fn move_clock(site: &Site, millis: i64) {
+    for broker in site.brokers() {
+        if let Clock::Simulated { wall_offset_ms, .. } = &broker.host.clock {
+            wall_offset_ms.fetch_add(millis, Ordering::Relaxed);
+        }
+    }
+}
+
+#[test]
+fn each_subject_needs_a_choice_and_only_the_chosen_ones_change_on_kafka() {
+    desk::run(Setup::Plain, async |desk| {
+        let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+        fail_over(desk).await;
+        write(standby, TOPIC, 102).await;
+        standby.delete_records(0, 1).await;
+        standby.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "-1").await;
+        let deletion = DeleteGroupsRequest { groups_names: vec![GROUP.to_owned()] };
+        let response = desk.tool.standby().admin.group(GROUP).call(deletion).await.unwrap();
+        assert_eq!(response.results[0].error_code, 0);
+        let retention = retention_on_kafka(desk).await;
+
+        assert_eq!(open_subjects(desk, "").await, json!(["records", "groups", "settings"]));
+        let partial = "--differences records=standby,groups=standby";
+        assert_eq!(open_subjects(desk, partial).await, json!(["settings"]));
+        assert_eq!(values(kafka, TOPIC), [100, 101]);
+
+        desk.confirm(&format!("{FAILBACK} --differences standby,settings=kafka")).await;
+        assert_eq!(values(kafka, TOPIC), [101, 102]);
+        assert_eq!(kafka.committed_by(GROUP, 0).await, None);
+        assert_eq!(retention_on_kafka(desk).await, retention);
+    });
+}
+
+#[test]
+fn group_that_was_never_copied_needs_no_choice_and_is_not_deleted() {
+    for options in ["", "--differences standby"] {
+        desk::run(Setup::Plain, async |desk| {
+            fail_over(desk).await;
+            desk.pair.source.commit_for("new", 0, 1).await;
+            write(&desk.pair.standby, TOPIC, 102).await;
+
+            desk.confirm(&format!("{FAILBACK} {options}")).await;
+            assert_eq!(desk.pair.source.committed_by("new", 0).await, Some(1));
+        });
+    }
+}
+
+#[test]
+fn setting_that_changes_while_the_applications_stop_needs_a_choice_too() {
+    desk::run(Setup::Plain, async |desk| {
+        let standby = &desk.pair.standby;
+        fail_over(desk).await;
+        write(standby, TOPIC, 102).await;
+        let change = async {
+            while !desk.laptop.has_shown("Stop your applications") {
+                sleep(Duration::from_millis(10)).await;
+            }
+            standby.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "-1").await;
+        };
+        let (subjects, ()) = tokio::join!(Box::pin(open_subjects(desk, "")), Box::pin(change));
+        assert_eq!(subjects, json!(["settings"]));
+
+        desk.confirm(&format!("{FAILBACK} --differences settings=standby")).await;
+        assert_eq!(retention_on_kafka(desk).await, "-1");
+        assert_eq!(values(&desk.pair.source, TOPIC), [100, 101, 102]);
+    });
+}
+
+#[test]
+#[ignore = "slow: a round trip for each clock"]
+fn work_on_both_clusters_is_found_with_any_clock_and_an_earlier_commit_is_not() {
+    for (lead_ms, is_after_failover) in [(-60_000, true), (60_000, false)] {
+        desk::run(Setup::Plain, async |desk| {
+            let (kafka, standby) = (&desk.pair.source, &desk.pair.standby);
+            let id = TopicPartition::new(TOPIC, 0);
+            kafka.write(&id, BatchBuilder::new(), &[101, 102]).await.unwrap();
+            move_clock(kafka, lead_ms);
+            desk.create("").await;
+            standby.cluster.to_source.cut();
+            if !is_after_failover {
+                kafka.commit(0, 1).await;
+            }
+            sleep(Duration::from_secs(2)).await;
+            desk.confirm("failover --force").await;
+            sleep(Duration::from_secs(2)).await;
+            if is_after_failover {
+                kafka.commit(0, 1).await;
+            }
+            standby.commit(0, 2).await;
+            standby.cluster.to_source.heal();
+
+            let output = desk.standby(&format!("{FAILBACK} --yes")).await;
+            if is_after_failover {
+                assert_eq!(output.reason(), "groups-worked-on-both");
+            } else {
+                assert_eq!(output.json["result"], "done", "{}", output.text);
+            }
+        });
+    }
+}
