@@ -41,7 +41,7 @@ use ractor::{ActorRef, RpcReplyPort};
 use raft::MirrorStop;
 use replica::{Event, FollowerEvent, LeaderEvent, Replica, Settings};
 use storage::epochs::EpochStart;
-use storage::{CompactionReach, Lease, LogConfig, Origin, ReadView, RepairPlan};
+use storage::{CompactionReach, Lease, LogConfig, Origin, ReadView, RepairPlan, WholeSuccessor};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -62,7 +62,9 @@ use isr_change::IsrChanges;
 
 pub use self::follower_session::FollowerSession;
 pub(crate) use callers::PositionCallback;
-pub(crate) use handle::{PartitionHandle, PartitionShared, PendingLease, RunningPartitions};
+pub(crate) use handle::{
+    Alignment, PartitionHandle, PartitionShared, PendingLease, RunningPartitions,
+};
 pub use replica::{Acks, AppendResult};
 pub(crate) use replica::{ComparedLog, Divergence};
 
@@ -214,6 +216,15 @@ pub(crate) enum PartitionMsg {
     Rechecked,
     /// Replace the damaged batches of this replica's log.
     Repair(Box<RepairPlan>, RpcReplyPort<Result<(), Error>>),
+    /// Replace this follower's log with a copy of its leader's.
+    Replace {
+        /// The epoch in which it was copied.
+        leader_epoch: LeaderEpoch,
+        successor: WholeSuccessor,
+        /// The leader's high watermark.
+        committed: Offset,
+        reply: RpcReplyPort<Result<FollowerPosition, Error>>,
+    },
     /// A mirror's log has restored as many of its set-aside records as it could.
     SalvageEnded,
     /// Input for the partition's mirror state machine.
@@ -250,6 +261,8 @@ struct LogUpkeep {
     recheck: Option<AbortOnDrop>,
     /// Restores the records that a recovery has set aside.
     salvage: Option<AbortOnDrop>,
+    /// A follower's successor, while the engine decides whether it may replace the log.
+    successor: Option<WholeSuccessor>,
     /// While this replica leads: the stop that made the partition writable, even if its mirror has
     /// been deleted since.
     last_stop: Option<Arc<MirrorStop>>,
@@ -320,7 +333,13 @@ impl Worker for PartitionState {
             standby_services,
             shared,
             lease,
-            log: LogUpkeep { config: log_config, recheck: None, salvage: None, last_stop: None },
+            log: LogUpkeep {
+                config: log_config,
+                recheck: None,
+                salvage: None,
+                successor: None,
+                last_stop: None,
+            },
             replica: Replica::new(settings),
             is_stepping: false,
             is_successor,
@@ -368,6 +387,12 @@ impl Worker for PartitionState {
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
             PartitionMsg::Repair(plan, reply) => self.on_repair(*plan, reply),
+            PartitionMsg::Replace { leader_epoch, successor, committed, reply } => {
+                self.log.successor = Some(successor);
+                let fetcher = reply.into();
+                self.step(FollowerEvent::SuccessorReady { leader_epoch, committed, fetcher });
+                self.log.successor = None;
+            }
             PartitionMsg::SalvageEnded => self.step(Event::SalvageEnded),
             PartitionMsg::Mirror(input) => self.on_mirror(input),
             PartitionMsg::Standby(message) => standby::on_message(self, message),

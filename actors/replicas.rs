@@ -10,6 +10,7 @@ mod absences;
 mod deleted_keys;
 mod follower_throttle;
 mod leader_log;
+mod recopy;
 mod repair;
 mod standby;
 mod strays;

@@ -116,7 +116,7 @@ impl PartitionState {
         log_dir.set_log_start_keeping(&self.lease, to, until, Box::new(on_raised));
     }
 
-    pub(super) fn truncate(&self, cut: LogCut, fetcher: PositionCallback) {
+    pub(super) fn truncate(&mut self, cut: LogCut, fetcher: PositionCallback) {
         let myself = self.myself.clone();
         let report = move |result| {
             send(&myself, PartitionMsg::Follower(FollowerEvent::Truncated(result, fetcher)));
@@ -138,6 +138,10 @@ impl PartitionState {
                 log_dir.truncate(lease, to, Follows::IncompleteLeader, done);
             }
             LogCut::DropDamaged(from) => log_dir.drop_damaged(lease, from, done),
+            LogCut::Replace(committed) => {
+                let successor = self.log.successor.take().expect("it has come with the event");
+                log_dir.replace(lease, successor, committed, done);
+            }
             LogCut::CopyAgain(start) => {
                 self.log_starting_over(start, "records were replaced that compaction had read");
                 log_dir.reset(lease, start, Follows::Leader, done);

@@ -12,14 +12,14 @@ use mirror::MirrorEvent;
 use parking_lot::RwLock;
 use protocol::batch::BatchHeader;
 use protocol::ids::{
-    LeaderEpoch, MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TopicId,
+    LeaderEpoch, MirrorIncarnation, NodeId, Offset, PartitionEpoch, PartitionIndex, TopicId,
     TopicIdPartition, TopicName,
 };
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use raft::{MetadataImage, MirrorRole, TopicImage};
 use replica::{FollowerEvent, IsrOutcome, LeaderEvent};
 use storage::epochs::EpochStart;
-use storage::{Lease, LogConfig, LogId, ReadView};
+use storage::{Lease, LogConfig, LogId, ReadView, WholeSuccessor};
 use tokio::sync::oneshot;
 
 use super::callers::ActorHandles;
@@ -57,6 +57,15 @@ impl RunningPartitions {
     }
 }
 
+/// The leader whose log a follower has found that it can continue, after a mirror's truncation.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Alignment {
+    pub(crate) leader: NodeId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The number of that truncation.
+    pub(crate) truncation: i32,
+}
+
 /// The state that a partition's actor shares with fetches, and that survives a restart.
 #[derive(Debug)]
 pub struct PartitionShared {
@@ -80,6 +89,8 @@ pub struct PartitionShared {
     pub(crate) copy_limit: CopyLimit,
     /// The holes that it has copied from a compacted source.
     pub(crate) holes: Holes,
+    /// Locked while a follower copies its compacted log again.
+    pub(crate) alignment: tokio::sync::Mutex<Option<Alignment>>,
     pub(super) published: PublishedReport,
     pub(crate) standby: PartitionStandbyShared,
     /// The offsets that the followers hold, while this replica leads.
@@ -108,6 +119,7 @@ impl PartitionShared {
             older_records: OlderRecords::default(),
             copy_limit: CopyLimit::default(),
             holes: Holes::default(),
+            alignment: tokio::sync::Mutex::default(),
             published: PublishedReport::default(),
             standby: PartitionStandbyShared::default(),
             follower_ranges: FollowerRanges::default(),
@@ -479,6 +491,21 @@ impl PartitionHandle {
     ) -> Result<FollowerPosition, Error> {
         let event = |fetcher| FollowerEvent::DamageReplaceable { leader_epoch, from, fetcher };
         self.call_follower(timeout, event).await
+    }
+
+    /// Replaces this follower's log with a copy of its leader's, which has committed the records
+    /// below `committed`.
+    ///
+    /// # Errors
+    /// The replica no longer follows in that epoch, or its disk has failed.
+    pub(crate) async fn replace_log(
+        &self,
+        leader_epoch: LeaderEpoch,
+        successor: WholeSuccessor,
+        committed: Offset,
+    ) -> Result<FollowerPosition, Error> {
+        let message = |reply| PartitionMsg::Replace { leader_epoch, successor, committed, reply };
+        self.call_without_timeout(message).await
     }
 
     /// Carries out a plan to repair this replica's log. This has no timeout, because it copies

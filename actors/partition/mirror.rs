@@ -5,6 +5,7 @@
 //! |---|---|
 //! | It carries out each effect of the state machine. | `mirror/effects.rs` |
 //! | It truncates the log to the last mirror epoch, in PREPARING. | `mirror/truncate.rs` |
+//! | It copies a compacted log again that a truncation would break. | `mirror/recopy.rs` |
 //! | It requests BumpLeaderEpochs, in EPOCH_FENCING. | `mirror/remote.rs` |
 //! | It appends the source's batches, in MIRRORING. | `mirror/append.rs` |
 //! | It aborts open transactions and appends MIRROR_PID_RESET, in STOPPING. | `mirror/stop.rs` |
@@ -24,6 +25,7 @@ mod append;
 mod demands;
 pub(super) mod effects;
 mod facts;
+mod recopy;
 mod remote;
 mod source_repair;
 pub(super) mod standby;
@@ -48,7 +50,7 @@ use protocol::messages::describe_mirror_details_response::DelayedDeletion;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MetadataImage, MirrorName, MirrorRole};
 use replica::{Leader, LeaderEvent, MirroringEvent};
-use storage::{Lease, ReadView};
+use storage::{Lease, ReadView, WholeSuccessor};
 
 use self::demands::Demands;
 use self::published::Publication;
@@ -81,6 +83,12 @@ pub enum MirrorInput {
         /// The generation of the leadership that set it.
         generation: u64,
         number: u64,
+    },
+    /// The log's successor is whole. Without one, the log has turned out to need it.
+    Recopy {
+        /// The generation of the leadership that truncates the log.
+        generation: u64,
+        successor: Option<WholeSuccessor>,
     },
     /// The mirror's actor was restarted and fetches nothing yet.
     MirrorRestarted,
@@ -157,6 +165,7 @@ pub struct MirrorRunner {
     desired: DesiredState,
     record: ControllerRecord,
     truncation: Option<truncate::PendingTruncation>,
+    recopy: Option<recopy::Recopy>,
     /// Generation of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
     timer: Timer,
@@ -207,6 +216,7 @@ impl MirrorRunner {
             has_moved: false,
             generation: partition.host.entropy.next_u64(),
             truncation: None,
+            recopy: None,
             timer: Timer::default(),
             stopping_since: None,
             failure: None,
@@ -248,6 +258,9 @@ impl MirrorRunner {
         }
         if machine.truncation_epoch().is_none() {
             self.truncation = None;
+            if self.recopy.take().is_some() {
+                self.shared.holes.set_obstacle(None);
+            }
         }
         if has_source_failed || !machine.is_comparing() {
             self.comparison = None;
@@ -325,6 +338,13 @@ impl PartitionState {
             }
             MirrorInput::Timeout { generation, number } => {
                 if generation == runner.generation && runner.timer.is_current(number) {
+                    self.feed(MirrorEvent::TimerFired);
+                }
+            }
+            MirrorInput::Recopy { generation, successor } => {
+                if generation == runner.generation
+                    && recopy::on_progress(runner, self.replica.mirror(), successor)
+                {
                     self.feed(MirrorEvent::TimerFired);
                 }
             }
@@ -450,6 +470,12 @@ impl PartitionState {
             runner.desired = desired;
             runner.record = record;
             self.feed(LeadershipEvent::ControllerChanged { desired, record });
+        }
+
+        // A stop waits for a truncation, but must not wait for the source.
+        let is_copying_again = self.mirror.as_ref().is_some_and(|runner| runner.recopy.is_some());
+        if is_copying_again && desired == DesiredState::Stopped {
+            self.feed(MirrorEvent::TimerFired);
         }
 
         self.publish_report();

@@ -38,11 +38,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::follower_throttle::{self, FollowerThrottle};
+use super::recopy::FollowerCopy;
 use crate::error::{ActorRefusal, Error};
 use crate::host::Host;
 use crate::host::fetcher_number::FetcherNumber;
 use crate::host::leader_client;
-use crate::partition::{FollowerPosition, PartitionShared, RunningPartitions, same_epochs};
+use crate::partition::{PartitionShared, RunningPartitions, same_epochs};
 use crate::replicas::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::runtime::clock::millis;
 use crate::runtime::retries::Retries;
@@ -50,6 +51,7 @@ use crate::runtime::tasks::{AbortOnDrop, Tasks};
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
 use response::apply;
+pub(super) use response::compaction_reach;
 use streaming::{StreamEvent, Streaming};
 
 /// Pauses after a partition's errors. Most errors go away within milliseconds: the leader's node
@@ -78,7 +80,7 @@ pub enum ReplicaFetcherMsg {
     /// The wait after a failed request is over.
     BackoffTimeout,
     /// The end of a partition's log is known. After an error there, it is looked up again.
-    Located(TopicIdPartition, LeaderEpoch, Result<FollowerPosition, Error>),
+    Located(TopicIdPartition, LeaderEpoch, Result<(), Error>),
     /// A partition's wait after an error is over.
     PartitionBackoffTimeout(TopicIdPartition, LeaderEpoch),
     /// Partitions that the throttle holds back may be able to continue.
@@ -281,7 +283,8 @@ impl ReplicaFetcherState {
     }
 
     /// Looks up where a partition's log ends, once its earlier changes are done: a truncation for
-    /// the previous leader may still be queued. The partition is not fetched until then.
+    /// the previous leader may still be queued, and a compacted log may have to be copied again.
+    /// The partition is not fetched until then.
     fn locate(&mut self, id: TopicIdPartition) {
         let Some(leader_epoch) = self.followers.get(&id).map(|follower| follower.leader_epoch)
         else {
@@ -289,26 +292,28 @@ impl ReplicaFetcherState {
         };
         self.stop_copying(id);
         let partition = self.partitions.get(&id);
-        self.tasks.spawn(async move {
-            let position = match partition {
-                Some(partition) => partition.position(APPEND_TIMEOUT).await,
-                None => Err(Error::NoReply { what: "the follower" }),
-            };
-            ReplicaFetcherMsg::Located(id, leader_epoch, position)
-        });
+        let host = Arc::clone(&self.host);
+        let leader = (self.leader, leader_epoch);
+        let position = async move {
+            let partition = partition.ok_or(Error::NoReply { what: "the follower" })?;
+            partition.position(APPEND_TIMEOUT).await?;
+            FollowerCopy { host: &host, partition: &partition, leader }.run_if_due().await
+        };
+        self.tasks
+            .spawn(position.map(move |found| ReplicaFetcherMsg::Located(id, leader_epoch, found)));
     }
 
     fn on_located(
         &mut self,
         id: TopicIdPartition,
         leader_epoch: LeaderEpoch,
-        position: Result<FollowerPosition, Error>,
+        position: Result<(), Error>,
     ) {
         if self.followers.get(&id).is_none_or(|f| f.leader_epoch != leader_epoch) {
             return;
         }
         match position {
-            Ok(_) => {
+            Ok(()) => {
                 // After two lookups, the first one's result may have led to streaming by now.
                 self.streaming.remove(id);
                 self.update_position(id);
@@ -461,7 +466,10 @@ impl ReplicaFetcherState {
     }
 
     fn on_applied(&mut self, id: TopicIdPartition, result: Result<Applied, Error>) {
+        let is_unlocated = self.followers.get(&id).is_some_and(|f| f.log_end == Offset::NONE);
         match result {
+            // The response was for an earlier assignment.
+            Ok(_) if is_unlocated => {}
             Ok(applied) => {
                 if let Some(follower) = self.followers.get_mut(&id) {
                     follower.retries.reset();

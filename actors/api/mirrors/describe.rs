@@ -294,7 +294,7 @@ fn explain_progress(
     }
 
     if let Some(obstacle) = partition.shared().holes.obstacle()
-        && state == MirroringState::Mirroring
+        && matches!(state, MirroringState::Preparing | MirroringState::Mirroring)
     {
         described.reason = Some(obstacle.encode());
     }

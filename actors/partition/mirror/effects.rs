@@ -12,9 +12,9 @@ use mirror::{
 use protocol::ids::Offset;
 use raft::ResourceKind;
 use replica::MirroringEvent;
-use storage::Follows;
+use storage::{Follows, Truncated};
 
-use super::{LogChange, MirrorInput, MirrorRunner, own_log};
+use super::{LogChange, MirrorInput, MirrorRunner, own_log, recopy};
 use crate::partition::{PartitionMsg, PartitionState, send};
 use crate::runtime::crash_point::crash_point_of;
 
@@ -41,6 +41,12 @@ pub(in crate::partition) fn execute(
             runner.compare_logs(epoch, backfilled_epoch);
         }
         MirrorEffect::CountRemoval(plan) => runner.count_removal(plan),
+        MirrorEffect::Truncate { to } if recopy::is_needed(runner, Some(to)) => {
+            return recopy::advance(runner, machine, Some(to));
+        }
+        MirrorEffect::CopyAgain if recopy::is_needed(runner, None) => {
+            return recopy::advance(runner, machine, None);
+        }
         MirrorEffect::Truncate { to } => {
             return runner.truncate(machine, to).map(MirroringEvent::Happened);
         }
@@ -121,18 +127,54 @@ impl MirrorRunner {
             "a mirror's leader truncates only in a new leader epoch"
         );
 
+        let log_dir = match self.host.log_dir() {
+            Ok(log_dir) => log_dir,
+            Err(error) => return self.fail_step(Problem::other(error)),
+        };
+
+        let lease = &self.lease;
+        let on_truncated = self.truncation_reporter(change.offset());
+        match change {
+            // Compaction may have gone on since the check, or have relied on a transaction.
+            LogChange::Truncate(to) if recopy::is_possible(self) => {
+                let partition = self.partition.clone();
+                let refused = MirrorInput::Recopy { generation: self.generation, successor: None };
+                let on_result = move |result: Result<Truncated, storage::Error>| {
+                    if matches!(result, Err(storage::Error::Contended { .. })) {
+                        send(&partition, PartitionMsg::Mirror(refused));
+                    } else {
+                        on_truncated(result);
+                    }
+                };
+                log_dir.truncate(lease, to, Follows::SourceOrSuccessor, Box::new(on_result));
+            }
+            LogChange::Truncate(to) => {
+                log_dir.truncate(lease, to, Follows::Source, Box::new(on_truncated));
+            }
+            LogChange::Reset(start) => {
+                log_dir.reset(lease, start, Follows::Source, Box::new(on_truncated));
+            }
+        }
+    }
+
+    /// The function that the log calls once it has removed its records from `to` on.
+    pub(super) fn truncation_reporter(
+        &self,
+        to: Offset,
+    ) -> impl FnOnce(Result<Truncated, storage::Error>) + Send + 'static + use<> {
         let id = self.shared.id();
         let topic = self.shared.topic.clone();
         let mirror = self.mirror.clone();
-        let report = self.reporter();
+        let report = self.reporter::<MirrorEvent>();
         let shared = Arc::clone(&self.shared);
-        let on_truncated = move |result: Result<storage::Truncated, storage::Error>| match result {
+
+        move |result: Result<Truncated, storage::Error>| match result {
             Ok(truncated) => {
                 let records = truncated.records_truncated;
                 shared.mirror_totals.add_truncation(records);
                 if records > 0 {
                     tracing::warn!(
-                        partition = %id, %topic, %mirror, to = %change.offset(), records,
+                        partition = %id, %topic, %mirror, %to, records,
                         "truncated records to match the source"
                     );
                 }
@@ -143,18 +185,6 @@ impl MirrorRunner {
                 }));
             }
             Err(error) => report(MirrorEvent::StepFailed { reason: Problem::other(error) }),
-        };
-
-        let lease = &self.lease;
-        let on_truncated = Box::new(on_truncated);
-        match (self.host.log_dir(), change) {
-            (Ok(log_dir), LogChange::Truncate(to)) => {
-                log_dir.truncate(lease, to, Follows::Source, on_truncated);
-            }
-            (Ok(log_dir), LogChange::Reset(start)) => {
-                log_dir.reset(lease, start, Follows::Source, on_truncated);
-            }
-            (Err(error), _) => self.fail_step(Problem::other(error)),
         }
     }
 

@@ -5,6 +5,7 @@
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -17,8 +18,14 @@ use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::record_mirror_stops_request::StoppedPartition;
 use raft::{MetadataImage, MirrorName, TopicImage};
 use storage::ReadView;
+use tokio::time::Instant;
 
 use crate::error::Error;
+use crate::runtime::retries::Retries;
+
+/// The pauses before another log is asked again, and for how long it is.
+const READ_RETRIES: Retries = Retries::doubling_ms(100, 2_000);
+const READ_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// A mirrored partition, with what the source's APIs need to identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +99,23 @@ pub trait LogReader: Send {
     /// Some batches from `offset` on, and the high watermark of the same response. The last batch
     /// may be incomplete.
     fn read(&mut self, offset: Offset) -> BoxFuture<'_, Result<(Bytes, Offset), Problem>>;
+}
+
+/// Reads, and retries for a while, so that a broken connection does not end a long pass.
+pub(crate) async fn read_patiently(
+    other: &mut dyn LogReader,
+    from: Offset,
+) -> Result<(Bytes, Offset), Problem> {
+    let mut retries = READ_RETRIES;
+    let deadline = Instant::now() + READ_TIME_MAX;
+
+    loop {
+        let read = other.read(from).await;
+        let has_batches = read.as_ref().is_ok_and(|(batches, _)| !batches.is_empty());
+        if has_batches || !retries.wait_before(deadline).await {
+            return read;
+        }
+    }
 }
 
 /// The services that partitions of mirror topics use.

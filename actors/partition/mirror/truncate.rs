@@ -4,7 +4,7 @@
 //! raises the leader epoch, which makes consumers validate their positions (KIP-320). In the new
 //! epoch the state machine repeats its effect, and the log is truncated. Consumers are not served
 //! meanwhile: they would validate against the old log. If this node dies in between, the next
-//! leader repeats all steps.
+//! leader repeats all steps. A compacted log may have to be replaced instead (`recopy.rs`).
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ impl MirrorRunner {
         machine: &PartitionMirror,
         to: Offset,
     ) -> Option<MirrorEvent> {
-        if !self.prepare_truncation(machine, Some(to)) {
+        if !self.prepare_truncation(machine, Some(to), LeaderEpoch::NONE) {
             return None;
         }
 
@@ -56,9 +56,10 @@ impl MirrorRunner {
         None
     }
 
-    /// Like [`MirrorRunner::truncate`], but the same records come back: groups keep their offsets.
+    /// Empties an outdated log that can have no successor. The same records come back, so groups
+    /// keep their offsets.
     pub(super) fn copy_again(&mut self, machine: &PartitionMirror) {
-        if self.prepare_truncation(machine, None) {
+        if self.prepare_truncation(machine, None, LeaderEpoch::NONE) {
             tracing::warn!(
                 topic = %self.shared.topic, partition = %self.shared.partition,
                 mirror = %self.mirror, log_end = %self.lease.view.log_end(),
@@ -69,8 +70,14 @@ impl MirrorRunner {
         }
     }
 
-    /// Whether the controller has raised the epoch and recorded `to`, if any. If not, requests it.
-    fn prepare_truncation(&mut self, machine: &PartitionMirror, to: Option<Offset>) -> bool {
+    /// Whether the controller has recorded `to`, if any, and has raised the epoch, also above
+    /// `batch_epoch`. If not, requests it.
+    pub(super) fn prepare_truncation(
+        &mut self,
+        machine: &PartitionMirror,
+        to: Option<Offset>,
+        batch_epoch: LeaderEpoch,
+    ) -> bool {
         let image = self.host.image();
         let id = self.shared.id();
         let last = image.logs().partition(id).map_or(0, |found| found.history.last_truncation());
@@ -97,7 +104,7 @@ impl MirrorRunner {
         };
 
         let verified_end = image.logs().partition(id).map(|found| found.history.verified_end);
-        let epoch = machine.truncation_epoch().unwrap_or(self.leader_epoch);
+        let epoch = machine.truncation_epoch().unwrap_or(self.leader_epoch).max(batch_epoch);
         let services = Arc::clone(&self.services);
         let report = self.reporter();
         let view = Arc::clone(view);

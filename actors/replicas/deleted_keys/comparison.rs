@@ -22,17 +22,13 @@ use tokio::time::Instant;
 
 use crate::host::Host;
 use crate::partition::PartitionHandle;
-use crate::partition::mirror::services::LogReader;
+use crate::partition::mirror::services::{LogReader, read_patiently};
 use crate::replicas::leader_log;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::run_blocking;
 
 /// Bytes of the replica's log that are read at a time.
 const CHUNK_BYTES: usize = 1 << 20;
-
-/// The pauses before the other log is asked again, and for how long it is.
-const READ_RETRIES: Retries = Retries::doubling_ms(100, 2_000);
-const READ_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The pauses between two looks at a log that is catching up.
 const CATCH_UP_POLLS: Retries = Retries::doubling_ms(10, 500);
@@ -93,8 +89,7 @@ impl<'a> Comparison<'a> {
         let mut unmarked = view.open_transactions();
         unmarked.retain(|open| open.first_offset.max(theirs.start) < stable_end);
 
-        let log = Arc::clone(&view);
-        let space = SortSpace::new(move || ScratchFile::create(&log));
+        let space = sort_space(&view);
         let rules = KeyComparison::new(reference, view.log_start(), theirs, missed, space);
         let rules = Some(Box::new(rules));
         Ok(Comparison { partition, view, truncations, stable_end, unmarked, rules })
@@ -115,7 +110,7 @@ impl<'a> Comparison<'a> {
                         .await?
                 }
                 ComparisonStep::ReadOther(from) => {
-                    let (batches, end) = read_other(other, from).await?;
+                    let (batches, end) = read_patiently(other, from).await?;
                     self.advance(move |rules, _| {
                         rules.on_other(batches, end).map_err(|error| error.to_string())
                     })
@@ -223,22 +218,14 @@ pub(super) async fn catch_up(
     Ok(theirs)
 }
 
-fn view_of(partition: &PartitionHandle) -> Result<Arc<ReadView>, Problem> {
-    partition.shared().view().ok_or_else(|| Problem::other("the log is not open yet"))
+/// Keys that do not fit into memory are sorted in a file beside the log.
+fn sort_space(view: &Arc<ReadView>) -> SortSpace {
+    let view = Arc::clone(view);
+    SortSpace::new(move || ScratchFile::create(&view))
 }
 
-/// Retries for a while, so that a broken connection does not end a long comparison.
-async fn read_other(other: &mut dyn LogReader, from: Offset) -> Result<(Bytes, Offset), Problem> {
-    let mut retries = READ_RETRIES;
-    let deadline = Instant::now() + READ_TIME_MAX;
-
-    loop {
-        let read = other.read(from).await;
-        let has_batches = read.as_ref().is_ok_and(|(batches, _)| !batches.is_empty());
-        if has_batches || !retries.wait_before(deadline).await {
-            return read;
-        }
-    }
+fn view_of(partition: &PartitionHandle) -> Result<Arc<ReadView>, Problem> {
+    partition.shared().view().ok_or_else(|| Problem::other("the log is not open yet"))
 }
 
 /// Reads one chunk of the replica's log. Blocks on the disk.
@@ -318,5 +305,87 @@ impl LogReader for LeaderReader<'_> {
             let data = self.fetch(offset).await?;
             Ok((data.records.unwrap_or_default(), Offset(data.high_watermark)))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::path::Path;
+
+    use mirror::key_table::{KeyTable, LogSide};
+    use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicName};
+    use protocol::record::Record;
+    use storage::{Disk, Driver, LogConfig, LogDir, LogDirOptions, LogId, MemoryDisk};
+
+    use super::*;
+
+    const KEYS: i64 = 1_000;
+
+    /// A table beside an empty log, with memory for a small part of the test's records.
+    fn small_table(disk: &MemoryDisk) -> (LogDir, KeyTable) {
+        let options = LogDirOptions { driver: Driver::Inline, ..LogDirOptions::default() };
+        let dir = LogDir::open(Disk::Memory(disk.clone()), Path::new("/logs"), options).unwrap();
+        let id = LogId {
+            topic: TopicName::from("t"),
+            topic_id: TopicId::ZERO,
+            partition: PartitionIndex(0),
+            incarnation: None,
+        };
+        let (sender, receiver) = std::sync::mpsc::channel();
+        dir.lease(id, LogConfig::default(), Box::new(move |lease| sender.send(lease).unwrap()));
+        dir.run_pending();
+
+        let space = sort_space(&receiver.recv().unwrap().unwrap().view).divided_by(2_048);
+        (dir, KeyTable::new(space))
+    }
+
+    /// Each key has a record in the holding log, and two newer ones in the other.
+    fn fill(table: &mut KeyTable) -> io::Result<()> {
+        for offset in 0..3 * KEYS {
+            let record = Record {
+                offset: Offset(offset),
+                timestamp: TimestampMs(0),
+                key: Some(Bytes::from((offset % KEYS).to_string())),
+                value: Some(Bytes::new()),
+                headers: Vec::new(),
+            };
+            let side = if offset < KEYS { LogSide::Holding } else { LogSide::Deciding };
+            table.add_committed(side, &record)?;
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn keys_beyond_the_memory_are_grouped_in_a_file_without_a_name() {
+        let disk = MemoryDisk::new();
+        let (dir, mut table) = small_table(&disk);
+        let names = || dir.disk().list(Path::new("/logs/t-0")).unwrap();
+        let before = (names(), disk.writes());
+
+        fill(&mut table).unwrap();
+        assert_eq!(names(), before.0);
+        assert!(disk.writes() > before.1 + 2, "several sorted runs were written");
+
+        let mut keys = table.take_keys(Uncommitted::default()).unwrap();
+        let mut found = Vec::new();
+        while let Some(state) = keys.next_key().unwrap() {
+            let held = keys.next_held().unwrap().unwrap();
+            found.push((held.offset.0, state.newest.unwrap().offset.0));
+        }
+        found.sort_unstable();
+        let expected: Vec<_> = (0..KEYS).map(|key| (key, key + 2 * KEYS)).collect();
+        assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn sort_of_keys_fails_while_the_disk_still_has_space_for_clients() {
+        let disk = MemoryDisk::new();
+        let (dir, mut table) = small_table(&disk);
+        disk.set_free_bytes(storage::WritePriority::Staging.refused_below() - 1);
+        dir.measure_space();
+        dir.run_pending();
+
+        assert_eq!(fill(&mut table).unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 }

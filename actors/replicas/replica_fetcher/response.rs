@@ -237,7 +237,9 @@ pub(super) fn epoch_start(epoch: &fetch_response::EpochStart) -> EpochStart {
     EpochStart { epoch: LeaderEpoch(epoch.leader_epoch), start: Offset(epoch.start_offset) }
 }
 
-pub(super) fn compaction_reach(reach: &fetch_response::CompactionReach) -> CompactionReach {
+pub(in crate::replicas) fn compaction_reach(
+    reach: &fetch_response::CompactionReach,
+) -> CompactionReach {
     let epoch = LeaderEpoch(reach.leader_epoch);
     CompactionReach::new(Offset(reach.end_offset), epoch, reach.at_source)
 }

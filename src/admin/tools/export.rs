@@ -30,8 +30,7 @@ pub fn notes(export: &Export) -> Vec<String> {
     }
     if export.has_records_copied_again {
         let note = "Some records are not in the export file, because the source still has them. \
-            The mirror removes those records from the destination, and then copies them again \
-            from the source.";
+            The mirror copies them again, and keeps the old log until that is done.";
         notes.push(note.to_owned());
     }
     notes

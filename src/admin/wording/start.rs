@@ -125,7 +125,7 @@ mod tests {
         assert!(needs_consent(&deleted) && needs_consent(&emptied));
         let lines = obstacles(&[deleted, emptied], LocalRecordsPolicy::Keep);
         assert!(lines[0].contains("at least 9 old records that the source has deleted"));
-        assert!(lines[1].contains("5 records in compacted logs that must be emptied"));
+        assert!(lines[1].contains("5 records in compacted logs that must be copied again"));
     }
 
     #[test]

@@ -40,7 +40,7 @@ impl SortSpace {
 
     /// The same files, with memory for a part of the entries.
     #[must_use]
-    pub(crate) fn divided_by(&self, divisor: usize) -> SortSpace {
+    pub fn divided_by(&self, divisor: usize) -> SortSpace {
         SortSpace { entries_max: (self.entries_max / divisor).max(1), ..self.clone() }
     }
 

@@ -59,8 +59,8 @@
 //! the source's, limits what both logs have in common, whatever either has deleted since.
 //! Comparing the logs can lower that limit, and records that are not shown to be common count as
 //! local ([`truncation`]). A start truncates the log there; below its log start, the log is
-//! emptied and begins again there. A truncation below what compaction has read empties the log,
-//! which is then copied again. Before a truncation, the controller records it and raises the
+//! emptied and begins again there. Below what compaction has read, the log is copied again beside
+//! the old one, and replaced. Before a truncation, the controller records it and raises the
 //! leader epoch, so that groups and connected consumers rewind to it: other records will take
 //! those offsets.
 //!
@@ -74,7 +74,7 @@
 //! the partition becomes FAILED rather than truncate any of the clients' records. No offsets or
 //! settings are copied for it meanwhile. A start can explicitly allow one such truncation. With
 //! `mirror.follow.truncation` they are always allowed, as in KIP-1279. The same consent is needed
-//! to empty a compacted copy that the source's loss has left without some keys.
+//! to replace a compacted copy that the source's loss has left without some keys.
 //!
 //! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
 //! partition becomes FAILED, and the reason says how many records block the start. Records that

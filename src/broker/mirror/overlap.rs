@@ -4,6 +4,7 @@
 //! different records in epochs of the same number, and only the records distinguish them.
 
 mod search;
+mod union;
 
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::ControlRecord;
@@ -11,6 +12,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use protocol::record::Record;
 
 pub use search::{Conclusion, OverlapSearch, Probe, ProbeSample};
+pub use union::{LogUnion, UnionError, UnionInput};
 
 /// The result of comparing a range of offsets in two logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,7 +67,8 @@ pub fn compare(
 
 /// Whether a batch is the control record that ends a gap. It stands for records that its log
 /// lacks. Another replica may have copied them.
-fn ends_gap(batch: &RecordBatch) -> bool {
+#[must_use]
+pub fn ends_gap(batch: &RecordBatch) -> bool {
     batch.header.is_control()
         && matches!(ControlRecord::of_batch(batch), Ok(Some(ControlRecord::MirrorGap { .. })))
 }

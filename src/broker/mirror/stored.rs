@@ -93,8 +93,8 @@ impl StoredState {
         self.state == MirroringState::Stopping && self.previous == MirroringState::Stopping
     }
 
-    /// Whether the partition has failed because its log must be emptied and copied again. Any
-    /// other divergence fails in PREPARING.
+    /// Whether the partition has failed because its log must be copied again. Any other
+    /// divergence fails in PREPARING.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.state == MirroringState::Failed

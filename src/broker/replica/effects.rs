@@ -157,6 +157,8 @@ pub enum LogCut {
     DropDamaged(Offset),
     /// Empty the log, which may lack keys, and begin again at this offset.
     CopyAgain(Offset),
+    /// Put the successor in the place of the log. Nothing is committed from this offset on.
+    Replace(Offset),
     /// Empty the log, which ends outside the leader's, and begin again at `start`.
     StartOver {
         start: Offset,

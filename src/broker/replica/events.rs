@@ -45,6 +45,8 @@ pub enum MirroringEvent {
     Happened(MirrorEvent),
     /// The same, but it holds only once the whole log is committed.
     OnceCommitted(MirrorEvent),
+    /// The log is about to be replaced by a successor, of which no follower has anything yet.
+    LogReplaced,
     /// The response to [`crate::Effect::ResumeMirror`].
     Resumed,
     /// The response to [`crate::Effect::CheckCoordinators`]. `awaited` is one that has not
@@ -121,6 +123,9 @@ pub enum FollowerEvent<H: Handles> {
     },
     /// The leader has served everything from an offset on, so damage above it can be dropped.
     DamageReplaceable { leader_epoch: LeaderEpoch, from: Offset, fetcher: H::Fetcher },
+    /// A copy of the leader's log is ready to replace this one. The leader has committed its
+    /// records below `committed`.
+    SuccessorReady { leader_epoch: LeaderEpoch, committed: Offset, fetcher: H::Fetcher },
     /// The result of an [`crate::Effect::Truncate`].
     Truncated(Result<(), H::Error>, H::Fetcher),
 }

@@ -67,6 +67,8 @@ pub(crate) enum JobOutcome {
     Compacted(Box<CompactionOutcome>),
     Seeded(Box<SeedOutcome>),
     RepairPrepared(Box<RepairJob>, Result<RepairStep, Error>),
+    /// The successor in this directory was given up.
+    Abandoned(PathBuf),
     /// The swap in the log of this slot has ended.
     Swapped(usize),
     /// Another writer's compaction has ended, and this writer is next.

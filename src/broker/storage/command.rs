@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::lease::{Appended, Follows, Lease, LogAppend, LogReply, Truncated};
 use crate::log_id::LogId;
 use crate::partition_log::repair::RepairPlan;
+use crate::partition_log::successor::WholeSuccessor;
 use crate::standby::{Lineage, OldLogFate};
 
 /// The arguments of [`WriterCommand::Lease`].
@@ -44,6 +45,8 @@ pub(crate) enum WriterCommand {
     Truncate { lease: Lease, to: Offset, follows: Follows, reply: LogReply<Truncated> },
     /// Empty the log and restart it at an offset.
     Reset { lease: Lease, start: Offset, follows: Follows, reply: LogReply<Truncated> },
+    /// Put a successor in the place of the log.
+    Replace { lease: Lease, successor: WholeSuccessor, to: Offset, reply: LogReply<Truncated> },
     /// Remove a follower's damaged segments and those after them, to copy them again.
     DropDamaged { lease: Lease, from: Offset, reply: LogReply<Truncated> },
     /// Replace a log's damaged batches.
@@ -137,6 +140,7 @@ impl QueueState {
             | WriterCommand::Append { .. }
             | WriterCommand::Truncate { .. }
             | WriterCommand::Reset { .. }
+            | WriterCommand::Replace { .. }
             | WriterCommand::DropDamaged { .. }
             | WriterCommand::Repair { .. }
             | WriterCommand::SetLogStart { .. }
@@ -217,6 +221,7 @@ impl WriterCommand {
             | WriterCommand::Append { .. }
             | WriterCommand::Truncate { .. }
             | WriterCommand::Reset { .. }
+            | WriterCommand::Replace { .. }
             | WriterCommand::DropDamaged { .. }
             | WriterCommand::Repair { .. }
             | WriterCommand::SetLogStart { .. }
@@ -241,6 +246,7 @@ impl WriterCommand {
             | WriterCommand::Append { lease, .. }
             | WriterCommand::Truncate { lease, .. }
             | WriterCommand::Reset { lease, .. }
+            | WriterCommand::Replace { lease, .. }
             | WriterCommand::DropDamaged { lease, .. }
             | WriterCommand::Repair { lease, .. }
             | WriterCommand::SetLogStart { lease, .. }
@@ -267,6 +273,7 @@ impl WriterCommand {
             self,
             WriterCommand::Truncate { .. }
                 | WriterCommand::Reset { .. }
+                | WriterCommand::Replace { .. }
                 | WriterCommand::DropDamaged { .. }
                 | WriterCommand::SetLogStart { .. }
                 | WriterCommand::Delete { .. }
@@ -282,6 +289,7 @@ impl WriterCommand {
             WriterCommand::Append { reply, .. } => reply(Err(error)),
             WriterCommand::Truncate { reply, .. }
             | WriterCommand::Reset { reply, .. }
+            | WriterCommand::Replace { reply, .. }
             | WriterCommand::DropDamaged { reply, .. } => reply(Err(error)),
             WriterCommand::List { reply, .. } => reply(Err(error)),
             WriterCommand::Clean { reply, .. } => reply(Err(error)),

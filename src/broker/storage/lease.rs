@@ -23,6 +23,9 @@ pub enum Follows {
     IncompleteLeader,
     /// Another cluster's, with a history of its own.
     Source,
+    /// The same, but a truncation that would empty the log fails with [`Error::Contended`]. The
+    /// caller then writes a [`Successor`](crate::Successor).
+    SourceOrSuccessor,
 }
 
 /// Receives the result of a command. Called on a writer's thread, so it must be quick and must not
@@ -113,6 +116,6 @@ pub struct Truncated {
     pub log_end: Offset,
     /// Number of records removed, without control records. For a long tail, the number of offsets.
     pub records_truncated: u64,
-    /// Whether everything was removed instead, because compaction had read the truncated part.
+    /// Whether the whole log was emptied or replaced, because compaction had read that part.
     pub starts_over: bool,
 }

@@ -64,6 +64,7 @@ pub use open_files::OpenFiles;
 pub use origin::Origin;
 pub use partition_log::append::has_records_of;
 pub use partition_log::repair::{RepairPlan, Unrestorable};
+pub use partition_log::successor::{Successor, WholeSuccessor};
 pub use read_view::{
     LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, Tail, TailBudget,
     TimestampedOffset,

@@ -23,6 +23,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
+use crate::background::JobOutcome;
 use crate::cleaning::Cleaning;
 use crate::command::{LeaseRequest, WriterCommand};
 use crate::config::{CleanupConfig, LogConfig};
@@ -33,6 +34,8 @@ use crate::lease::{Appended, Follows, Lease, LogAppend, LogReply, Truncated};
 use crate::log_id::LogId;
 use crate::open_files::OpenFiles;
 use crate::partition_log::repair::RepairPlan;
+use crate::partition_log::successor::{Successor, WholeSuccessor};
+use crate::read_view::ReadView;
 use crate::set_aside::registry::SetAsideFiles;
 use crate::writer::assignment::writer_of;
 use crate::writer::sync_timers::RunningTimers;
@@ -279,7 +282,7 @@ impl LogDir {
     }
 
     /// Empties the log, which then starts (and ends) at `start`. A follower's log notes what it
-    /// lacks until then, see [`ReadView::loss`](crate::ReadView::loss).
+    /// lacks until then, see [`ReadView::loss`].
     pub fn reset(
         &self,
         lease: &Lease,
@@ -290,7 +293,45 @@ impl LogDir {
         self.push_for(lease, WriterCommand::Reset { lease: lease.clone(), start, follows, reply });
     }
 
-    /// Removes everything from [`ReadView::repair_start`](crate::ReadView::repair_start) on from a
+    /// Begins a successor of the log behind `view`, which starts at `start`. May block.
+    ///
+    /// # Errors
+    /// [`Error::DiskFull`] if the disk has no space to spare; or the log is gone.
+    pub fn begin_successor(
+        &self,
+        view: &ReadView,
+        config: LogConfig,
+        start: Offset,
+    ) -> Result<Successor, Error> {
+        // A successor must not keep the directory open.
+        let queue = Arc::downgrade(&self.shared.writers.queues()[self.writer_of(view.id())]);
+        let on_queued = self.shared.on_queued.clone();
+        let discard = move |directory: PathBuf| {
+            let command = WriterCommand::Done(JobOutcome::Abandoned(directory));
+            let is_queued = queue.upgrade().is_some_and(|queue| queue.push(command).is_ok());
+            if is_queued && let Some(on_queued) = &on_queued {
+                on_queued();
+            }
+        };
+        Successor::create(view, config, start, Box::new(discard))
+    }
+
+    /// Puts a successor in the place of the log, durably. The log's records from `to` on count as
+    /// truncated, and the high watermark falls to that offset.
+    pub fn replace(
+        &self,
+        lease: &Lease,
+        successor: WholeSuccessor,
+        to: Offset,
+        reply: LogReply<Truncated>,
+    ) {
+        self.push_for(
+            lease,
+            WriterCommand::Replace { lease: lease.clone(), successor, to, reply },
+        );
+    }
+
+    /// Removes everything from [`ReadView::repair_start`] on from a
     /// follower's log, and sets its damaged files aside. The caller has made sure that the leader
     /// can supply everything from `from` on. The log reports a loss until it has that again.
     ///

@@ -15,6 +15,7 @@
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
 //! | `*.damaged`, `*.truncated.log` and others | bytes that were set aside | see `set_aside.rs` |
+//! | `successor*/` | a log that is to replace this one | see `partition_log/successor.rs` |
 //! | `incarnation-<n>` | nothing: it marks a staging or swapped log | with the first sync |
 //! | `before-swap-<n>/` | the log that this one has replaced | see `writer/takeovers.rs` |
 //!
@@ -63,6 +64,7 @@ pub(crate) mod repair;
 mod retention;
 pub(crate) mod standby;
 mod stop;
+pub(crate) mod successor;
 mod truncate;
 
 use append::StagedAppend;

@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::lease::{Lease, LogReply};
 use crate::log_id::LogId;
 use crate::open_files::Files;
-use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
+use crate::partition_log::{LogCheckpoint, PartitionLog, Stop, successor};
 use crate::pending_write::PendingWrite;
 
 mod appends;
@@ -230,6 +230,7 @@ impl LogWriter {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "one flat match over all commands")]
     fn run_now(&mut self, command: WriterCommand) {
         match command {
             WriterCommand::Append { lease, append, reply } => {
@@ -254,6 +255,9 @@ impl LogWriter {
             }
             WriterCommand::Reset { lease, start, follows, reply } => {
                 reply(self.remove_records(&lease, |log| log.reset(start, follows)));
+            }
+            WriterCommand::Replace { lease, successor, to, reply } => {
+                reply(self.remove_records(&lease, |log| successor::replace(log, &successor, to)));
             }
             WriterCommand::DropDamaged { lease, from, reply } => {
                 reply(self.drop_damaged(&lease, from))
@@ -353,6 +357,7 @@ impl LogWriter {
             JobOutcome::CleanerFree => self.compact(),
             JobOutcome::Seeded(outcome) => standby::on_seeded(self, *outcome),
             JobOutcome::RepairPrepared(job, step) => repairs::on_step_prepared(self, job, step),
+            JobOutcome::Abandoned(directory) => self.start(Job::RemoveDirectory(directory)),
             JobOutcome::Swapped(slot) => self.on_swapped(slot),
             JobOutcome::Panicked(panic) => std::panic::resume_unwind(panic),
         }

@@ -87,9 +87,9 @@ def test_start_names_the_compacted_log_that_it_would_empty(clusters):
                     "--discard-local-records")
     assert report["topics"][0].get("recordsCopiedAgain") == exactly(999), report
     _, text = run(standby, "standby", "compacted", "--start", code=1)
-    assert "999 records in compacted logs that must be emptied" in text, text
+    assert "999 records in compacted logs that must be copied again" in text, text
     _, text = run(standby, "standby", "compacted", "--start", "--discard-local-records", "--wait")
-    assert "must be emptied" in text and offsets(standby, "compacted") == list(range(1000))
+    assert "must be copied again" in text and offsets(standby, "compacted") == list(range(1000))
 
 
 @pytest.mark.long

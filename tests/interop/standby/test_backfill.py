@@ -264,7 +264,7 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     trip.assert_groups_resume()
     # Compaction may have removed history in favour of backfilled records, so all is copied again.
     refusal = trip.cli.run(*trip.selection(), "--start").stderr
-    assert "must be emptied" in refusal and "does not have" not in refusal
+    assert "must be copied again" in refusal and "does not have" not in refusal
     trip.assert_standby_again("--discard-local-records")
 
 

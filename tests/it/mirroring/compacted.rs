@@ -12,7 +12,7 @@ use protocol::messages::StartMirroringRequest;
 use storage::{CompactionReach, Follows, Lease, LogAppend, LogDir, LogReply, Origin};
 
 use crate::fixture::{Fixture, eventually};
-use crate::mirroring::commands::{MIRROR, TOPIC_CONFIG, start};
+use crate::mirroring::commands::{BROKER_CONFIG, MIRROR, TOPIC_CONFIG, start};
 
 const NODE: NodeId = NodeId(1);
 const SETTINGS: [(&str, &str); 2] =
@@ -53,6 +53,17 @@ impl<'a> Log<'a> {
     }
 
     async fn add_with_prefix(&self, prefix: &str, offsets: &[i64], epoch: i32, read_to: i64) {
+        let reach = CompactionReach::at_source(Offset(read_to), LeaderEpoch(2));
+        self.add_compacted(prefix, offsets, epoch, reach).await;
+    }
+
+    async fn add_compacted(
+        &self,
+        prefix: &str,
+        offsets: &[i64],
+        epoch: i32,
+        reach: CompactionReach,
+    ) {
         for offset in offsets {
             let value = format!("{prefix}{offset}");
             let batch = BatchBuilder::new()
@@ -65,7 +76,7 @@ impl<'a> Log<'a> {
                 origin: Origin::Mirror,
                 log_end: None,
                 now: TimestampMs(1),
-                compacted: vec![CompactionReach::at_source(Offset(read_to), LeaderEpoch(2))],
+                compacted: vec![reach],
                 crc_verified: false,
                 reset: None,
                 guard: Default::default(),
@@ -165,7 +176,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60])).await;
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!(row.reason.map(Problem::decode), Some(Problem::CopiedAgain));
-    assert_eq!((row.records_truncated, row.truncation_offset), (5, 0));
+    assert_eq!((row.records_truncated, row.truncation_offset), (0, -1));
 
     // Once is enough.
     assert_eq!(copy.pause("t").await, 0);
@@ -176,7 +187,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() 
     log.add(&[61], 4, 0).await;
     log.give_back().await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60, 61])).await;
-    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_truncated, 5);
+    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_truncated, 0);
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }
@@ -206,7 +217,7 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     let request =
         StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
     copy.call(1, request.clone()).await;
-    // That consent was for the lost record. Emptying the log needs its own.
+    // That consent was for the lost record. Copying the log again needs its own.
     eventually("the copy is found outdated", async || {
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
         row.reason.map(Problem::decode) == Some(Problem::CopyOutdated)
@@ -215,6 +226,46 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10])).await;
     copy.call(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 60])).await;
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+/// Compaction here has removed the record at 3 in favour of the one at 15, which the source lacks.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_that_is_copied_again_keeps_its_tail_until_its_successor_is_whole() {
+    const THROTTLED: &str = "mirror.replication.throttled.replicas";
+    let (mut source, mut copy) = begin("copied-again").await;
+    copy.stop_mirroring("t").await;
+    copy.wait_for_mirror_state("t", 0, "STOPPED").await;
+    let epoch = copy.seen(copy.id("t", 0)).leader_epoch;
+    let log = Log::take(&copy).await;
+    log.add_compacted("", &[15], epoch.0, CompactionReach::in_this_cluster(Offset(16), epoch))
+        .await;
+    log.give_back().await;
+    let log = Log::take(&source).await;
+    log.empty().await;
+    log.add(&[0, 3, 5, 7, 10, 12], 1, 0).await;
+    log.give_back().await;
+    let discard =
+        StartMirroringRequest { discard_local_records: true, ..start(MIRROR, "t").into() };
+
+    copy.set(BROKER_CONFIG, "", "mirror.replication.throttled.rate", Some("1")).await;
+    copy.set(TOPIC_CONFIG, "t", THROTTLED, Some("*")).await;
+    copy.call(1, discard.clone()).await;
+    eventually("the successor is begun", async || {
+        let entries = std::fs::read_dir(copy.directory(NODE, "t", 0)).unwrap();
+        entries.flatten().any(|entry| entry.file_name().to_string_lossy().contains("successor"))
+    })
+    .await;
+    copy.stop_mirroring("t").await;
+    copy.wait_for_mirror_state("t", 0, "STOPPED").await;
+    copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
+
+    copy.set(TOPIC_CONFIG, "t", THROTTLED, None).await;
+    copy.call(1, discard).await;
+    copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 12])).await;
+    let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!((row.records_truncated, row.truncation_offset), (1, 11));
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }

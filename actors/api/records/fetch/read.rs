@@ -92,7 +92,7 @@ pub(super) async fn read_partition(
     room: Room,
 ) -> Result<Read, ErrorCode> {
     let spec = &due.partition.spec;
-    if options.replica.is_none() && must_consumer_wait(&replica, spec.offset) {
+    if must_wait(options, &replica, spec.offset) {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
 
@@ -229,10 +229,16 @@ fn knows_less_than(due: &DuePartition, offset: Offset) -> bool {
     due.partition.last_reported.is_some_and(|reported| reported.high_watermark < offset)
 }
 
-/// Whether the log is about to lose records, or to get back those before a consumer's position.
-fn must_consumer_wait(replica: &ServingReplica, position: Offset) -> bool {
-    replica.handle.shared().is_truncating()
-        || (replica.lacks_tail && position > replica.view.log_end())
+/// A consumer waits while the log is about to lose records, or to get back those before its
+/// position. A follower waits while a compacted log may be about to be replaced.
+fn must_wait(options: &ReadOptions, replica: &ServingReplica, position: Offset) -> bool {
+    let is_truncating = replica.handle.shared().is_truncating();
+
+    if options.replica.is_some() {
+        is_truncating && !replica.view.compaction_above(Offset::ZERO).is_empty()
+    } else {
+        is_truncating || (replica.lacks_tail && position > replica.view.log_end())
+    }
 }
 
 /// If the fetcher cannot continue at its position, says why in `data` and returns true.

@@ -129,7 +129,7 @@ pub struct Arguments {
     /// --verbose
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) dry_run: bool,
-    /// With --start: allow deleting records that only the destination has, and emptying a
+    /// With --start: allow deleting records that only the destination has, and replacing a
     /// compacted log that must be copied again. Use --dry-run first
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) discard_local_records: bool,

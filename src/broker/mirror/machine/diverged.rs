@@ -6,8 +6,8 @@
 //! [`StoredState::has_diverged`] set. The logs are then compared and truncated as at a start, with
 //! two differences: no stop limits what they have in common, and consent is needed again.
 //!
-//! A compacted copy that is outdated agrees with the source, but has to be emptied. It fails
-//! straight from MIRRORING, and returns there with consent, so that the source is checked again.
+//! A compacted copy that is outdated agrees with the source, but has to be copied again. It
+//! fails straight from MIRRORING, and returns there with consent, which checks the source again.
 
 use super::leading::write;
 use super::{Context, MirrorEffect, NextStep, PartitionMirror, TransitionOutcome, failed, keep};

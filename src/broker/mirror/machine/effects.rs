@@ -50,8 +50,8 @@ pub enum MirrorEffect {
         /// The new log start and end.
         start: Offset,
     },
-    /// Empty the log, to copy it again from the start. Consumer groups keep their offsets, because
-    /// the same records come back. Response: `LogEvent::Truncated`.
+    /// Copy the log again from the start. Consumer groups keep their offsets, because the same
+    /// records come back. Response: `LogEvent::Truncated`.
     CopyAgain,
     /// The source deleted offsets before they were copied: log a warning.
     ReportGap {

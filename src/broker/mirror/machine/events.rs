@@ -135,8 +135,8 @@ pub enum LogEvent {
         log_end: Offset,
         /// The number of offsets removed.
         records_truncated: i64,
-        /// Whether the log was emptied instead of truncated, because compaction here had read
-        /// records above the truncation point.
+        /// Whether the whole log had to be copied again, because compaction here had read records
+        /// above the truncation point.
         starts_over: bool,
     },
     /// Response to `CountRemoval`.

@@ -31,7 +31,7 @@ pub enum MirroringStep {
         /// The source's log start.
         to: Offset,
     },
-    /// The log is being emptied, to copy it again from the start.
+    /// The log is being copied again from the start.
     CopyingAgain,
     /// Waiting for followers that still hold the truncated records. If the log grew past their end
     /// first, they might not notice the truncation.

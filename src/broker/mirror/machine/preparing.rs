@@ -64,9 +64,11 @@ pub enum PreparingStep {
     AwaitingFollowers {
         /// Our log end.
         end: Offset,
+        /// Where the log was truncated. A log that was copied again ends above that.
+        to: Offset,
         /// The number of offsets truncated.
         records: i64,
-        /// Whether the truncation has emptied the log.
+        /// Whether the whole log had to be copied again.
         starts_over: bool,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
@@ -111,8 +113,8 @@ fn stay(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
 pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> TransitionOutcome {
     match step {
         PreparingStep::Truncating { .. } => stay(context, step),
-        PreparingStep::AwaitingFollowers { end, records, .. } => {
-            stop_after_truncation(context, end, records)
+        PreparingStep::AwaitingFollowers { to, records, .. } => {
+            stop_after_truncation(context, to, records)
         }
         PreparingStep::ReadingLog
         | PreparingStep::QueryingSource { .. }
@@ -160,23 +162,24 @@ pub(super) fn on_log(
             failed::permanently(context, reason)
         }
         (
-            PreparingStep::Truncating { records_max, source_epoch, .. },
+            PreparingStep::Truncating { to, records_max, source_epoch },
             LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
             let end = log_end;
+            let to = to.min(end);
             let records = records_truncated.min(records_max);
             if context.lead.desired == DesiredState::Stopped {
-                return stop_after_truncation(context, end, records);
+                return stop_after_truncation(context, to, records);
             }
             start_step(
                 context,
-                PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
+                PreparingStep::AwaitingFollowers { end, to, records, starts_over, source_epoch },
             )
         }
         (
-            PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
+            PreparingStep::AwaitingFollowers { to, records, starts_over, source_epoch, .. },
             LogEvent::FollowersAligned,
-        ) => finish(context, end, records, starts_over, source_epoch),
+        ) => finish(context, to, records, starts_over, source_epoch),
         (
             step,
             LogEvent::Facts(_)
@@ -304,7 +307,7 @@ fn truncation_step(plan: StartPlan, end: Offset, source_epoch: LeaderEpoch) -> P
         let records_max = if local_from > to { end.since(local_from).max(0) } else { i64::MAX };
         return PreparingStep::Truncating { to, records_max, source_epoch };
     }
-    PreparingStep::AwaitingFollowers { end, records: 0, starts_over: false, source_epoch }
+    PreparingStep::AwaitingFollowers { end, to: end, records: 0, starts_over: false, source_epoch }
 }
 
 fn finish(

@@ -62,6 +62,7 @@ impl<H: Handles> Leader<H> {
                 }
                 self.resume_mirroring(turn);
             }
+            MirroringEvent::LogReplaced => self.replicas.forget_ends(turn.running),
             MirroringEvent::Resumed => self.resume_mirroring(turn),
             MirroringEvent::CoordinatorsChecked { leader_epoch, awaited } => {
                 self.on_coordinators_checked(leader_epoch, awaited, turn);

@@ -171,6 +171,16 @@ impl<S: Session> ReplicaSet<S> {
         }
     }
 
+    /// Forgets the log ends of all followers, whose time to catch up begins `now`.
+    pub fn forget_ends(&mut self, now: TimestampMs) {
+        for progress in self.followers.values_mut() {
+            *progress = FollowerProgress {
+                broker_epoch: progress.broker_epoch,
+                ..FollowerProgress::unknown(now)
+            };
+        }
+    }
+
     /// Whether a replica is in the committed or the requested ISR, whose union Kafka calls the
     /// maximal ISR. The high watermark waits for all of these.
     fn is_in_maximal_isr(&self, id: NodeId) -> bool {

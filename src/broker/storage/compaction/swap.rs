@@ -223,10 +223,10 @@ pub(crate) fn mark_deleted(
     Ok(renamed)
 }
 
-fn rename(files: &Files, from: &Path, to: &Path) -> Result<(), Error> {
+pub(crate) fn rename(files: &Files, from: &Path, to: &Path) -> Result<(), Error> {
     files.disk.rename(from, to).map_err(|error| Error::io(FileOperation::Rename, from, &error))
 }
 
-fn sync_dir(files: &Files, dir: &Path) -> Result<(), Error> {
+pub(crate) fn sync_dir(files: &Files, dir: &Path) -> Result<(), Error> {
     files.disk.sync_dir(dir).map_err(|error| Error::io(FileOperation::Sync, dir, &error))
 }

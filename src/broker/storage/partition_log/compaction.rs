@@ -332,7 +332,7 @@ impl PartitionLog {
     }
 
     /// Notes how far compaction may have read. Returns whether that is new.
-    fn add_reach(&mut self, reach: CompactionReach) -> bool {
+    pub(super) fn add_reach(&mut self, reach: CompactionReach) -> bool {
         let known = &mut self.compaction.reaches;
         let log_end = self.next_offset;
         self.view.with_epochs(|epochs| reach.add_to(known, log_end, epochs.entries()))

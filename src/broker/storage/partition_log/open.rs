@@ -12,7 +12,7 @@ use super::compaction::CompactionState;
 use super::listing::SegmentListing;
 use super::producer_state::reopen_undecided;
 use super::recover::RecoveredLog;
-use super::{PartitionLog, breaks, record_failed_sync, replace_file};
+use super::{PartitionLog, breaks, record_failed_sync, replace_file, successor};
 use crate::active_segment::ActiveSegment;
 use crate::checkpoint::{PARTITION_METADATA_FILE, PartitionMetadata};
 use crate::compaction::swap;
@@ -118,6 +118,9 @@ impl Opening {
     fn try_recover(&self) -> Result<RecoveredLog, Error> {
         let Opening { files, dir, config, mut checkpoint, saved, .. } = self.clone();
         let mut names = list(&files, &dir)?;
+        if successor::end_all(&files, &dir, &names)? {
+            names = list(&files, &dir)?;
+        }
         if swap::end_all(&files, &dir, &names)? {
             names = list(&files, &dir)?;
         }
@@ -507,7 +510,7 @@ pub(super) fn remove_all_segments(files: &Files, dir: &Path) -> Result<(), Error
     Ok(())
 }
 
-fn list(files: &Files, dir: &Path) -> Result<Vec<DirectoryEntry>, Error> {
+pub(super) fn list(files: &Files, dir: &Path) -> Result<Vec<DirectoryEntry>, Error> {
     files.disk.list(dir).map_err(|error| Error::io(FileOperation::List, dir, &error))
 }
 

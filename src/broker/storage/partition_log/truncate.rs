@@ -56,12 +56,15 @@ impl PartitionLog {
         let mut log_end = point.log_end;
         let committed = match follows {
             Follows::Leader | Follows::IncompleteLeader => self.view.high_watermark(),
-            Follows::Source => end,
+            Follows::Source | Follows::SourceOrSuccessor => end,
         };
         let reaches = self.compaction.reaches();
         let starts_over =
             reaches.iter().any(|reach| reach.forbids_truncation(point.removed_from, committed))
                 || self.reopens_compacted_transaction(point.log_end)?;
+        if starts_over && follows == Follows::SourceOrSuccessor {
+            return Err(Error::Contended { truncations: self.view.truncations() });
+        }
         let applied = if starts_over {
             tracing::info!(
                 log = %self.id, %to, %end,
@@ -167,7 +170,7 @@ impl PartitionLog {
     }
 
     /// The number of records that a truncation removes, or of offsets for a long or damaged tail.
-    fn records_after(&self, point: &TruncationPoint) -> u64 {
+    pub(super) fn records_after(&self, point: &TruncationPoint) -> u64 {
         let is_short = self.bytes_after(point) <= COUNTED_BYTES_MAX;
         let counted = is_short.then(|| self.count_records(point).ok()).flatten();
         counted.unwrap_or(u64::try_from(self.next_offset.since(point.removed_from)).unwrap_or(0))
@@ -479,7 +482,7 @@ impl PartitionLog {
 
     /// If the log has known damage, keeps segments that are about to be removed under other names.
     /// The log that it copies next may lack their records, or be lost before they are copied.
-    fn set_aside_if_damaged(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
+    pub(super) fn set_aside_if_damaged(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
         if self.view.repair_start().is_none() {
             return Ok(());
         }

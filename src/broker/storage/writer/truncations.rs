@@ -54,10 +54,18 @@ impl LogWriter {
                 let end = log.end_after_truncation(*to, *follows).ok()?;
                 (log, end)
             }
-            WriterCommand::Reset { lease, start, follows: Follows::Source, .. } => {
+            WriterCommand::Reset {
+                lease,
+                start,
+                follows: Follows::Source | Follows::SourceOrSuccessor,
+                ..
+            } => {
                 let log = leased_log(&mut self.logs, lease).ok()?;
                 let end = log.view.log_start().min(*start);
                 (log, end)
+            }
+            WriterCommand::Replace { lease, successor, to, .. } => {
+                (leased_log(&mut self.logs, lease).ok()?, successor.log_end().min(*to))
             }
             // A follower whose emptying is interrupted does lack records that it had.
             WriterCommand::Reset {

@@ -27,6 +27,7 @@ use crate::partition_log::PartitionLog;
 use crate::read_view::ReadUpTo;
 
 mod copies;
+mod successors;
 
 const HOUR: i64 = 3_600_000;
 
