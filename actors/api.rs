@@ -468,6 +468,9 @@ apis! {
         also_needs(mirror_permissions::lease_drain), audit_if(mirrors::drain_lease::is_change):
             mirrors::drain_lease::lease_mirror_drain(&context.broker.host, &request)
                 .await.summarized();
+        MoveMirrorGroups, MirrorAdmins, Mirror(Alter),
+        also_needs(mirrors::groups::check_permissions), audit_if(mirrors::groups::is_change):
+            Box::pin(mirrors::groups::move_groups(&context, request)).await;
 
         ScanMirrorLogs, Brokers, Cluster(ClusterAction):
             mirrors::stop_check::scan(&context.broker, request).await;
@@ -685,7 +688,7 @@ mod tests {
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors, ApiKey::DescribeMirrorDetails];
-        let changes: [Request; 18] = [
+        let changes: [Request; 19] = [
             CreateMirrorRequest::default().into(),
             DeleteMirrorRequest::default().into(),
             StartMirrorTopicsRequest::default().into(),
@@ -697,6 +700,7 @@ mod tests {
             messages::StopMirroringRequest::default().into(),
             messages::PreviewMirrorStopRequest::default().into(),
             messages::LeaseMirrorDrainRequest::default().into(),
+            messages::MoveMirrorGroupsRequest::default().into(),
             messages::AttachMirrorTopicsRequest::default().into(),
             messages::BindMirrorSourceRequest::default().into(),
             messages::FreezeMirrorTopicsRequest::default().into(),

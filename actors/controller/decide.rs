@@ -258,6 +258,9 @@ fn decide_request(
         Decidable::StopMirroring(request) => {
             to_response(whole, image.decide_stop_mirror_topics(request))
         }
+        Decidable::MoveMirrorGroups(request) => {
+            to_response(whole, image.decide_move_mirror_groups(request))
+        }
         Decidable::PauseMirrorTopics(request) => {
             to_response(whole, image.decide_pause_mirror_topics(request))
         }

@@ -54,6 +54,7 @@ decidable! {
     ElectLeaders(ElectLeadersRequest),
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest),
     ListPartitionReassignments(ListPartitionReassignmentsRequest),
+    MoveMirrorGroups(MoveMirrorGroupsRequest),
     PauseMirrorTopics(PauseMirrorTopicsRequest),
     PreviewMirrorStart(PreviewMirrorStartRequest),
     PreviewMirrorStop(PreviewMirrorStopRequest),

@@ -8,7 +8,8 @@ use coordinator::groups::{ClusterMetadata, GroupKind, GroupTiming, StreamsSettin
 use coordinator::transactions::TransactionMetadata;
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
 use protocol::offset_change::OffsetChange;
-use raft::ResourceKind;
+use protocol::offset_origin::OffsetOrigin;
+use raft::{MetadataImage, MirrorName, ResourceKind};
 use uuid::Uuid;
 
 use crate::host::Host;
@@ -16,6 +17,10 @@ use crate::runtime::clock::wire_millis;
 
 #[derive(Debug)]
 pub(super) struct CurrentImage(pub(super) Arc<Host>);
+
+fn mirror_of(image: &MetadataImage, topic_id: TopicId) -> Option<&MirrorName> {
+    Some(&image.topics.by_id(topic_id)?.mirror.as_ref()?.mirror)
+}
 
 impl MirroredPartitions for CurrentImage {
     fn last_truncation(&self, id: TopicIdPartition) -> i32 {
@@ -53,6 +58,36 @@ impl MirroredPartitions for CurrentImage {
 
         let partition = topic.partitions.get(&id.partition);
         partition.is_some_and(|partition| topic.mirror_role(partition).is_read_only())
+    }
+
+    fn ownership_number(&self, group_id: &str, id: TopicIdPartition) -> i32 {
+        self.0.image().ownership_number(group_id, id)
+    }
+
+    fn owns_group(
+        &self,
+        group_id: &str,
+        topic_id: TopicId,
+        origins: &[(TopicIdPartition, OffsetOrigin)],
+    ) -> bool {
+        let image = self.0.image();
+        mirror_of(&image, topic_id)
+            .is_some_and(|mirror| image.owns_group(mirror, group_id, origins.iter().copied()))
+    }
+
+    fn move_number(&self, group_id: &str, topic_id: TopicId) -> i32 {
+        let image = self.0.image();
+        mirror_of(&image, topic_id).map_or(0, |mirror| image.group_move(mirror, group_id).number)
+    }
+
+    fn is_provisional(&self, group_id: &str, topic_id: TopicId) -> bool {
+        let image = self.0.image();
+        let copied_groups = &self.0.copied_groups;
+        image.has_mirror_ownership_formats()
+            && mirror_of(&image, topic_id).is_some_and(|mirror| {
+                copied_groups.is_selected_by(&image, mirror, group_id)
+                    && !copied_groups.may_claim(&image, group_id, mirror, self.0.clock.now())
+            })
     }
 
     fn is_closed(&self, topic_id: TopicId) -> bool {

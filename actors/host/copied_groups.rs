@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
-use mirror::offset_ownership::Ruling;
+use mirror::offset_ownership::Judgement;
 use mirror::patterns::TopicPatterns;
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
@@ -16,6 +16,9 @@ use super::peers::Neighbours;
 
 /// For how long a group is reported after a refusal.
 const REFUSAL_REPORTED_MS: i64 = 10 * 60 * 1_000;
+
+/// For how long after a ruling the group's coordinator takes a commit for a claim.
+const CLAIM_MS: i64 = 10_000;
 
 /// Clients can invent the ids of groups and members, so each table has a limit.
 const ENTRIES_MAX: usize = 4_096;
@@ -38,8 +41,8 @@ pub(crate) struct CopiedGroups {
     neighbours: Arc<Neighbours>,
     /// The selections, and the image that they are from. Finding them is too slow for a request.
     selections: ArcSwap<(Weak<MetadataImage>, Arc<Selections>)>,
-    /// The last ruling for a group, by mirror.
-    rulings: Mutex<Recent<(String, MirrorName), Ruling>>,
+    /// The last ruling for a group, by mirror, with the number of the group's last move before it.
+    rulings: Mutex<Recent<(String, MirrorName), (Judgement, i32)>>,
     /// A partition of each group's last refusal, and when it had last been stopped before that.
     refused_groups: Mutex<Recent<String, (TopicIdPartition, Option<TimestampMs>)>>,
     /// The topics in which a consumer got a final refusal, by group and consumer.
@@ -88,6 +91,17 @@ impl CopiedGroups {
         self.selections(image).values().any(|patterns| patterns.matches(group))
     }
 
+    /// Whether a mirror is guarded and selects the group, and no command has moved the group here.
+    pub(crate) fn is_selected_by(
+        &self,
+        image: &Arc<MetadataImage>,
+        mirror: &MirrorName,
+        group: &str,
+    ) -> bool {
+        self.selections(image).get(mirror).is_some_and(|patterns| patterns.matches(group))
+            && !image.group_move(mirror, group).is_to_destination
+    }
+
     /// The guarded mirror that copies the group's offsets in a topic, or did until a stop. The
     /// offsets of a copy mean nothing to a source that has lost the topic.
     pub(crate) fn mirror_of(
@@ -98,7 +112,7 @@ impl CopiedGroups {
     ) -> Option<MirrorName> {
         let topic = image.topics.by_id(topic_id)?;
         let mirror = &topic.mirror.as_ref()?.mirror;
-        let is_selected = self.selections(image).get(mirror)?.matches(group);
+        let is_selected = self.is_selected_by(image, mirror, group);
         let is_lost = image.is_gone_at_source(topic_id) || !topic.policy.may_follow_source;
         (is_selected && !is_lost).then(|| mirror.clone())
     }
@@ -119,26 +133,43 @@ impl CopiedGroups {
         selections
     }
 
-    /// The last ruling for a group in a mirror's topics, and when it was made.
+    /// The last ruling for a group in a mirror's topics since its last move, and when it was made.
     pub(crate) fn last_ruling(
         &self,
+        image: &MetadataImage,
         group: &str,
         mirror: &MirrorName,
-    ) -> Option<(TimestampMs, Ruling)> {
-        self.rulings.lock().0.get(&(group.to_owned(), mirror.clone())).copied()
+    ) -> Option<(TimestampMs, Judgement)> {
+        let last = self.rulings.lock().0.get(&(group.to_owned(), mirror.clone())).copied();
+        let (time, (judgement, move_number)) = last?;
+        (move_number == image.group_move(mirror, group).number).then_some((time, judgement))
+    }
+
+    /// Whether this node has just found that the group belongs here, or that the source lacks it.
+    pub(crate) fn may_claim(
+        &self,
+        image: &MetadataImage,
+        group: &str,
+        mirror: &MirrorName,
+        now: TimestampMs,
+    ) -> bool {
+        let last = self.last_ruling(image, group, mirror);
+        last.is_some_and(|(time, judgement)| judgement.is_claim && now.0 - time.0 < CLAIM_MS)
     }
 
     pub(crate) fn record_ruling(
         &self,
+        image: &MetadataImage,
         group: &str,
         mirror: &MirrorName,
-        ruling: Ruling,
+        judgement: Judgement,
         now: TimestampMs,
     ) {
         if group.len() > ID_BYTES_MAX {
             return;
         }
 
+        let ruling = (judgement, image.group_move(mirror, group).number);
         self.rulings.lock().insert((group.to_owned(), mirror.clone()), now, ruling);
     }
 

@@ -2,20 +2,24 @@
 //! here. The periodic copy cannot tell: it may not have run yet, and a paused mirror makes none.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::offset_ownership::SourceGroup;
+use mirror::problem::Problem;
 use net::Client;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::FindCoordinatorRequest;
+use protocol::messages::move_mirror_groups_response::GroupComparison;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use raft::MetadataImage;
 
 use super::MirrorHandle;
+use super::context::MirrorContext;
 use super::error::Error;
-use super::offsets::{groups, share_groups};
+use super::offsets::{groups, owners, share_groups};
 use super::source::allowance::Allowance;
 use super::source::scan::metadata_request;
 use crate::host::Host;
@@ -50,6 +54,33 @@ pub(crate) async fn find_group(
         Ok(Ok(found)) => found,
         Ok(Err(_)) | Err(_) => SourceGroup::Silent,
     }
+}
+
+/// Compares the offsets of some groups on the two clusters.
+///
+/// # Errors
+/// Either cluster does not show all of them.
+pub(crate) async fn compare_groups(
+    host: &Arc<Host>,
+    mirror: &MirrorHandle,
+    groups: &[String],
+) -> Result<Vec<GroupComparison>, Error> {
+    let client = mirror.own_client(TIMEOUT).await.ok_or(Problem::Restarting)?;
+    let context =
+        MirrorContext { host: Arc::clone(host), shared: Arc::clone(mirror.shared()), client };
+    let (comparisons, unlisted) = Box::pin(owners::compare(&context, groups)).await?;
+
+    // The source's lists leave out the groups that the mirror's user may not see.
+    for group in unlisted {
+        match Box::pin(find_group(host, mirror, &group, false)).await {
+            SourceGroup::Absent => {}
+            SourceGroup::Hidden => return Err(Problem::GroupDenied { group }.into()),
+            SourceGroup::Present | SourceGroup::Silent => {
+                return Err(Problem::SourceOffsetsIncomplete.into());
+            }
+        }
+    }
+    Ok(comparisons)
 }
 
 async fn query(

@@ -8,7 +8,9 @@ use std::time::Duration;
 use coordinator::groups::{FetchedOffsets, ShareCommand};
 use coordinator::shares::{ShareKey, ShareOperation};
 use coordinator::{GroupCommand, GroupResponse};
-use mirror::offset_ownership::{CopyStage, Ruling, SourceGroup, StoredOffset, rule};
+use mirror::offset_ownership::{
+    CopyStage, Judgement, Ruling, SourceGroup, StoredOffset, belongs_to_destination, rule,
+};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::leave_group_request::MemberIdentity;
@@ -26,11 +28,7 @@ use crate::request::context::RequestContext;
 /// For how long a ruling is used again, so that a busy client does not burden the source.
 const RULING_MS: i64 = 1_000;
 
-/// The same for a running consumer whose group the source lacks. If the source gets the group
-/// meanwhile, the mirror's first copy ends this time, and replaces what the consumer committed.
-const LOCAL_GROUP_MS: i64 = 10_000;
-
-/// How long a group that is at home here waits for the source, whose silence would change nothing.
+/// How long a group with provisional commits waits for the source, whose silence changes nothing.
 const LOCAL_GROUP_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The first version of LeaveGroup that takes a list of members.
@@ -38,8 +36,8 @@ const LEAVE_MEMBERS_VERSION: i16 = 3;
 
 /// The explanation of a refusal, for the responses that can carry one.
 const REFUSAL_MESSAGE: &str = "A mirror copies this group's offsets, and its \
-    source owns them until the topic is stopped. Change them on the source, or use another \
-    group.id for a trial.";
+    source owns them until the topic is stopped. Change them on the source, use another group.id \
+    for a trial, or move the group with kafka-mirrors --stop --groups.";
 
 const RETRY_MESSAGE: &str = "A mirror copies this group's offsets, and its source does not \
     respond, or a drain or a stop is running. Try again after the stop.";
@@ -247,9 +245,14 @@ impl Change<'_> {
         }
 
         let stored = self.stored_offsets(mirror, partitions).await?;
+        let last_move = self.image.group_move(mirror, self.group);
         let is_local = self.last_ruling(mirror) == Some(Ruling::Accept)
             && stored.iter().any(|offset| offset.is_local());
-        let presence = Box::pin(self.ask_source(mirror, is_local)).await;
+        let presence = if belongs_to_destination(last_move, &stored) {
+            SourceGroup::Silent
+        } else {
+            Box::pin(self.ask_source(mirror, is_local)).await
+        };
 
         // The stop may have begun meanwhile. The next attempt then finds out how far it is.
         let image = self.context.broker.host.image();
@@ -260,8 +263,9 @@ impl Change<'_> {
         } else {
             CopyStage::Copying(presence)
         };
-        let ruling = rule(stage, &stored, self.last_ruling(mirror));
-        self.record(mirror, topics, presence, ruling);
+        let judgement = rule(stage, last_move, &stored, self.last_ruling(mirror));
+        self.record(mirror, topics, judgement);
+        let ruling = judgement.ruling;
         if ruling == Ruling::Refuse {
             let host = &self.context.broker.host;
             let now = host.clock.now();
@@ -295,46 +299,37 @@ impl Change<'_> {
     }
 
     fn last_ruling(&self, mirror: &MirrorName) -> Option<Ruling> {
-        let last = self.context.broker.host.copied_groups.last_ruling(self.group, mirror);
-        last.map(|(_, ruling)| ruling)
+        let copied_groups = &self.context.broker.host.copied_groups;
+        let (_, judgement) = copied_groups.last_ruling(&self.image, self.group, mirror)?;
+        Some(judgement.ruling)
     }
 
     /// The source may have failed since a refusal, so that is only repeated to a consumer which
     /// has had one already.
     fn recent_ruling(&self, mirror: &MirrorName, topics: &BTreeSet<TopicId>) -> Option<Ruling> {
         let host = &self.context.broker.host;
-        let (time, ruling) = host.copied_groups.last_ruling(self.group, mirror)?;
-        let valid_ms = match (ruling, self.requester) {
-            (Ruling::Accept, Requester::Consumer(ConsumerId::Member(_))) => LOCAL_GROUP_MS,
-            (Ruling::Refuse, _) if self.is_moving(topics) => return None,
-            (Ruling::Refuse, Requester::Consumer(consumer))
-                if topics.is_subset(&host.copied_groups.refused_topics(self.group, consumer)) =>
-            {
-                RULING_MS
+        let (time, Judgement { ruling, .. }) =
+            host.copied_groups.last_ruling(&self.image, self.group, mirror)?;
+        let is_repeated = match (ruling, self.requester) {
+            (Ruling::Refuse, _) if self.is_moving(topics) => false,
+            (Ruling::Refuse, Requester::Consumer(consumer)) => {
+                topics.is_subset(&host.copied_groups.refused_topics(self.group, consumer))
             }
-            (Ruling::Accept, _) | (Ruling::Retry | Ruling::Refuse, Requester::ShareMember) => {
-                RULING_MS
-            }
-            (Ruling::Retry | Ruling::Refuse, _) => return None,
+            (Ruling::Accept, _) | (Ruling::Retry | Ruling::Refuse, Requester::ShareMember) => true,
+            (Ruling::Retry | Ruling::Refuse, _) => false,
         };
-        (host.clock.now().0 - time.0 < valid_ms).then_some(ruling)
+        (is_repeated && host.clock.now().0 - time.0 < RULING_MS).then_some(ruling)
     }
 
-    fn record(
-        &self,
-        mirror: &MirrorName,
-        topics: BTreeSet<TopicId>,
-        presence: SourceGroup,
-        ruling: Ruling,
-    ) {
+    fn record(&self, mirror: &MirrorName, topics: BTreeSet<TopicId>, judgement: Judgement) {
         let host = &self.context.broker.host;
         let now = host.clock.now();
-        host.copied_groups.record_ruling(self.group, mirror, ruling, now);
+        host.copied_groups.record_ruling(&self.image, self.group, mirror, judgement, now);
 
         let Requester::Consumer(consumer) = self.requester else { return };
-        if ruling == Ruling::Refuse {
+        if judgement.ruling == Ruling::Refuse {
             host.copied_groups.record_refusal(self.group, consumer, topics, now);
-        } else if presence == SourceGroup::Absent {
+        } else if judgement.is_claim {
             host.copied_groups.forget_refusals(self.group, consumer, |id| topics.contains(&id));
         }
     }
@@ -349,7 +344,9 @@ impl Change<'_> {
         }
 
         let stored = self.stored_offsets(mirror, partitions).await?;
-        Ok(for_each(partitions, rule(CopyStage::Stopping, &stored, self.last_ruling(mirror))))
+        let last_move = self.image.group_move(mirror, self.group);
+        let judgement = rule(CopyStage::Stopping, last_move, &stored, self.last_ruling(mirror));
+        Ok(for_each(partitions, judgement.ruling))
     }
 
     /// A consumer that got a final refusal may be a trial, whose position is beyond records that
@@ -395,8 +392,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// The group's offsets in the mirror's read-only partitions. Those of a share group are spread
-    /// over coordinators, so only the topics of the request are read.
+    /// The group's offsets in the mirror's partitions. Those of a share group are spread over
+    /// coordinators, so only the topics of the request are read.
     async fn stored_offsets(
         &self,
         mirror: &MirrorName,
@@ -408,13 +405,9 @@ impl Change<'_> {
             committed_origins(self.context, self.group).await?
         };
 
-        let stored = origins.into_iter().filter_map(|(id, origin)| {
-            let role = self.image.mirror_of(id.topic_id, id.partition)?;
-            let is_copy =
-                matches!(role, MirrorRole::Mirroring { mirror: name, .. } if name == *mirror);
-            let stopped_at = self.image.topics.partition(id)?.history.stopped_at;
-            is_copy.then_some(StoredOffset { origin, stopped_at })
-        });
+        let stored = origins
+            .into_iter()
+            .filter_map(|(id, origin)| self.image.stored_offset(mirror, id, origin));
         Ok(stored.collect())
     }
 

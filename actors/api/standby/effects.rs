@@ -78,7 +78,9 @@ pub const fn effect(key: ApiKey) -> RequestEffect {
         CreateMirror | DeleteMirror | StartMirrorTopics | StopMirrorTopics | PauseMirrorTopics
         | ResumeMirrorTopics | CopyMirrorOffsets | StartMirroring | StopMirroring
         | LeaseMirrorDrain | AttachMirrorTopics | BindMirrorSource | FreezeMirrorTopics
-        | UpdateBackfill | StageMirrorTopics | SwapMirrorTopics => RequestEffect::Local,
+        | UpdateBackfill | StageMirrorTopics | SwapMirrorTopics | MoveMirrorGroups => {
+            RequestEffect::Local
+        }
         // This broker always refuses these.
         CreateDelegationToken
         | RenewDelegationToken

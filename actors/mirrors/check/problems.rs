@@ -32,13 +32,13 @@ pub(in crate::mirrors) fn failed_check(shared: &MirrorShared) -> Option<Problem>
     Some(Problem::CheckFailed { cause: cause.into() })
 }
 
-/// Reports the groups whose commits the source refuses, and the topics that applications still
-/// write to at the source after a failover.
+/// Reports the groups that belong to this cluster, those whose commits the source refuses, and the
+/// topics that applications still write to at the source after a failover.
 pub(in crate::mirrors) fn of_applications(
     shared: &MirrorShared,
     image: &MetadataImage,
 ) -> Vec<Problem> {
-    let mut problems = Vec::new();
+    let mut problems = shared.syncs.own_groups.lock().problems(image, &shared.name);
     if image.mirror_policy(&shared.name).owner == Site::Source {
         problems.extend(shared.syncs.commit_problems.lock().iter().cloned());
     }

@@ -1,7 +1,6 @@
 //! Decides when an offset that may rightly be above the source's moves backwards: at the first
 //! copy after a start, and when the source's commit changes, in its offset or its metadata. Such
-//! offsets are those of share groups, those that were raised to the log start, and the commits of
-//! local consumers in `dev --mirror-from`.
+//! offsets are those of share groups, and those that were raised to the log start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -152,6 +151,14 @@ impl OffsetChanges {
             let metadata = commit.metadata.as_str().into();
             let last = LastCommit { offset: commit.offset, metadata, seen_at: now };
             known.groups.insert(Arc::clone(group), last);
+        }
+    }
+
+    /// Forgets a group whose offsets are no longer copied.
+    pub(in crate::mirrors) fn forget_group(&mut self, id: TopicIdPartition, group: &str) {
+        if let Some(known) = self.partitions.get_mut(&id) {
+            known.groups.remove(group);
+            known.deferred.remove(group);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
 //! that has been copied, and gets the epoch of the record before it. A clamped offset loses its
-//! metadata. The [`OffsetGuard`] says which offsets here may be replaced. In a mirror that lets
-//! clients commit, a group with members is left alone.
+//! metadata. The [`OffsetGuard`] says which offsets here may be replaced. A group that belongs to
+//! this cluster is left alone, and in a mirror that lets clients commit, so is one with members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use raft::MetadataImage;
 use super::groups::{GroupOffsets, SourceOffset};
 use super::rounds::{self, Release};
 use super::stored::{Committed, GroupQuery, LocalOffsets, LocalReader, StoredOffsets, send_all};
-use super::{expiry, metadata};
+use super::{expiry, metadata, owners};
 use crate::coordinators::locate::group_partition;
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::guard::{OffsetGuard, last_truncation};
+use crate::mirrors::guard::OffsetGuard;
 use crate::mirrors::locate::locate_offsets;
 
 /// Offsets that are compared and committed at a time. Each takes about 1 KiB meanwhile, and a
@@ -52,7 +52,8 @@ pub(super) async fn commit(
         let stored = reader.read(&queries, &mut committed.errors).await;
 
         let offsets = batch.iter().map(|name| ((*name).clone(), groups[*name].clone())).collect();
-        let offsets = guard.without_overtaken(offsets, &stored);
+        let mut offsets = guard.without_overtaken(offsets, &stored);
+        owners::remove_own(context, &mut offsets, &stored, shares, &mut committed.own_groups);
         commit_batch(context, guard, &offsets, &stored, shares, release, &mut committed).await;
     }
     committed
@@ -98,6 +99,7 @@ async fn commit_batch(
         }
     }
     take_back_local_offsets(context, groups, stored, &mut due);
+    owners::end_suspended_claims(context.mirror(), stored, &mut due);
     note_trials(groups, stored, committed);
     committed.errors.extend(metadata::remove_oversized(context, &mut due));
 
@@ -135,8 +137,8 @@ async fn commit_batch(
     record_results(context, groups, known, &due, &ready, committed);
 }
 
-/// Undoes what a group has committed here before the source had it, in the partitions in which it
-/// has no offset there. The real group has read nothing of those.
+/// Undoes what a group of the source has committed here, in the partitions in which it has no
+/// offset there. The real group has read nothing of those.
 fn take_back_local_offsets(
     context: &MirrorContext,
     groups: &GroupOffsets,
@@ -245,7 +247,7 @@ fn commit_request(
             is_raised: at_destination.offset > commit.offset,
             local_version: commit.local_version,
             metadata_end: commit.metadata_end,
-            truncation: last_truncation(image_before_read, *id).unwrap_or(0),
+            truncation: image_before_read.ownership_number(group, *id),
         });
     }
     let topics = topics.into_iter().map(|(topic_id, partitions)| OffsetCommitRequestTopic {

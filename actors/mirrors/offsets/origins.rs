@@ -20,6 +20,11 @@ impl Origins {
         self.0.get(group)?.get(&id).copied()
     }
 
+    /// The origins of all of a group's offsets.
+    pub(in crate::mirrors) fn of(&self, group: &str) -> Vec<(TopicIdPartition, OffsetOrigin)> {
+        self.0.get(group).into_iter().flatten().map(|(id, origin)| (*id, *origin)).collect()
+    }
+
     /// Whether the group has made progress during mirroring that was not forwarded, as a share
     /// group does. If the mirror forwards writes, that is no drill, and a start does not undo it.
     pub(in crate::mirrors) fn has_local_progress(

@@ -28,8 +28,18 @@ pub(crate) struct PlannedStart {
     pub(crate) truncations: BTreeMap<TopicIdPartition, i64>,
 }
 
-/// For each topic, the groups that are rewound, with the distance summed over all partitions.
-pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, i64>>;
+/// What a start does to a group's offsets in one topic.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Rewind {
+    /// How far it goes back, summed over all partitions.
+    pub(crate) distance: i64,
+    /// Whether the source's offsets make it repeat records that remain, or make a group that
+    /// belongs to this cluster skip some.
+    pub(crate) loses_progress: bool,
+}
+
+/// For each topic, the groups whose offsets a start changes.
+pub(crate) type Rewinds = BTreeMap<TopicId, BTreeMap<String, Rewind>>;
 
 /// Predicts the rewinds by comparing this cluster's offsets with the source's. Changes nothing.
 pub(crate) async fn predict(
@@ -86,6 +96,8 @@ fn add_rewinds(
     source: &GroupOffsets,
 ) {
     for (group, offsets) in &stored.offsets {
+        let stays_here = stays_here(mirror, image, start, stored, group);
+        let is_own = image.owns_group(mirror, group, stored.origins.of(group));
         for (&id, &current) in offsets {
             if image.topics.by_id(id.topic_id).is_none() {
                 continue;
@@ -93,7 +105,8 @@ fn add_rewinds(
 
             let keeps_progress = guard::keeps_progress(image, mirror, stored, group, id);
             let truncated = start.truncations.get(&id).map_or(current, |end| current.min(*end));
-            let predicted = match source.get(group).and_then(|offsets| offsets.get(&id)) {
+            let at_source = source.get(group).and_then(|offsets| offsets.get(&id));
+            let predicted = match at_source.filter(|_| !stays_here) {
                 None => truncated,
                 // The sync keeps any progress that the group made locally during mirroring.
                 Some(at_source) if keeps_progress => truncated.max(at_source.offset),
@@ -101,13 +114,33 @@ fn add_rewinds(
                 Some(at_source) => at_source.offset,
             };
 
-            if predicted < current {
+            let loses_progress = predicted < truncated || (is_own && predicted > truncated);
+            if predicted < current || loses_progress {
                 let by_group = rewinds.entry(id.topic_id).or_default();
-                let distance = by_group.entry(group.clone()).or_default();
-                *distance = distance.saturating_add(current.saturating_sub(predicted));
+                let rewind = by_group.entry(group.clone()).or_default();
+                let distance = current.saturating_sub(predicted).max(0);
+                rewind.distance = rewind.distance.saturating_add(distance);
+                rewind.loses_progress |= loses_progress;
             }
         }
     }
+}
+
+/// Whether a group still belongs to this cluster after the start, which suspends its claims in the
+/// stopped topics.
+fn stays_here(
+    mirror: &str,
+    image: &MetadataImage,
+    start: &PlannedStart,
+    stored: &StoredOffsets,
+    group: &str,
+) -> bool {
+    let mut origins = stored.origins.of(group);
+    origins.retain(|(id, _)| {
+        !start.topics.contains(&id.topic_id)
+            || image.topics.by_id(id.topic_id).is_some_and(|topic| topic.is_running())
+    });
+    image.owns_group(mirror, group, origins)
 }
 
 /// All groups of this cluster.

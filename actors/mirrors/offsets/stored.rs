@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mirror::offset_ownership::StoredOffset;
 use mirror::problem::Problem;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
@@ -21,6 +20,7 @@ use tokio::time::Instant;
 
 use super::groups::SourceOffset;
 use super::origins::Origins;
+use super::owners::OwnGroups;
 use super::share_groups;
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
@@ -108,7 +108,7 @@ impl StoredOffsets {
     }
 
     /// Whether a client has committed an offset that the source owns. That was before the mirror
-    /// started, or before the source had the group.
+    /// started or the group was returned, or while the source was silent.
     pub(in crate::mirrors) fn must_be_replaced(&self, group: &str, id: TopicIdPartition) -> bool {
         self.is_guarded && self.origins.get(group, id).is_some_and(|origin| !origin.is_copy())
     }
@@ -117,8 +117,8 @@ impl StoredOffsets {
     /// back to. A commit from when the topic was writable is real progress, and is not taken back.
     pub(super) fn before_local_commit(&self, group: &str, id: TopicIdPartition) -> Option<i64> {
         let origin = self.origins.get(group, id)?;
-        let stopped_at = self.image.topics.partition(id)?.history.stopped_at;
-        let is_local = self.is_guarded && StoredOffset { origin, stopped_at }.is_local();
+        let mirror = &self.image.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
+        let is_local = self.is_guarded && self.image.stored_offset(mirror, id, origin)?.is_local();
         is_local.then(|| origin.copied_offset.max(crate::mirrors::locate::START))
     }
 }
@@ -138,6 +138,8 @@ pub(super) struct Committed {
     pub(super) ahead: BTreeMap<TopicId, BTreeSet<String>>,
     /// Groups that are at the log start while their offsets wait for records, by topic.
     pub(super) at_log_start: BTreeMap<TopicId, BTreeSet<String>>,
+    /// The source's groups that were left out, because they belong to this cluster.
+    pub(super) own_groups: OwnGroups,
     /// Partitions in which an offset is still to be copied.
     pub(super) incomplete: BTreeSet<TopicIdPartition>,
 }
@@ -313,8 +315,8 @@ async fn read_stored(
 enum CopyOutcome {
     Stored,
     GroupInUse,
-    /// The group's coordinator or a partition's history has changed since the source was read, or
-    /// that coordinator's metadata lags.
+    /// The group's coordinator, its owner or a partition's history has changed since the source
+    /// was read, or that coordinator's metadata lags.
     Outdated,
 }
 

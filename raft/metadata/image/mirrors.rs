@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use mirror::loss::TopicLoss;
+use mirror::offset_ownership::GroupMove;
 use mirror::protection::Timeline;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicName};
 
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorHold, MirrorSourceClusterId,
-    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicListing, MirrorTopicLoss,
-    ResourceKind,
+    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorGroupMove, MirrorHold,
+    MirrorSourceClusterId, MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns,
+    MirrorTopicListing, MirrorTopicLoss, ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -42,10 +43,26 @@ pub struct MirrorImage {
     pub port_leads_to_destination: bool,
     /// See [`MetadataImage::is_mirror_held`].
     pub has_hold: bool,
+    /// The last move of each group that a command has ever moved.
+    pub group_moves: OrdMap<String, GroupMove>,
     /// When it was protected.
     pub timeline: Timeline,
     /// Its last comparison with the source, as JSON.
     pub comparison: Option<Arc<[u8]>>,
+}
+
+impl MirrorImage {
+    pub(super) fn group_move_records(
+        &self,
+        mirror: &MirrorName,
+    ) -> impl Iterator<Item = MirrorGroupMove> {
+        self.group_moves.iter().map(move |(group, last)| MirrorGroupMove {
+            mirror: mirror.clone(),
+            group: group.clone(),
+            number: last.number,
+            is_to_destination: last.is_to_destination,
+        })
+    }
 }
 
 impl MirrorsImage {
@@ -226,6 +243,14 @@ impl MetadataImage {
 
     pub(super) fn replay_mirror_hold(&mut self, record: &MirrorHold) {
         self.mirrors.update(&record.mirror, |mirror| mirror.has_hold = record.is_held);
+    }
+
+    pub(super) fn replay_group_move(&mut self, record: &MirrorGroupMove) {
+        let last =
+            GroupMove { number: record.number, is_to_destination: record.is_to_destination };
+        self.mirrors.update(&record.mirror, |mirror| {
+            mirror.group_moves.insert(record.group.clone(), last);
+        });
     }
 
     pub(super) fn replay_stopped_patterns(&mut self, record: &MirrorStoppedPatterns) {

@@ -126,7 +126,7 @@ fn checked(response: Response) -> Result<Response> {
         CreateMirror, DeleteMirror, ListMirrors, DescribeMirrorDetails, CheckMirror,
         CheckMirrorSource, CopyMirrorOffsets, CountStopRemovals, UpdateBackfill,
         StageMirrorTopics, DescribeStagedTopics, SwapMirrorTopics, BindMirrorSource,
-        FreezeMirrorTopics;
+        FreezeMirrorTopics, MoveMirrorGroups;
         StartMirrorTopics, StopMirrorTopics, PauseMirrorTopics, ResumeMirrorTopics,
         StartMirroring, PreviewMirrorStart, StopMirroring, PreviewMirrorStop, LeaseMirrorDrain,
         AttachMirrorTopics

@@ -6,6 +6,7 @@ pub mod bootstrap;
 pub mod catch_up;
 pub mod check;
 pub mod export;
+pub mod groups;
 pub mod start;
 pub mod stop;
 pub mod verify;

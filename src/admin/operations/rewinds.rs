@@ -14,7 +14,7 @@ pub fn notes<'a>(previews: impl IntoIterator<Item = &'a TopicPreview>) -> Vec<No
     for preview in previews {
         match &preview.rewinds {
             Ok(rewinds) => {
-                for rewind in rewinds {
+                for rewind in rewinds.iter().filter(|rewind| rewind.distance > 0) {
                     let distance = match &rewind.group_id {
                         Some(group) => distances.entry(group.clone()).or_default(),
                         None => hidden.get_or_insert(0),

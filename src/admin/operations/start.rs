@@ -1,5 +1,5 @@
-//! Starts mirroring topics, and never removes records without consent. The servers
-//! compare the logs and truncate them.
+//! Starts mirroring topics, and never removes records or the progress of groups without consent.
+//! The servers compare the logs and truncate them.
 //!
 //! The servers first report what a start would remove. If that includes records, nothing is
 //! started. Otherwise the start itself forbids removing any, because clients may write in between:
@@ -103,9 +103,11 @@ async fn without_preview(
 }
 
 /// Whether any of the previews keeps all topics from starting. A topic does so if its log cannot
-/// be compared with the source's, or if it would lose records and `policy` gives no consent.
+/// be compared with the source's, or if it would lose records or progress, and `policy` gives no
+/// consent.
 pub fn is_blocked(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> bool {
-    let lacks_consent = policy == LocalRecordsPolicy::Keep && previews.iter().any(needs_consent);
+    let is_lossy = |preview: &TopicPreview| needs_consent(preview) || may_lose_progress(preview);
+    let lacks_consent = policy == LocalRecordsPolicy::Keep && previews.iter().any(is_lossy);
     lacks_consent || previews.iter().any(is_incomparable)
 }
 
@@ -171,6 +173,14 @@ pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<No
         by_remarks.entry(outcome.notes.clone()).or_default().push(outcome.topic.clone());
     }
     by_remarks.into_iter().map(|(remarks, topics)| Note::FromServer { topics, remarks }).collect()
+}
+
+/// Whether the source's offsets would replace what a group has committed, or that is not known.
+pub fn may_lose_progress(preview: &TopicPreview) -> bool {
+    match &preview.rewinds {
+        Ok(rewinds) => rewinds.iter().any(|rewind| rewind.loses_progress),
+        Err(_) => true,
+    }
 }
 
 /// Whether a start would remove records, and so needs the operator's consent.

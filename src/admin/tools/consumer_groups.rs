@@ -44,7 +44,7 @@ Exit codes:
 /// The responses to a reset and to a deletion of offsets have no room for a message.
 const COPIED_GROUP_HINT: &str = "If your permissions are right, a mirror copies this group. Its \
     source owns the offsets until the topics are stopped, so change them there. \
-    `kafka-mirrors --list` shows the source.";
+    `kafka-mirrors --list` shows the source, and `kafka-mirrors --stop --groups` moves the group.";
 
 const STATES: [&str; 7] = [
     "PreparingRebalance",

@@ -1,6 +1,17 @@
-//! Decides whether a client may change a group's offset in a mirror partition. The source owns a
-//! copied group's offsets until the stop: a change here would either be undone by the next copy,
-//! or make the real group skip records after a failover.
+//! Says which cluster owns a group's offsets in a mirror's topics, and what follows from that: who
+//! may commit, and what the mirror may copy.
+//!
+//! | The owner is | if |
+//! |---|---|
+//! | the destination | the partition is stopped, or the group was moved, or it has a claim |
+//! | the source | it has the group, or the destination has copies of its offsets |
+//! | nobody yet | otherwise; the group may run on the destination |
+//!
+//! A *claim* is a commit on the destination while the mirror's patterns left the group out, or
+//! after the source had said that it lacks the group. It is recorded in the origin of that offset,
+//! so it ends when the offset does. Any other commit during mirroring is *provisional*, and the
+//! source's offsets replace it. A command can return a group to the source, and so does the start
+//! of a stopped topic, if the source has the group then.
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
@@ -53,87 +64,148 @@ impl Ruling {
     }
 }
 
+/// The last command that has moved a group to either cluster. The default stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupMove {
+    /// Counts the group's moves.
+    pub number: i32,
+    pub is_to_destination: bool,
+}
+
+impl GroupMove {
+    /// The move that follows this one.
+    #[must_use]
+    pub fn next(self, is_to_destination: bool) -> GroupMove {
+        GroupMove { number: self.number.saturating_add(1), is_to_destination }
+    }
+
+    /// The number under which the mirror reads an offset, given that of the partition's last
+    /// truncation or stop. Each of those raises it, and so does each move.
+    #[must_use]
+    pub fn ownership_number(self, last_truncation: i32) -> i32 {
+        last_truncation.saturating_add(self.number)
+    }
+}
+
+/// How far the mirror has got with a partition's offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetPhase {
+    Stopped,
+    /// Since the partition's last start, no copy of its offsets has been complete.
+    Starting,
+    Copied,
+}
+
 /// A group's offset on the destination, in a partition of the mirror.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredOffset {
     pub origin: OffsetOrigin,
     /// When the partition was last stopped.
     pub stopped_at: TimestampMs,
+    pub phase: OffsetPhase,
 }
 
 impl StoredOffset {
     /// Whether a client has committed it here since the mirror's last start.
     #[must_use]
     pub fn is_local(self) -> bool {
-        let StoredOffset { origin, stopped_at } = self;
+        let StoredOffset { origin, stopped_at, .. } = self;
         origin.has_local_progress && !origin.is_copy() && origin.stopped_at == stopped_at
+    }
+
+    /// Whether it makes the group the destination's.
+    #[must_use]
+    pub fn is_claim(self, last_move: GroupMove) -> bool {
+        self.was_claim(last_move) && !self.is_suspended_claim(last_move)
+    }
+
+    /// Whether it was a claim before the partition started again. If the source has the group, the
+    /// first copy must replace it. Otherwise it counts again afterwards.
+    #[must_use]
+    pub fn is_suspended_claim(self, last_move: GroupMove) -> bool {
+        self.was_claim(last_move) && self.phase == OffsetPhase::Starting && !self.is_local()
+    }
+
+    fn was_claim(self, last_move: GroupMove) -> bool {
+        let origin = self.origin;
+        origin.has_local_progress
+            && !origin.is_copy()
+            && !origin.is_provisional
+            && origin.move_number == last_move.number
     }
 }
 
-/// Rules on a client's commit, reset or deletion. `stored` has the group's offsets in the
-/// mirror's partitions that have not been stopped.
-///
-/// The source's word counts if there is one, so the rule holds before the first copy and during a
-/// pause. Otherwise the offsets here tell a copied group from one that the source lacks, and so
-/// does the `last` ruling, for a group that has not been copied yet.
+/// Whether a group belongs to the destination in all of a mirror's topics. `stored` has its
+/// offsets in them.
 #[must_use]
-pub fn rule(stage: CopyStage, stored: &[StoredOffset], last: Option<Ruling>) -> Ruling {
+pub fn belongs_to_destination(last_move: GroupMove, stored: &[StoredOffset]) -> bool {
+    last_move.is_to_destination || stored.iter().any(|offset| offset.is_claim(last_move))
+}
+
+/// Whether the source's `offset` for a group of the destination shows that a namesake has
+/// run there too. An offset that is still as the mirror last copied it was merely left behind.
+/// `origin` is that of the offset here. Only a move settles a clash, whatever happens afterwards.
+#[must_use]
+pub fn is_clash(
+    last_move: GroupMove,
+    origin: Option<OffsetOrigin>,
+    offset: i64,
+    is_share: bool,
+) -> bool {
+    let is_left_behind = origin.is_some_and(|origin| {
+        let may_be_higher = origin.may_be_raised || is_share;
+        offset == origin.copied_offset || (may_be_higher && offset < origin.copied_offset)
+    });
+    !last_move.is_to_destination && !is_left_behind
+}
+
+/// A ruling on a change of a group's offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Judgement {
+    pub ruling: Ruling,
+    /// Whether the commit is a claim, and not provisional.
+    pub is_claim: bool,
+}
+
+/// Rules on a client's commit, reset or deletion for a group that the mirror's patterns select.
+/// `stored` has the group's offsets in the mirror's partitions.
+///
+/// Unless the group belongs to the destination, the source's word counts if there is one, so the
+/// rule holds before the first copy and during a pause. Otherwise the offsets here tell a copied
+/// group from one that the source lacks, and so does the `last` ruling, for a group that has not
+/// been copied yet.
+#[must_use]
+pub fn rule(
+    stage: CopyStage,
+    last_move: GroupMove,
+    stored: &[StoredOffset],
+    last: Option<Ruling>,
+) -> Judgement {
     use SourceGroup::{Absent, Hidden, Present, Silent};
 
-    // The mirror replaces all local offsets of a group that the source has.
-    let has_only_copies = stored.iter().any(|offset| offset.origin.is_copy())
-        && !stored.iter().any(|offset| offset.is_local());
-    let is_copied = has_only_copies || last.is_some_and(|last| last != Ruling::Accept);
+    let is_absent = matches!(stage, CopyStage::Copying(Absent) | CopyStage::Moving(Absent));
+    if is_absent || belongs_to_destination(last_move, stored) {
+        return Judgement { ruling: Ruling::Accept, is_claim: true };
+    }
 
-    match stage {
+    let mut running = stored.iter().filter(|offset| offset.phase != OffsetPhase::Stopped);
+    let was_returned = last_move.number > 0;
+    let has_copies = was_returned || running.clone().any(|offset| offset.origin.is_copy());
+    let runs_here =
+        running.any(|offset| offset.is_local() && offset.origin.move_number == last_move.number);
+    let is_copied = (has_copies && !runs_here) || last.is_some_and(|last| last != Ruling::Accept);
+
+    let ruling = match stage {
         CopyStage::Copying(Present) => Ruling::Refuse,
         CopyStage::Moving(Present) => Ruling::Retry,
-        CopyStage::Copying(Absent) | CopyStage::Moving(Absent) => Ruling::Accept,
         _ if !is_copied => Ruling::Accept,
         CopyStage::Copying(Hidden) => Ruling::Refuse,
-        CopyStage::Copying(Silent) | CopyStage::Moving(Hidden | Silent) | CopyStage::Stopping => {
-            Ruling::Retry
-        }
-    }
+        CopyStage::Copying(Absent | Silent)
+        | CopyStage::Moving(Absent | Hidden | Silent)
+        | CopyStage::Stopping => Ruling::Retry,
+    };
+    Judgement { ruling, is_claim: false }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const STOP: TimestampMs = TimestampMs(5);
-
-    #[test]
-    fn ruling_follows_the_source_and_otherwise_the_stored_offsets() {
-        use Ruling::{Accept, Refuse, Retry};
-        let stored = |origin| StoredOffset { origin, stopped_at: STOP };
-        let copy = stored(OffsetOrigin::of_copy(10, STOP));
-        let local = stored(copy.origin.after_commit_while_mirrored(STOP));
-        let before_start = stored(copy.origin.after_commit_while_mirrored(TimestampMs::NONE));
-        let groups: [&[StoredOffset]; 5] =
-            [&[], &[local], &[copy, local], &[copy], &[copy, before_start]];
-
-        for (stage, rulings) in [
-            (CopyStage::Copying(SourceGroup::Present), [Refuse; 5]),
-            (CopyStage::Copying(SourceGroup::Absent), [Accept; 5]),
-            (CopyStage::Copying(SourceGroup::Hidden), [Accept, Accept, Accept, Refuse, Refuse]),
-            (CopyStage::Copying(SourceGroup::Silent), [Accept, Accept, Accept, Retry, Retry]),
-            (CopyStage::Stopping, [Accept, Accept, Accept, Retry, Retry]),
-            (CopyStage::Moving(SourceGroup::Present), [Retry; 5]),
-            (CopyStage::Moving(SourceGroup::Absent), [Accept; 5]),
-            (CopyStage::Moving(SourceGroup::Hidden), [Accept, Accept, Accept, Retry, Retry]),
-        ] {
-            assert_eq!(groups.map(|offsets| rule(stage, offsets, None)), rulings, "{stage:?}");
-            assert_eq!(rule(stage, &[], Some(Accept)), rulings[0], "{stage:?}");
-            for last in [Retry, Refuse] {
-                assert_eq!(rule(stage, &[], Some(last)), rulings[3], "{stage:?}");
-            }
-        }
-    }
-
-    #[test]
-    fn only_the_error_of_a_failover_is_retriable() {
-        assert!(Ruling::Retry.code().is_retriable());
-        assert!(!Ruling::Refuse.code().is_retriable());
-    }
-}
+mod tests;

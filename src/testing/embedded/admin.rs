@@ -172,18 +172,23 @@ async fn start_topics(
     }
 }
 
-/// A line for each kind of record that a start would remove from a topic.
+/// A line for each kind of record that a start would remove from a topic, and one for its offsets.
 fn losses(preview: &TopicPreview) -> impl Iterator<Item = String> {
     let kinds = [
         (preview.records_to_truncate, "that only this cluster has"),
         (preview.deleted_at_source, "that the source has deleted or never had"),
         (preview.copied_again, "that must be copied again"),
     ];
-    kinds.into_iter().filter(|(count, _)| count.minimum() > 0).map(|(count, kind)| {
-        let topic = &preview.outcome.topic;
-        let records = plural(count, "record");
-        format!("Topic '{topic}' would lose {records} {kind}.\n")
-    })
+    let topic = &preview.outcome.topic;
+    let records =
+        kinds.into_iter().filter(|(count, _)| count.minimum() > 0).map(move |(count, kind)| {
+            let records = plural(count, "record");
+            format!("Topic '{topic}' would lose {records} {kind}.\n")
+        });
+    let offsets = start::may_lose_progress(preview).then(|| {
+        format!("Groups could lose the offsets that they have committed in '{topic}'.\n")
+    });
+    records.chain(offsets)
 }
 
 /// The partitions of the named mirrors, or of all if none is named.

@@ -557,6 +557,7 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
         listing("is not running", &to_alter, check_source(false)),
         case(&to_alter, CopyMirrorOffsetsRequest { mirror_name: name(), ..Default::default() }),
         case(&to_alter, CountStopRemovalsRequest { mirror_name: name(), topic_names: Vec::new() }),
+        case(&[(ClusterMirror, Alter), (Group, Read)], moving_by_command(name(), of)),
         case(&to_start, start.clone().into_preview()),
         case(&to_start, start),
         case(&to_stop, stop.clone().into_preview()),
@@ -571,6 +572,11 @@ fn mirror_extensions(of: &Inputs) -> Vec<Case> {
         case(&to_stop, freeze),
         case(&[(ClusterMirror, Alter), (Cluster, Alter)], bind),
     ]
+}
+
+fn moving_by_command(mirror_name: String, of: &Inputs) -> MoveMirrorGroupsRequest {
+    let group_ids = vec![of.groups[0].clone()];
+    MoveMirrorGroupsRequest { mirror_name, group_ids, ..Default::default() }
 }
 
 fn moving_a_group(mut swap: SwapMirrorTopicsRequest, of: &Inputs) -> SwapMirrorTopicsRequest {

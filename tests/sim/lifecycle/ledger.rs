@@ -84,7 +84,7 @@ pub struct Ledger {
     pub deleted_topics: BTreeSet<(Cluster, Topic)>,
     /// Where a group's offset was last committed or deleted; `None` if that is unknown.
     pub last_commit: BTreeMap<(Group, Partition), Option<Cluster>>,
-    /// The groups that have committed on a cluster while its topic was a copy.
+    /// The groups that were moved to a cluster, or have committed there in a copy.
     pub moved_groups: BTreeSet<(Cluster, Group)>,
     /// The clusters that have acknowledged a commit.
     pub has_committed: BTreeSet<Cluster>,
@@ -255,6 +255,7 @@ impl Ledger {
             self.acknowledged.extend(acknowledged);
         }
         self.note_groups(event);
+        self.note_group_moves(event);
         self.note_consent(event);
         self.note_expiry(event.before);
         self.note_expiry(event.after);
@@ -356,6 +357,25 @@ impl Ledger {
             }
         } else if answer.is_retriable() {
             self.last_commit.insert((group, partition), None);
+        }
+    }
+
+    fn note_group_moves(&mut self, event: &Event<'_>) {
+        let Some((cluster, command, result)) = event.command() else { return };
+        let is_full_failback = command.does(&["failback"])
+            && event.before.on(cluster).all(|(_, view)| view.is_writable())
+            && event.after.on(cluster).all(|(_, view)| view.is_copy());
+
+        for &group in Group::ALL {
+            let is_taken_along = is_full_failback
+                && !event.before.excludes_group(cluster, group)
+                && event.before.on(cluster).any(|(_, view)| view.offsets.contains_key(&group));
+            if command.moves("--stop", group) {
+                self.moved_groups.insert((cluster, group));
+            } else if result.has_succeeded() && (command.moves("--start", group) || is_taken_along)
+            {
+                self.moved_groups.remove(&(cluster, group));
+            }
         }
     }
 

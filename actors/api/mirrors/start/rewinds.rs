@@ -10,7 +10,7 @@ use raft::acl::{Operation, ResourceType};
 use tokio::time::timeout;
 
 use crate::mirrors::context::MirrorContext;
-use crate::mirrors::offsets::rewinds::{self, PlannedStart, Rewinds};
+use crate::mirrors::offsets::rewinds::{self, PlannedStart, Rewind, Rewinds};
 use crate::request::context::RequestContext;
 
 /// Time limit for reading the offsets on both clusters.
@@ -45,11 +45,12 @@ pub(super) async fn add(context: &RequestContext, mirror: &str, results: &mut [S
         match &predicted {
             Ok(rewinds) => {
                 let groups = rewinds.get(&topic_id).into_iter().flatten();
-                result.rewinds.extend(groups.map(|(group, distance)| {
+                result.rewinds.extend(groups.map(|(group, rewind)| {
                     let is_visible =
                         access.allows(Operation::Describe, ResourceType::Group, group);
                     let group_id = is_visible.then(|| group.clone());
-                    GroupRewind { group_id, distance: *distance }
+                    let Rewind { distance, loses_progress } = *rewind;
+                    GroupRewind { group_id, distance, loses_progress }
                 }));
             }
             Err(error) => result.rewinds_error = Some(error.encode()),

@@ -14,7 +14,7 @@ use operations::rewinds;
 use operations::start::{is_blocked, notes};
 use operations::unmatched;
 use serde_json::{Value, json};
-use wording::start::losses;
+use wording::start::{losses, lost_progress};
 
 use super::printout::Printout;
 
@@ -54,6 +54,9 @@ pub(super) async fn start(
     }
     if is_blocked(&previews, policy) {
         printout.output.clear();
+        if policy == LocalRecordsPolicy::Keep {
+            printout.failures.add(lost_progress(&previews));
+        }
         printout.failures.add([Notice::StartRefused { preview: true }]);
     } else if request.redirect_clients && printout.failures.is_empty() && !previews.is_empty() {
         let port_notes = start_notes(admin, request, &names, Mode::Preview).await;

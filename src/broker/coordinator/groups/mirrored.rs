@@ -64,13 +64,40 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     /// Whether it is a mirror partition that has not been stopped.
     fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
 
-    /// Whether a copied offset must be refused, given the number of the last truncation from
-    /// before it was read. After a stop or a swap it would undo what has happened since, even if
-    /// the partition is mirrored again. A copy that is ahead of this node's metadata is refused
-    /// too, and the mirror repeats it. Older brokers send no number, which arrives as -1.
-    fn refuses_copy(&self, partition: TopicIdPartition, truncation: i32) -> bool {
-        truncation >= 0
-            && (truncation != self.last_truncation(partition) || !self.is_mirrored(partition))
+    /// A number that rises with each truncation, stop and swap of the partition, and with each
+    /// move of the group.
+    fn ownership_number(&self, _group_id: &str, partition: TopicIdPartition) -> i32 {
+        self.last_truncation(partition)
+    }
+
+    /// Whether a copied offset must be refused, given the ownership number from before it was
+    /// read. After a stop, a swap or a move it would undo what has happened since, even if the
+    /// source owns the offset again. A copy that is ahead of this node's metadata is refused too,
+    /// and the mirror repeats it. Older brokers send no number, which arrives as -1.
+    fn refuses_copy(&self, group_id: &str, partition: TopicIdPartition, number: i32) -> bool {
+        number >= 0
+            && (number != self.ownership_number(group_id, partition)
+                || !self.is_mirrored(partition))
+    }
+
+    /// Whether a group with offsets of these origins belongs to this cluster in a mirror's topic.
+    fn owns_group(
+        &self,
+        _group_id: &str,
+        _topic_id: TopicId,
+        _origins: &[(TopicIdPartition, OffsetOrigin)],
+    ) -> bool {
+        false
+    }
+
+    /// The number of the group's last move in the topic's mirror; 0 without one.
+    fn move_number(&self, _group_id: &str, _topic_id: TopicId) -> i32 {
+        0
+    }
+
+    /// Whether a commit in a mirror's topic gives way if the source turns out to have the group.
+    fn is_provisional(&self, _group_id: &str, _topic_id: TopicId) -> bool {
+        false
     }
 
     /// Whether a topic's policy keeps consumers from reading it for the moment. Its offsets can
@@ -118,13 +145,20 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
     /// The origin of an offset that a client commits in place of one with the `previous` origin.
     fn origin_after_commit(
         &self,
+        group_id: &str,
         partition: TopicIdPartition,
         previous: OffsetOrigin,
     ) -> OffsetOrigin {
-        if self.is_mirrored(partition) {
-            previous.after_commit_while_mirrored(self.stopped_at(partition))
-        } else {
-            previous.after_commit_while_writable()
+        if !self.is_mirrored(partition) {
+            return previous.after_commit_while_writable();
+        }
+
+        let topic_id = partition.topic_id;
+        OffsetOrigin {
+            move_number: self.move_number(group_id, topic_id),
+            is_provisional: self.is_provisional(group_id, topic_id)
+                && !self.owns_group(group_id, topic_id, &[(partition, previous)]),
+            ..previous.after_commit_while_mirrored(self.stopped_at(partition))
         }
     }
 }
@@ -154,7 +188,7 @@ pub(super) fn next_origin(
     let origin = if matches!(sender, CommitSender::Mirror) {
         cx.mirrored.origin_of_copy(id, offset, cx.now, previous_origin)
     } else {
-        cx.mirrored.origin_after_commit(id, previous_origin)
+        cx.mirrored.origin_after_commit(group_id, id, previous_origin)
     };
     let origin = OffsetOrigin { transaction_offset: -1, ..origin };
 

@@ -218,7 +218,11 @@ fn origin_after(
             OffsetOrigin { may_be_raised: *is_raised, ..copy }
         }
         ShareOperation::Initialize { start_offset: 0.., .. } | ShareOperation::Write(_) => {
-            mirrored.origin_after_commit(key.id(), previous)
+            // This node does not know what the source has said about the group. So a claim begins
+            // only where the group had no position, which the source could have given it.
+            let had_position = stored.is_some_and(|stored| stored.state().start_offset >= 0);
+            let origin = mirrored.origin_after_commit(&key.group, key.id(), previous);
+            OffsetOrigin { is_provisional: origin.is_provisional && had_position, ..origin }
         }
         ShareOperation::Initialize { .. }
         | ShareOperation::Read { .. }
@@ -238,8 +242,9 @@ fn depends_on_log(operation: &ShareOperation) -> bool {
     }
 }
 
-/// Whether a copy may have been read before a stop. This node's metadata can lack a stop after
-/// which the partition's leader has already stored progress, but the stop raises the leader epoch.
+/// Whether a copy may have been read before a stop or a move, or the group belongs here. This
+/// node's metadata can lack a stop after which the partition's leader has already stored progress,
+/// but the stop raises the leader epoch.
 fn is_outdated_copy(
     key: &ShareKey,
     stored: Option<&Stored>,
@@ -250,7 +255,10 @@ fn is_outdated_copy(
     let has_later_progress = stored
         .zip(mirrored.leader_epoch(key.id()))
         .is_some_and(|(stored, known)| !stored.origin.is_copy() && stored.leader_epoch > known.0);
-    has_later_progress || mirrored.refuses_copy(key.id(), *truncation)
+    let origin = stored.map(|stored| (key.id(), stored.origin));
+    has_later_progress
+        || mirrored.owns_group(&key.group, key.id().topic_id, origin.as_slice())
+        || mirrored.refuses_copy(&key.group, key.id(), *truncation)
 }
 
 /// The record that carries out an operation, if it needs one.

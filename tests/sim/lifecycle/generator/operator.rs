@@ -237,8 +237,12 @@ pub fn migrate_in_stages(choices: &Choices<'_>) -> Vec<HistoryStep> {
     let topic = partition.topic();
     if choices.one_in(2) {
         let group = choices.pick(Group::ALL);
-        let exclusion = configure(B, "mirror.groups.exclude", group.name());
-        return vec![Check, exclusion, Consume(B, group, partition, 100)];
+        let step = if group == Group::Billing {
+            run(B, &format!("kafka-mirrors --stop --groups {group} {DRAIN}"))
+        } else {
+            configure(B, "mirror.groups.exclude", group.name())
+        };
+        return vec![Check, step, Consume(B, group, partition, 100)];
     }
     let mut steps = attempt(choices, B, &format!("kafka-mirrors --stop --topics {topic} {DRAIN}"));
     steps.push(configure(B, "mirror.topics.exclude", topic.name()));

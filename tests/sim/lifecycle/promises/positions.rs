@@ -10,7 +10,7 @@ use mirror::MirroringState::{Mirroring, Paused};
 use protocol::error_code::ErrorCode;
 
 use self::outputs::Outputs;
-use super::{Pairing, Promise, Rest, Violation, pairings};
+use super::{Pairing, Promise, Rest, Violation, is_ready, pairings};
 use crate::lifecycle::ledger::{Event, Ledger};
 use crate::lifecycle::names::{Cluster, Group, Partition};
 use crate::lifecycle::observation::{Consumption, Observation, Outcome, RecordId};
@@ -25,6 +25,8 @@ pub struct Positions {
     finished: BTreeMap<Group, BTreeSet<RecordId>>,
     /// The commits that must stay until their groups commit again, or are handed over.
     claims: BTreeMap<(Cluster, Group, Partition), Claim>,
+    /// The clusters whose source is sure to say which groups it has.
+    answered: BTreeSet<Cluster>,
     outputs: Outputs,
 }
 
@@ -43,7 +45,7 @@ enum Circumstance {
     Excluded,
     /// The topic is a copy, and its cluster has accepted the commit all the same.
     Local,
-    /// The topic was started again without consent, although the source was behind the commit.
+    /// The topic or the group was returned without consent, although the source was behind.
     StartedAgain,
 }
 
@@ -57,6 +59,7 @@ impl Promise for Positions {
             violations.extend(check_member(cluster, consumption));
         }
 
+        self.note_answers(event, ledger);
         violations.extend(self.check_claims(event.after));
         violations.extend(self.check_skips(event.after, ledger));
         violations.extend(self.outputs.check(event, ledger));
@@ -119,8 +122,39 @@ impl Positions {
         } else {
             Circumstance::Local
         };
+        // A cluster becomes a group's own only once the source has said that it lacks the group.
+        let is_provisional = circumstance == Circumstance::Local
+            && !self.answered.contains(&keeper)
+            && !self.claims.contains_key(&(keeper, group, partition));
+        if is_provisional {
+            return;
+        }
         let time = event.before.clusters[&keeper].now;
         self.claims.insert((keeper, group, partition), Claim { offset, time, circumstance });
+    }
+
+    /// A source is sure to answer from a calm check or start on, until anything disturbs it.
+    fn note_answers(&mut self, event: &Event<'_>, ledger: &Ledger) {
+        use HistoryStep::{Configure, Consume, Join, Leave, Reset, Wait, Write};
+
+        let is_calm = |cluster: &Cluster| {
+            ledger.faults.is_healthy(*cluster) && ledger.faults.quirks.is_empty()
+        };
+        if let Outcome::Checked(reports) = event.outcome {
+            self.answered = reports.keys().copied().filter(is_calm).collect();
+            self.answered.retain(|cluster| is_ready(reports, *cluster));
+        } else if let Some((cluster, command, result)) = event.command() {
+            if result.has_succeeded() && command.does(&["--start"]) && command.has("--wait") {
+                self.answered.extend([cluster].into_iter().filter(is_calm));
+            } else if !command.has("--groups") {
+                self.answered.clear();
+            }
+        } else if !matches!(
+            event.step,
+            Configure(..) | Consume(..) | Join(..) | Leave(_) | Reset(..) | Wait(_) | Write(..)
+        ) {
+            self.answered.clear();
+        }
     }
 
     /// Forgets the commits that their cluster has lost, or that an operator has handed over.
@@ -131,7 +165,7 @@ impl Positions {
             let Some((before, after)) = views else { return false };
             let has_consent = event.command().is_some_and(|(target, command, result)| {
                 let moves_groups = command.does(&["failback", "restore"]) && cluster != Cluster::C;
-                command.selects(partition.topic())
+                (command.selects(partition.topic()) || command.moves("--start", group))
                     && !result.is_refusal()
                     && (moves_groups || (command.discards() && target == cluster))
             });
@@ -143,7 +177,23 @@ impl Positions {
                 return false;
             }
 
-            if claim.circumstance == Circumstance::Stopped && after.is_copy() {
+            // These settings make a copy share the group, or lose what its source loses.
+            let is_excluded = event.after.excludes_group(cluster, group);
+            let follows_source = (event.after.forwards(cluster) && !is_excluded)
+                || event.after.setting(cluster, "mirror.follow.truncation") == "true";
+            let is_of_copy =
+                matches!(claim.circumstance, Circumstance::Excluded | Circumstance::Local);
+            if is_of_copy && follows_source && after.is_copy() {
+                return false;
+            }
+
+            let is_moved_back = event.command().is_some_and(|(target, command, result)| {
+                target == cluster && command.moves("--start", group) && result.has_succeeded()
+            });
+            let is_returned = claim.circumstance == Circumstance::Stopped
+                || (before.is_writable() && !is_excluded)
+                || is_moved_back;
+            if is_returned && after.is_copy() {
                 claim.circumstance = Circumstance::StartedAgain;
                 let source = event.before.get(cluster.source(), partition);
                 let position = source.and_then(|source| source.position(group));

@@ -118,7 +118,7 @@ fn check_current(
         let Some((topic_id, _)) = cx.metadata.topic(&topic.topic_name) else { continue };
         for copy in &topic.partitions {
             let id = partition_id(topic_id, copy.partition_index);
-            if cx.mirrored.refuses_copy(id, copy.truncation) {
+            if cx.mirrored.refuses_copy(&copies.group_id, id, copy.truncation) {
                 let message = "The topic has changed since the offsets were read.".to_owned();
                 return Err(GroupRefusal(ErrorCode::UnstableOffsetCommit, message));
             }

@@ -67,6 +67,8 @@ pub const ONLY_OURS: &[&str] = &[
     "MirrorPartitionStateKey",
     "MirrorPartitionStateValue",
     "MirrorPidReset",
+    "MoveMirrorGroupsRequest",
+    "MoveMirrorGroupsResponse",
     "OpenLinkRequest",
     "OpenLinkResponse",
     "PauseMirrorTopicsRequest",
