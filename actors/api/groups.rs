@@ -19,7 +19,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::groups::{ClientIdentity, DescribeApi, GroupDescription, GroupFilter};
+use coordinator::groups::{
+    ClientIdentity, DescribeApi, GroupDescription, GroupFilter, topics_of_join,
+};
 use coordinator::{GroupCommand, GroupMachine, GroupResponse, partition_for};
 use protocol::error_code::ErrorCode;
 use protocol::ids::PartitionIndex;
@@ -32,6 +34,7 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
+use self::ownership::joins::{self, Join, JoinKind};
 use super::{batching, merging, standby};
 use crate::coordinators::{ShardKind, locate};
 use crate::error::Error;
@@ -154,10 +157,17 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
     let client = client_identity(context);
     let fresh_id = context.broker.host.entropy.next_uuid();
     let api_version = context.version;
+    let topics = topics_of_join(&request);
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };
     let timeout = rebalance_timeout + delay + REBALANCE_SLACK;
 
-    let code = match call_for_member(context, &group_id, command, timeout).await {
+    let kind = if member_id.is_empty() { JoinKind::New } else { JoinKind::Rejoin };
+    let join = Join { group: &group_id, member_id: &member_id, kind, topics: &topics };
+    let joined = match joins::check(context, join).await {
+        Ok(()) => call_for_member(context, &group_id, command, timeout).await,
+        Err(error) => Err(error.code),
+    };
+    let code = match joined {
         Ok(GroupResponse::JoinGroup(response)) => return response,
         Ok(_) => ErrorCode::UnknownServerError,
         Err(code) => code,

@@ -15,6 +15,7 @@ pub(crate) mod descriptions;
 pub(crate) mod drain_lease;
 pub(crate) mod early_writes;
 pub(crate) mod exposure;
+pub(crate) mod groups;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
 pub(crate) mod readiness;

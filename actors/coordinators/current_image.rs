@@ -80,6 +80,12 @@ impl MirroredPartitions for CurrentImage {
         mirror_of(&image, topic_id).map_or(0, |mirror| image.group_move(mirror, group_id).number)
     }
 
+    fn is_left_out(&self, group_id: &str, topic_id: TopicId) -> bool {
+        let image = self.0.image();
+        mirror_of(&image, topic_id)
+            .is_some_and(|mirror| self.0.copied_groups.is_left_out(&image, mirror, group_id))
+    }
+
     fn is_provisional(&self, group_id: &str, topic_id: TopicId) -> bool {
         let image = self.0.image();
         let copied_groups = &self.0.copied_groups;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
-use mirror::offset_ownership::Judgement;
+use mirror::offset_ownership::{Judgement, Ruling};
 use mirror::patterns::TopicPatterns;
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
@@ -35,6 +35,16 @@ pub(crate) enum ConsumerId {
     Connection(u64),
 }
 
+/// The last ruling that has kept a consumer out of its group.
+#[derive(Clone, Debug)]
+pub(crate) struct JoinObjection {
+    pub(crate) ruling: Ruling,
+    pub(crate) topics: BTreeSet<TopicId>,
+    /// The mirror of the first topic, and the number of the group's last move in it.
+    pub(crate) mirror: MirrorName,
+    pub(crate) move_number: i32,
+}
+
 /// One node's view of the copied groups.
 #[derive(Debug)]
 pub(crate) struct CopiedGroups {
@@ -47,6 +57,7 @@ pub(crate) struct CopiedGroups {
     refused_groups: Mutex<Recent<String, (TopicIdPartition, Option<TimestampMs>)>>,
     /// The topics in which a consumer got a final refusal, by group and consumer.
     refused_consumers: Mutex<Recent<(String, ConsumerId), BTreeSet<TopicId>>>,
+    join_objections: Mutex<Recent<(String, ConsumerId), JoinObjection>>,
     connection_count: AtomicU64,
 }
 
@@ -74,6 +85,7 @@ impl CopiedGroups {
             rulings: Mutex::new(Recent(BTreeMap::new())),
             refused_groups: Mutex::new(Recent(BTreeMap::new())),
             refused_consumers: Mutex::new(Recent(BTreeMap::new())),
+            join_objections: Mutex::new(Recent(BTreeMap::new())),
             connection_count: AtomicU64::new(0),
         }
     }
@@ -100,6 +112,16 @@ impl CopiedGroups {
     ) -> bool {
         self.selections(image).get(mirror).is_some_and(|patterns| patterns.matches(group))
             && !image.group_move(mirror, group).is_to_destination
+    }
+
+    /// Whether a mirror is guarded, and its patterns do not select the group.
+    pub(crate) fn is_left_out(
+        &self,
+        image: &Arc<MetadataImage>,
+        mirror: &MirrorName,
+        group: &str,
+    ) -> bool {
+        self.selections(image).get(mirror).is_some_and(|patterns| !patterns.matches(group))
     }
 
     /// The guarded mirror that copies the group's offsets in a topic, or did until a stop. The
@@ -223,11 +245,7 @@ impl CopiedGroups {
         mut topics: BTreeSet<TopicId>,
         now: TimestampMs,
     ) {
-        let member_bytes = match consumer {
-            ConsumerId::Member(member) => member.len(),
-            ConsumerId::Connection(_) => 0,
-        };
-        if group.len() + member_bytes > ID_BYTES_MAX {
+        if is_too_long(group, consumer) {
             return;
         }
 
@@ -237,6 +255,40 @@ impl CopiedGroups {
             topics.extend(earlier);
         }
         consumers.insert(key, now, topics);
+    }
+
+    /// Remembers why a consumer could not join, or with `None`, that it has joined.
+    pub(crate) fn record_join(
+        &self,
+        group: &str,
+        consumer: &ConsumerId,
+        objection: Option<JoinObjection>,
+        now: TimestampMs,
+    ) {
+        let key = (group.to_owned(), consumer.clone());
+        let mut objections = self.join_objections.lock();
+        objections.0.remove(&key);
+        if let Some(objection) = objection.filter(|_| !is_too_long(group, consumer)) {
+            objections.insert(key, now, objection);
+        }
+    }
+
+    /// Why and when a consumer could not join, unless the group has moved since. That outlasts a
+    /// stop, and the deletion of the mirror.
+    pub(crate) fn join_objection(
+        &self,
+        image: &Arc<MetadataImage>,
+        group: &str,
+        consumer: &ConsumerId,
+    ) -> Option<(TimestampMs, JoinObjection)> {
+        let key = (group.to_owned(), consumer.clone());
+        let (time, objection) = self.join_objections.lock().0.get(&key).cloned()?;
+
+        let mirror = &objection.mirror;
+        let has_moved = image.mirror_exists(mirror)
+            && (!self.is_selected_by(image, mirror, group)
+                || image.group_move(mirror, group).number != objection.move_number);
+        (!has_moved).then_some((time, objection))
     }
 
     /// Forgets that a consumer was refused in some topics.
@@ -258,6 +310,14 @@ impl CopiedGroups {
         let consumers = self.refused_consumers.lock();
         consumers.0.get(&key).map(|(_, topics)| topics.clone()).unwrap_or_default()
     }
+}
+
+fn is_too_long(group: &str, consumer: &ConsumerId) -> bool {
+    let member_bytes = match consumer {
+        ConsumerId::Member(member) => member.len(),
+        ConsumerId::Connection(_) => 0,
+    };
+    group.len() + member_bytes > ID_BYTES_MAX
 }
 
 fn last_stop(image: &MetadataImage, id: TopicIdPartition) -> Option<TimestampMs> {

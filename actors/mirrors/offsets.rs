@@ -1,7 +1,7 @@
 //! Copies the offsets of the source's groups. `copy.rs` runs one copy: `groups.rs` reads the
 //! source, and `commit.rs` commits what the sync's guard permits. `stored.rs` calls this cluster's
 //! coordinators. `rounds.rs` holds offsets back until their records have arrived, and `waits.rs`
-//! reports that.
+//! reports that. `owners.rs` leaves out the groups that belong to this cluster.
 //!
 //! The periodic sync is only one of the callers, and nothing here depends on it.
 
@@ -17,6 +17,7 @@ pub(super) mod group_settings;
 pub(super) mod groups;
 mod metadata;
 pub(super) mod origins;
+pub(super) mod owners;
 mod paused;
 pub(crate) mod rewinds;
 pub(super) mod round_state;

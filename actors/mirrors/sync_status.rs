@@ -15,6 +15,7 @@ use super::delayed_settings::DelayedSettings;
 use super::error::Error;
 use super::offsets::changes::OffsetChanges;
 use super::offsets::expiry_state::Expiry;
+use super::offsets::owners::OwnGroups;
 use super::offsets::round_state::Rounds;
 use super::offsets::share_groups::Floors;
 use super::source::allowance::OffsetReservation;
@@ -126,6 +127,8 @@ pub struct SyncStatus {
     pub(super) expiry: Mutex<Expiry>,
     pub(super) rounds: Rounds,
     pub(super) share_floors: Floors,
+    /// As of the last copy of offsets that could read all groups.
+    pub(super) own_groups: Mutex<OwnGroups>,
     /// The source's share groups that read the topics, as of the last copy of offsets.
     pub(super) share_readers: Mutex<BTreeSet<String>>,
     /// How long the last periodic copy of offsets took.
@@ -160,6 +163,7 @@ impl SyncStatus {
         self.rounds.forget();
         self.settings_cache.lock().clear();
         self.commit_problems.lock().clear();
+        *self.own_groups.lock() = OwnGroups::default();
         self.write_denied.lock().clear();
     }
 

@@ -99,6 +99,7 @@ impl MetadataDelta {
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::MirrorQuota(_)
             | MetadataRecord::MirrorStatus(_)
+            | MetadataRecord::MirrorGroupMove(_)
             | MetadataRecord::MirrorTopicLoss(_)
             | MetadataRecord::MirrorPolicyChange(_)
             | MetadataRecord::MirrorSourceEnd(_)

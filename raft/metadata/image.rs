@@ -136,6 +136,7 @@ impl MetadataImage {
             MetadataRecord::MirrorSourceEnd(r) => self.last_known.replay_end(r),
             MetadataRecord::MirrorOffsetsCopied(r) => self.last_known.replay_offset_copy(r),
             MetadataRecord::MirrorHold(r) => self.replay_mirror_hold(r),
+            MetadataRecord::MirrorGroupMove(r) => self.replay_group_move(r),
             MetadataRecord::MirrorStoppedPatterns(r) => self.replay_stopped_patterns(r),
             MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),

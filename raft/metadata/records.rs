@@ -19,8 +19,9 @@ pub use mirror_history::{
     KeyRepair, MirrorHistory, MirrorKeyRepair, MirrorPartitionHistory, Truncation,
 };
 pub use mirror_status::{
-    MirrorHold, MirrorOffsetsCopied, MirrorPolicyChange, MirrorSourceEnd, MirrorSourceTopicId,
-    MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss, MirrorTopicReturned, SourceEnd,
+    MirrorGroupMove, MirrorHold, MirrorOffsetsCopied, MirrorPolicyChange, MirrorSourceEnd,
+    MirrorSourceTopicId, MirrorStatus, MirrorStoppedPatterns, MirrorTopicLoss,
+    MirrorTopicReturned, SourceEnd,
 };
 pub use mirror_stop::{Failover, MirrorStop};
 
@@ -95,6 +96,8 @@ pub enum MetadataRecord {
     MirrorStatus(MirrorStatus),
     /// A rebuild of the quorum holds a mirror, or an operator has released it.
     MirrorHold(MirrorHold),
+    /// A command has moved a group between a mirror's two clusters.
+    MirrorGroupMove(MirrorGroupMove),
     /// A topic's loss at the source.
     MirrorTopicLoss(MirrorTopicLoss),
     /// The change of a topic's cleanup policy that waits for the deletion delay.

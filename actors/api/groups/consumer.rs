@@ -14,6 +14,7 @@ use protocol::messages::{
 use raft::acl::{Operation, ResourceType};
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
+use super::ownership::joins::{self, Join, JoinKind};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::request::context::RequestContext;
 
@@ -34,26 +35,53 @@ async fn try_heartbeat(
 ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
     check_enabled(context, GroupKind::Consumer)?;
     check_topics(context, request.subscribed_topic_names.iter().flatten())?;
+    let names_topics =
+        request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    if names_topics && request.member_epoch >= 0 {
+        Box::pin(check_ownership(context, &request)).await?;
+    }
     let is_named_here = context.version < OWN_MEMBER_ID_VERSION;
     let fresh_id = is_named_here.then(|| context.broker.host.entropy.next_uuid());
     let client = client_identity(context);
     let mut heartbeat = ConsumerHeartbeat { request, client, fresh_id, matches: None };
     let mut response = send(context, heartbeat.clone()).await?;
     if let GroupResponse::ResolveRegex(regex) = response {
-        let caller = context.clone();
-        let owner = context.session.owner();
-        let search = context
-            .broker
-            .host
-            .runtimes
-            .run_pattern_search(owner, move || resolve(&caller, regex));
-        heartbeat.matches = Some(search.await.map_err(|_| ErrorCode::UnknownServerError)??);
+        heartbeat.matches = Some(search(context, regex).await?);
         response = send(context, heartbeat).await?;
     }
     match response {
         GroupResponse::ConsumerHeartbeat(response) => Ok(response),
         other => Err(other.into()),
     }
+}
+
+/// Checks the topics of a heartbeat. A pattern counts only when its member joins, so that none
+/// fails because its pattern has begun to match a mirror's topic.
+async fn check_ownership(
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Result<(), GroupError> {
+    let group = &request.group_id;
+    let kind = if request.member_epoch == 0 { JoinKind::New } else { JoinKind::Heartbeat };
+    let mut topics = request.subscribed_topic_names.clone().unwrap_or_default();
+
+    if let Some(regex) = request.subscribed_topic_regex.clone().filter(|regex| !regex.is_empty()) {
+        let host = &context.broker.host;
+        if kind == JoinKind::Heartbeat || !host.copied_groups.is_selected(&host.image(), group) {
+            return Ok(());
+        }
+        topics.extend(search(context, regex).await?.topics);
+    }
+    joins::check(context, Join { group, member_id: &request.member_id, kind, topics: &topics })
+        .await
+}
+
+async fn search(context: &RequestContext, regex: String) -> Result<RegexMatches, GroupError> {
+    let caller = context.clone();
+    let owner = context.session.owner();
+    let runtimes = &context.broker.host.runtimes;
+    let search = runtimes.run_pattern_search(owner, move || resolve(&caller, regex));
+    search.await.map_err(|_| ErrorCode::UnknownServerError)?
 }
 
 async fn send(

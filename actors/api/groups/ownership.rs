@@ -1,6 +1,8 @@
 //! Keeps clients from changing the offsets that a mirror's source owns. Every such request passes
 //! through here. This file collects the facts, and `mirror::offset_ownership` decides.
 
+pub(super) mod joins;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -370,26 +372,9 @@ impl Change<'_> {
         let ConsumerId::Member(member) = consumer else {
             return Ok(for_each(partitions, Ruling::Refuse));
         };
-        self.remove_member(member).await?;
+        remove_member(self.context, self.group, member).await?;
         copied_groups.forget_refusals(self.group, consumer, is_stopped);
         Err(ErrorCode::UnknownMemberId)
-    }
-
-    /// An error code alone would not do: in the consumer protocol, a member gives up its positions
-    /// only when its heartbeat fails.
-    async fn remove_member(&self, member: &str) -> Result<(), ErrorCode> {
-        let member = MemberIdentity { member_id: member.to_owned(), ..MemberIdentity::default() };
-        let request = LeaveGroupRequest {
-            group_id: self.group.to_owned(),
-            members: vec![member],
-            ..LeaveGroupRequest::default()
-        };
-
-        // The connection's next commit must not begin before the member is gone.
-        let context = RequestContext { delivered: None, ..self.context.clone() };
-        let command = GroupCommand::LeaveGroup { request, api_version: LEAVE_MEMBERS_VERSION };
-        call_coordinator(&context, self.group, command, CALL_TIMEOUT).await?;
-        Ok(())
     }
 
     /// The group's offsets in the mirror's partitions. Those of a share group are spread over
@@ -429,6 +414,27 @@ impl Change<'_> {
         let states = share_states::call_all(&self.context.broker.shards, calls).await;
         ids.into_iter().zip(states).map(|(id, state)| Ok((id, state?.origin))).collect()
     }
+}
+
+/// Makes a member join again. An error code alone would not do: in the consumer protocol, a member
+/// gives up its positions only when its heartbeat fails.
+async fn remove_member(
+    context: &RequestContext,
+    group: &str,
+    member: &str,
+) -> Result<(), ErrorCode> {
+    let member = MemberIdentity { member_id: member.to_owned(), ..MemberIdentity::default() };
+    let request = LeaveGroupRequest {
+        group_id: group.to_owned(),
+        members: vec![member],
+        ..LeaveGroupRequest::default()
+    };
+
+    // The connection's next commit must not begin before the member is gone.
+    let context = RequestContext { delivered: None, ..context.clone() };
+    let command = GroupCommand::LeaveGroup { request, api_version: LEAVE_MEMBERS_VERSION };
+    call_coordinator(&context, group, command, CALL_TIMEOUT).await?;
+    Ok(())
 }
 
 fn for_each(partitions: &[TopicIdPartition], ruling: Ruling) -> Objections {

@@ -15,6 +15,7 @@ use protocol::messages::{
 };
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
+use super::ownership::joins::{self, Join, JoinKind};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::coordinators::share_states;
 use crate::request::context::RequestContext;
@@ -44,6 +45,13 @@ async fn try_heartbeat(
     check_enabled(context, GroupKind::Share)?;
     check_topics(context, request.subscribed_topic_names.iter().flatten())?;
     let group_id = request.group_id.clone();
+    if request.member_epoch == 0
+        && let Some(topics) = &request.subscribed_topic_names
+    {
+        let member_id = &request.member_id;
+        let join = Join { group: &group_id, member_id, kind: JoinKind::NewShare, topics };
+        joins::check(context, join).await?;
+    }
     let command = ShareCommand::Heartbeat(request, client_identity(context));
     let (response, missing) = match call(context, &group_id, command).await? {
         GroupResponse::ShareHeartbeat(response, missing) => (response, missing),

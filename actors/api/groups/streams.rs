@@ -24,6 +24,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, Site, is_internal};
 
 use super::modern::{self, check_enabled, check_topics, check_visible};
+use super::ownership::joins::{self, Join, JoinKind};
 use super::{CALL_TIMEOUT, GroupError, call_coordinator, client_identity};
 use crate::api::admin;
 use crate::mirrors::reserved_names::ReservedNames;
@@ -78,6 +79,13 @@ async fn try_heartbeat<F: Future<Output = CreateTopicsResponse>>(
     check_enabled(context, GroupKind::Streams)?;
     if let Some(topology) = &request.topology {
         check_topology(context, topology)?;
+        if request.member_epoch == 0 {
+            let topics = input_topics(topology);
+            let group = &request.group_id;
+            let member_id = &request.member_id;
+            let join = Join { group, member_id, kind: JoinKind::New, topics: &topics };
+            joins::check(context, join).await?;
+        }
     }
 
     let group_id = request.group_id.clone();
@@ -101,6 +109,17 @@ async fn try_heartbeat<F: Future<Output = CreateTopicsResponse>>(
         status.status_detail = format!("{}; {failure}", status.status_detail);
     }
     Ok(*response)
+}
+
+/// The topics in which a topology commits offsets.
+fn input_topics(topology: &Topology) -> Vec<String> {
+    let mut topics = Vec::new();
+    for subtopology in &topology.subtopologies {
+        topics.extend_from_slice(&subtopology.source_topics);
+        topics
+            .extend(subtopology.repartition_source_topics.iter().map(|topic| topic.name.clone()));
+    }
+    topics
 }
 
 /// Checks the names of a topology's topics, and the caller's access to them.

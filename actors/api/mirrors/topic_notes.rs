@@ -23,6 +23,9 @@ const FETCH_AGE_MAX_MS: i64 = 5_000;
 /// How long a description mentions that a repair has removed records.
 const REMOVAL_SHOWN_MS: i64 = 7 * 24 * 3_600_000;
 
+/// How long after a stop a description names the groups whose consumers were refused before it.
+const REFUSAL_SHOWN_MS: i64 = 10 * 60_000;
+
 /// The notes that this node has: topics without their partitions, in order of their names. Only a
 /// mirror's coordinator knows about settings and offsets.
 pub(super) fn local_notes(
@@ -36,11 +39,15 @@ pub(super) fn local_notes(
     let mut notes = Vec::new();
     for topic in image.mirror_topics(&mirror.name) {
         let mut status = mirror.syncs.topic(topic.id);
+        let mut stay_refused = None;
         if !topic.is_running() {
+            stay_refused =
+                refused_before_stop(image, mirror, topic, &status, host.clock.wall_time());
             status.groups_on_trial.clear();
         }
 
         let mut problems = group_problems(&status);
+        problems.extend(stay_refused);
         problems.extend(missing_after_election(image, mirror, topic));
         problems.extend(unrepaired_damage(topic));
         problems.extend(removed_keys(topic, host.clock.wall_time()));
@@ -117,6 +124,23 @@ fn group_problems(status: &TopicStatus) -> Vec<Problem> {
         List::abbreviated(behind).non_empty().map(|groups| Problem::GroupsBehindStart { groups }),
     ];
     problems.into_iter().flatten().collect()
+}
+
+/// Names the groups whose consumers may have to be restarted after a topic's stop.
+fn refused_before_stop(
+    image: &MetadataImage,
+    mirror: &MirrorShared,
+    topic: &TopicImage,
+    status: &TopicStatus,
+    now: TimestampMs,
+) -> Option<Problem> {
+    let stopped_at =
+        topic.partitions.values().map(|partition| partition.history.stopped_at).max()?;
+    let is_recent = topic.is_read_only() || now.0 - stopped_at.0 < REFUSAL_SHOWN_MS;
+    let groups = status.groups_on_trial.iter();
+    let groups = groups
+        .filter(|group| is_recent && !image.group_move(&mirror.name, group).is_to_destination);
+    Some(Problem::ConsumersStayRefused { groups: abbreviated(groups)? })
 }
 
 fn abbreviated<'a>(groups: impl IntoIterator<Item = &'a String>) -> Option<List<String>> {

@@ -98,6 +98,9 @@ async fn copy(
 
     let has_all_groups = source.errors.is_empty();
     rounds::note_groups_at_log_start(context, &topics, &committed, has_all_groups);
+    if has_all_groups && committed.errors.is_empty() {
+        context.shared.syncs.own_groups.lock().clone_from(&committed.own_groups);
+    }
     if has_all_groups {
         record_vanished_groups(context, &source, &partitions).await;
         Box::pin(behind_start::update_statuses(context, image, &topics, &source.offsets)).await;
@@ -123,6 +126,12 @@ async fn copy(
     join_errors([source.errors.clone(), committed.errors].concat())?;
 
     let remarks = remarks(image, long_holdup, &source, &committed.incomplete);
+    // The source's group would resume at the position of its namesake.
+    let is_drained = |id| {
+        matches!(purpose, OffsetSyncReason::Drain { .. })
+            && image.topics.name_of(id).is_some_and(|name| purpose.covers(name))
+    };
+    let holdup = holdup.or(committed.own_groups.clash(image, context.mirror(), is_drained));
     let partitions = committed.incomplete;
     let groups_in_use = committed.refused;
     Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })

@@ -205,7 +205,11 @@ async fn compare(
     let reader = LocalReader::open(context, &mut errors).await;
     let mut listed_offsets = None;
     for queries in queries.chunks(GROUPS_PER_READ) {
-        let origins = reader.read(queries, &mut errors).await.origins;
+        let mut origins = reader.read(queries, &mut errors).await.origins;
+        origins.0.retain(|group, origins| {
+            let origins = origins.iter().map(|(id, origin)| (*id, *origin));
+            !image.owns_group(context.mirror(), group, origins)
+        });
         let copies = select_copies(origins, &visible_topics, &included);
         if copies.is_empty() {
             continue;

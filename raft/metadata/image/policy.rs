@@ -169,6 +169,7 @@ impl<'a> PolicyScope<'a> {
             | MetadataRecord::MirrorAcl(_)
             | MetadataRecord::MirrorDenial(_)
             | MetadataRecord::MirrorClientsRedirected(_)
+            | MetadataRecord::MirrorGroupMove(_)
             | MetadataRecord::MirrorHold(_)
             | MetadataRecord::MirrorKeyRepair(_)
             | MetadataRecord::MirrorOffsetsCopied(_)
@@ -258,6 +259,9 @@ impl MetadataImage {
     ) -> Result<(), Error> {
         let before = self.mirror_policy(mirror);
         let after = standby::policy::of_mirror(settings, false);
+        if after.writes == Site::Source {
+            self.check_no_moved_groups(mirror)?;
+        }
 
         match (before.transactions, after.transactions) {
             (Site::Here, Site::Here) => Ok(()),

@@ -85,6 +85,7 @@ impl MetadataImage {
                     patterns: image.stopped_patterns.clone(),
                 }));
             }
+            records.extend(image.group_move_records(mirror).map(MetadataRecord::MirrorGroupMove));
             if image.has_hold {
                 let record = MirrorHold { mirror: mirror.clone(), is_held: true };
                 records.push(MetadataRecord::MirrorHold(record));

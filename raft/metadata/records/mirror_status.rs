@@ -42,6 +42,16 @@ pub struct MirrorHold {
     pub is_held: bool,
 }
 
+/// A command has moved a group to the destination, or back to the source. Needs level 3.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorGroupMove {
+    pub mirror: MirrorName,
+    pub group: String,
+    /// Counts the group's moves in this mirror.
+    pub number: i32,
+    pub is_to_destination: bool,
+}
+
 /// The patterns that stops have removed from `mirror.topics.include`, and that no start has added
 /// again. They let a failback from any machine restore the discovery of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

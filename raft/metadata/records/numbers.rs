@@ -45,6 +45,7 @@ numbered!(MetadataRecord {
     60 => MirrorTopicLoss(record),
     80 => MirrorSourceEnd(record),
     81 => MirrorOffsetsCopied(record),
+    85 => MirrorGroupMove(record),
     82 => MirrorDenial(record),
     83 => KeptDenials(record),
     88 => MirrorPolicyChange(record),

@@ -108,6 +108,12 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             next_producer_id: ProducerId(1000),
         }),
         MetadataRecord::MirrorHold(MirrorHold { mirror: mirror.clone(), is_held: true }),
+        MetadataRecord::MirrorGroupMove(MirrorGroupMove {
+            mirror: mirror.clone(),
+            group: "g".to_owned(),
+            number: 1,
+            is_to_destination: true,
+        }),
         MetadataRecord::MirrorTopicLoss(MirrorTopicLoss { topic_id, loss: 3 }),
         MetadataRecord::MirrorPolicyChange(MirrorPolicyChange {
             topic_id,

@@ -43,6 +43,7 @@ codes! {
         } = "has-local-records",
         HasDeletedRecords { topic: String, records: i64, minimum: bool } = "has-deleted-records",
         HasOutdatedRecords { topic: String, records: i64, minimum: bool } = "has-outdated-records",
+        HasGroupProgress { topic: String, groups: List<String> } = "has-group-progress",
         StartRefused { preview: bool } = "start-refused",
         StartNeedsConsent = "start-needs-consent",
         TopicExists { topic: String } = "topic-exists",

@@ -9,6 +9,7 @@ mod describe;
 mod dry_run;
 mod export;
 mod findings;
+mod groups;
 mod list;
 mod plan;
 mod printout;
@@ -29,6 +30,7 @@ use anyhow::Result;
 use client::settings::ClientSettings;
 use mirror::problem::Clusters;
 use operations::admin::MirrorAdmin;
+use operations::groups::GroupRequest;
 use operations::note::Mode;
 use operations::request::{LocalRecordsPolicy, TopicRequest};
 use operations::selection::Filter;
@@ -155,6 +157,12 @@ async fn perform(
             let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
             Box::pin(stop::run(admin, &request, *mode, arguments)).await
         }
+        MirrorsAction::StartGroups { mirror, groups, policy } => {
+            Box::pin(groups::start(admin, GroupRequest { mirror, groups }, *policy)).await
+        }
+        MirrorsAction::StopGroups { mirror, groups, mode } => {
+            Box::pin(groups::stop(admin, GroupRequest { mirror, groups }, *mode, verbosity)).await
+        }
         MirrorsAction::Pause { mirror, topics } => {
             Ok(Printout::new(mirror, pause(admin, mirror, topics).await?))
         }
@@ -196,6 +204,7 @@ fn explain(error: &anyhow::Error, arguments: &Arguments) -> String {
         .any(|cause| matches!(cause.downcast_ref(), Some(client::Error::NeedsHeliograph(_))));
     let option = match arguments {
         _ if !needs_heliograph => return format!("{error:#}"),
+        Arguments { groups: Some(_), .. } => "--groups",
         Arguments { from: Some(_), .. } => "--from",
         Arguments { dry_run: true, .. } => "--dry-run",
         Arguments { export: Some(_), .. } => "--export",

@@ -1,5 +1,7 @@
 //! Says which records a start would discard, and why a start is refused.
 
+use std::collections::BTreeSet;
+
 use mirror::problem::{Clusters, List};
 use operations::admin::TopicPreview;
 use operations::notice::Notice;
@@ -20,7 +22,9 @@ pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> 
     let incomparable: Vec<_> =
         incomparable.filter_map(|preview| preview.outcome.refusal()).collect();
     let losses = match policy {
-        LocalRecordsPolicy::Keep => previews.iter().filter_map(losses).collect(),
+        LocalRecordsPolicy::Keep => {
+            previews.iter().filter_map(losses).chain(lost_progress(previews)).collect()
+        }
         LocalRecordsPolicy::Discard => Vec::new(),
     };
     if !losses.is_empty() {
@@ -30,6 +34,30 @@ pub(crate) fn refusal(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> 
     } else {
         Vec::new()
     }
+}
+
+/// The groups whose offsets a start would replace, or why they are not known.
+pub fn lost_progress(previews: &[TopicPreview]) -> Vec<Notice> {
+    let mut notices = Vec::new();
+    let mut causes = BTreeSet::new();
+    for preview in previews {
+        match &preview.rewinds {
+            Ok(rewinds) => {
+                let losing = rewinds.iter().filter(|rewind| rewind.loses_progress);
+                let names = losing.map(|rewind| rewind.group_id.as_deref().unwrap_or("<hidden>"));
+                let groups = List::abbreviated(names.map(str::to_owned)).non_empty();
+                let topic = preview.outcome.topic.clone();
+                notices.extend(groups.map(|groups| Notice::HasGroupProgress { topic, groups }));
+            }
+            Err(cause) => {
+                causes.insert(cause.clone());
+            }
+        }
+    }
+
+    let causes = List::abbreviated(causes).non_empty();
+    notices.extend(causes.map(|causes| Notice::RewindsUnknown { causes, preview: true }));
+    notices
 }
 
 /// The records of each kind that a start would discard, if there are any.
@@ -72,11 +100,12 @@ pub(crate) fn ways_out(Clusters { source, .. }: Clusters) -> [String; 4] {
 
 #[cfg(test)]
 mod tests {
+    use mirror::problem::Problem;
     use operations::admin::NOT_COMPARABLE_NOW;
     use operations::count::Count;
     use operations::start::{is_blocked, needs_consent};
     use protocol::error_code::ErrorCode;
-    use protocol::messages::preview_mirror_start_response::StartPreview;
+    use protocol::messages::preview_mirror_start_response::{GroupRewind, StartPreview};
 
     use super::*;
 
@@ -126,6 +155,24 @@ mod tests {
         let lines = obstacles(&[deleted, emptied], LocalRecordsPolicy::Keep);
         assert!(lines[0].contains("at least 9 old records that the source has deleted"));
         assert!(lines[1].contains("5 records in compacted logs that must be copied again"));
+    }
+
+    #[test]
+    fn replaced_or_unknown_progress_of_groups_needs_consent() {
+        let with = |rewinds| [TopicPreview { rewinds, ..preview(0, (-1, -1)) }];
+        let rewind = |loses_progress| {
+            vec![GroupRewind { group_id: Some("billing".to_owned()), distance: 1, loses_progress }]
+        };
+        assert!(!is_blocked(&with(Ok(rewind(false))), LocalRecordsPolicy::Keep));
+
+        for (rewinds, named) in
+            [(Ok(rewind(true)), "billing"), (Err(Problem::other("why")), "why")]
+        {
+            let previews = with(rewinds);
+            assert!(is_blocked(&previews, LocalRecordsPolicy::Keep));
+            assert!(!is_blocked(&previews, LocalRecordsPolicy::Discard));
+            assert!(obstacles(&previews, LocalRecordsPolicy::Keep)[0].contains(named));
+        }
     }
 
     #[test]

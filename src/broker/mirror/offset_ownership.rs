@@ -207,5 +207,30 @@ pub fn rule(
     Judgement { ruling, is_claim: false }
 }
 
+/// What the destination knows of a consumer that wants to join a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Applicant {
+    New,
+    /// It is a member already, or was told to wait a moment ago. It is no trial that has just
+    /// begun, so it must not fail.
+    Patient,
+    /// It was refused beside a healthy source. It may be a trial that somebody has forgotten.
+    Refused,
+}
+
+/// Rules on a join, given the ruling on a commit in each partition that the consumer subscribes
+/// to. Only a consumer that could commit nowhere is kept out.
+#[must_use]
+pub fn rule_on_join(applicant: Applicant, commits: &[Ruling]) -> Ruling {
+    if commits.is_empty() || commits.contains(&Ruling::Accept) {
+        return Ruling::Accept;
+    }
+    match applicant {
+        Applicant::Refused => Ruling::Refuse,
+        Applicant::New if !commits.contains(&Ruling::Retry) => Ruling::Refuse,
+        Applicant::New | Applicant::Patient => Ruling::Retry,
+    }
+}
+
 #[cfg(test)]
 mod tests;

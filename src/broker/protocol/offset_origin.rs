@@ -4,8 +4,9 @@
 //! Records and messages carry the origin in a tagged field: the author (1 byte), the copied offset
 //! (8 bytes), the time of the stop (8 bytes), the missing time (8 bytes), the transaction's offset
 //! (8 bytes), and four flags (1 byte each). If there is anything to say about the commit's
-//! metadata, its end (8 bytes) and a fifth flag follow. All offsets in ordinary topics have the
-//! default origin, which is encoded as an empty field.
+//! metadata, its end (8 bytes) and a fifth flag follow. From level 3 of `heliograph.version` on,
+//! the number of a move (4 bytes) and a sixth flag may follow those. All offsets in ordinary
+//! topics have the default origin, which is encoded as an empty field.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -47,7 +48,8 @@ pub struct OffsetOrigin {
     /// writes. The source may then have a commit that was in flight at a stop.
     pub is_forwarded: bool,
     /// Whether the group has made progress here during mirroring that the source knows nothing of:
-    /// it is a share group, or the mirror did not forward writes.
+    /// it is a share group, or the mirror did not forward writes. A group that such a mirror
+    /// leaves out has it after a stop too.
     pub has_local_progress: bool,
     /// For a copy whose metadata may describe records that were not copied yet, the end of the
     /// source's log at that time; otherwise -1. If the copy ends earlier, the metadata is invalid.
@@ -55,6 +57,10 @@ pub struct OffsetOrigin {
     /// Whether a client has committed `copied_offset` again, with metadata that may list more
     /// finished records.
     pub has_new_metadata: bool,
+    /// With `has_local_progress`, the number of the group's last move before that progress.
+    pub move_number: i32,
+    /// With `has_local_progress`, whether the source had yet to say that it lacks the group.
+    pub is_provisional: bool,
 }
 
 impl Default for OffsetOrigin {
@@ -71,6 +77,8 @@ impl Default for OffsetOrigin {
             has_local_progress: false,
             metadata_end: -1,
             has_new_metadata: false,
+            move_number: 0,
+            is_provisional: false,
         }
     }
 }
@@ -135,9 +143,14 @@ impl OffsetOrigin {
         bytes.put_u8(self.is_swapped.into());
         bytes.put_u8(self.is_forwarded.into());
         bytes.put_u8(self.has_local_progress.into());
-        if self.metadata_end >= 0 || self.has_new_metadata {
+        let has_ownership = self.move_number != 0 || self.is_provisional;
+        if self.metadata_end >= 0 || self.has_new_metadata || has_ownership {
             bytes.put_i64(self.metadata_end);
             bytes.put_u8(self.has_new_metadata.into());
+        }
+        if has_ownership {
+            bytes.put_i32(self.move_number);
+            bytes.put_u8(self.is_provisional.into());
         }
         bytes.freeze()
     }
@@ -163,6 +176,8 @@ impl OffsetOrigin {
             has_local_progress: bytes.try_get_u8().ok()? != 0,
             metadata_end: bytes.try_get_i64().unwrap_or(-1),
             has_new_metadata: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
+            move_number: bytes.try_get_i32().unwrap_or(0),
+            is_provisional: bytes.try_get_u8().is_ok_and(|flag| flag != 0),
         })
     }
 }
@@ -187,6 +202,16 @@ mod tests {
         let commit = OffsetOrigin { has_new_metadata: true, ..copy.after_commit_while_writable() };
         assert_eq!(commit.metadata_end, -1);
         assert_eq!(OffsetOrigin::decode(&commit.encode()), commit);
+    }
+
+    #[test]
+    fn ownership_extends_the_earlier_layout() {
+        let local = OffsetOrigin::default().after_commit_while_mirrored(TimestampMs(5));
+        let moved = OffsetOrigin { move_number: 2, ..local };
+        for origin in [moved, OffsetOrigin { is_provisional: true, ..local }] {
+            assert!(origin.encode().starts_with(&local.encode()));
+            assert_eq!(OffsetOrigin::decode(&origin.encode()), origin);
+        }
     }
 
     #[test]

@@ -1,5 +1,5 @@
 // Commits its position after every poll, and survives a failed commit:
-// TrialMember BOOTSTRAP GROUP TOPIC GROUP_PROTOCOL
+// TrialMember BOOTSTRAP GROUP TOPIC[,TOPIC] GROUP_PROTOCOL
 // Prints "committed after COUNT records" and ends once a commit of a position is acknowledged.
 
 import java.time.Duration;
@@ -16,7 +16,7 @@ public class TrialMember {
             "group.protocol", args[3], "enable.auto.commit", false);
         var bytes = new ByteArrayDeserializer();
         try (var consumer = new KafkaConsumer<>(settings, bytes, bytes)) {
-            consumer.subscribe(List.of(args[2]));
+            consumer.subscribe(List.of(args[2].split(",")));
             int count = 0;
             int uncommitted = 0;
             while (true) {

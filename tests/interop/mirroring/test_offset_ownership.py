@@ -94,13 +94,25 @@ class Mirror:
             return commit(client, TopicPartition(topic or self.name, partition, offset))
 
     @contextlib.contextmanager
-    def member(self, records, group=None, **settings):
+    def member(self, records, group=None, also=(), **settings):
         """A consumer on the destination that has read so many records."""
         client = confluent.consumer(self.destination, group or self.name, **settings)
         with contextlib.closing(client):
-            client.subscribe([self.name])
-            assert len(confluent.consume(client, records)) == records
+            client.subscribe([self.name, *also])
+            if records:
+                assert len(confluent.consume(client, records)) == records
             yield client
+
+    def own_topic(self):
+        harness.create_topic(self.destination, f"own-{self.name}", 1)
+        return f"own-{self.name}"
+
+    def mixed_member(self, records, **settings):
+        """A member that can join, because it also reads a topic of the destination's own."""
+        return self.member(records, also=[self.own_topic()], **settings)
+
+    def move(self, *arguments):
+        return self.cli.run(*arguments, "--mirror", self.name, "--groups", self.name)
 
     def tool(self, *arguments):
         return servers.run("kafka-consumer-groups", "--bootstrap-server",
@@ -115,6 +127,19 @@ def commit(client, *offsets):
     except KafkaException as error:
         return error.args[0].code()
     return next((result.error.code() for result in results if result.error), 0)
+
+
+def assert_join_refused(client):
+    def is_refused():
+        message = client.poll(0.2)
+        assert message is None or message.error(), "it has got a record"
+        return message is not None and "authorization failed" in message.error().str().lower()
+    harness.eventually(is_refused, what="a refusal")
+
+
+def assert_waits(client, seconds=3):
+    """The consumer gets neither a record nor an error."""
+    assert client.poll(seconds) is None and not client.assignment()
 
 
 def assert_code(expected, change):
@@ -132,15 +157,20 @@ def mirror(source, copy, unique):
 
 @pytest.mark.parametrize("protocol", ["classic", pytest.param("consumer", marks=pytest.mark.long)])
 def test_trial_with_the_real_group_id_makes_the_group_skip_nothing(mirror, protocol):
-    with mirror.member(90, **{"group.protocol": protocol}) as trial:
-        assert_code(REFUSED, lambda: commit(trial))
+    with mirror.member(0, **{"group.protocol": protocol}) as trial:
+        assert_join_refused(trial)
         mirror.advance(20)
         harness.eventually(lambda: "Give a trial consumer another group.id" in mirror.notes())
-        assert "only if it has moved for good" in mirror.notes()
-    report = mirror.cli.run("--stop", "--wait", "--mirror", mirror.name, "--topics", mirror.name)
-    assert report.returncode == 0, report
-    assert "refused commits" not in " ".join((report.stdout + report.stderr).split())
-    assert "refused commits" not in mirror.notes()
+        assert "--stop --groups" in mirror.notes()
+        report = mirror.cli.run("--stop", "--wait", "--mirror", mirror.name, "--topics", ".*")
+        assert report.returncode == 0, report
+        assert "End a trial" in " ".join((report.stdout + report.stderr).split())
+        if protocol == "classic":
+            # In the other protocol, the refusal has ended the consumer.
+            for _ in range(20):
+                message = trial.poll(0.2)
+                assert message is None or message.error()
+    assert mirror.offsets() == {0: 20}
     with mirror.member(80, **{"group.protocol": protocol}) as real:
         assert_code(0, lambda: commit(real))
 
@@ -168,9 +198,8 @@ def test_offsets_of_a_transaction_and_of_a_streams_group_are_refused(mirror, cop
     assert refusal.value.args[0].code() == REFUSED and refusal.value.args[0].txn_requires_abort()
     producer.abort_transaction(30)
 
-    streams = StreamsGroup(copy, mirror.name, mirror.name)
-    epoch = streams.heartbeat(0)
-    assert_code(REFUSED, lambda: streams.commit(epoch, 100))
+    with pytest.raises(AssertionError, match="belongs to the source"):
+        StreamsGroup(copy, mirror.name, mirror.name).heartbeat(0)
     mirror.advance(20)
 
 
@@ -178,7 +207,7 @@ def test_offsets_of_a_transaction_and_of_a_streams_group_are_refused(mirror, cop
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.parametrize("at_source", [10, 50])
 def test_refused_member_resumes_from_the_copied_offset_after_the_stop(mirror, protocol, at_source):
-    with mirror.member(90, **{"group.protocol": protocol}) as early:
+    with mirror.mixed_member(90, **{"group.protocol": protocol}) as early:
         assert_code(REFUSED, lambda: commit(early))
         mirror.advance(at_source)
         mirror.run("--stop", "--wait")
@@ -193,7 +222,8 @@ def test_refused_member_resumes_from_the_copied_offset_after_the_stop(mirror, pr
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_refused_java_member_reads_its_records_again_after_the_stop(mirror, running, protocol):
     name, bootstrap = mirror.name, mirror.destination.bootstrap
-    with running(harness.java_command("TrialMember", bootstrap, name, name, protocol)) as early:
+    topics = f"{name},{mirror.own_topic()}"
+    with running(harness.java_command("TrialMember", bootstrap, name, topics, protocol)) as early:
         early.wait_output("GroupAuthorizationException")
         mirror.run("--stop", "--wait")
         early.wait_output("committed after 180 records", may_end=True)
@@ -221,7 +251,7 @@ def test_refused_consumer_without_a_member_id_must_resume_but_a_tool_need_not(mi
 
 
 @pytest.mark.long
-def test_member_that_moves_during_a_drain_keeps_its_position(mirror, source, copy, running):
+def test_member_that_moves_during_a_drain_waits_for_the_stop(mirror, source, copy, running):
     drain = [copy.binary, "kafka-mirrors", "--bootstrap-server", copy.bootstrap, "--stop",
              "--drain", "--verbose", "--mirror", mirror.name, "--topics", mirror.name]
     with contextlib.closing(confluent.consumer(source, mirror.name)) as remaining:
@@ -229,12 +259,14 @@ def test_member_that_moves_during_a_drain_keeps_its_position(mirror, source, cop
         confluent.consume(remaining, 90)
         with running(drain) as draining:
             harness.eventually(lambda: mirror.reset(100) == RETRY)
-            with mirror.member(90) as moved:
-                assert commit(moved) == RETRY
+            with mirror.member(0) as moved:
+                assert_waits(moved)
                 remaining.close()
                 assert draining.child.wait(60) == 0
+                mirror.write(copy, mirror.name, count=1)
+                confluent.consume(moved, 1)
                 assert_code(0, lambda: commit(moved))
-    assert mirror.offsets()[0] >= 100
+    assert mirror.offsets()[0] > 10
 
 
 @pytest.mark.long
@@ -247,6 +279,8 @@ def test_earlier_local_commit_does_not_bypass_the_wait_for_records(source, copy,
     groups = {f"{mirror.name}-ahead": 100, f"{mirror.name}-behind": 30}
     for group, offset in groups.items():
         assert_code(0, lambda group=group, offset=offset: mirror.reset(offset, group))
+    mirror.cli.must("--start", "--mirror", mirror.name, "--groups", ",".join(groups),
+                    "--discard-local-records")
 
     mirror.write(source, output)
     for group in groups:
@@ -316,7 +350,7 @@ def test_frozen_source_delays_neither_a_local_group_nor_a_busy_trial(primary, co
     mirror.advance(10)
     offset = TopicPartition(mirror.name, 0, 20)
     with (contextlib.closing(confluent.consumer(copy, f"{mirror.name}-local")) as local,
-          mirror.member(90) as trial):
+          mirror.mixed_member(90) as trial):
         assert_code(0, lambda: commit(local, offset))
         # Until the broker has to ask the source again.
         time.sleep(1.1)
@@ -333,12 +367,17 @@ def test_frozen_source_delays_neither_a_local_group_nor_a_busy_trial(primary, co
 
 
 @pytest.mark.long
-def test_trial_is_taken_back_when_the_source_gets_its_group(source, copy, unique):
+def test_local_group_keeps_its_offsets_beside_a_namesake_until_it_is_moved(source, copy, unique):
     mirror = Mirror(source, copy, unique("later"), partitions=2)
     with mirror.member(200) as trial:
         assert_code(0, lambda: commit(trial))
         assert mirror.offsets() == {0: 100, 1: 100}
         confluent.commit(source, mirror.name, mirror.name, [10])
+        harness.eventually(lambda: "have run on both clusters" in mirror.notes())
+        assert mirror.offsets() == {0: 100, 1: 100}
+
+        assert mirror.move("--start").returncode == 1
+        assert mirror.move("--start", "--discard-local-records").returncode == 0
         mirror.wait_offsets({0: 10, 1: 0})
         assert_code(REFUSED, lambda: commit(trial, TopicPartition(mirror.name, 1, 100)))
 
@@ -365,6 +404,28 @@ def test_group_moves_for_good_by_its_exclusion_or_its_deletion_at_the_source(mir
         assert_code(0, lambda group=group: mirror.reset(70, group))
     mirror.advance(2, f"{mirror.name}-witness")
     assert mirror.offsets() == mirror.offsets(deleted) == {0: 70}
+
+
+def test_group_moves_before_its_topic_and_returns_with_its_progress(mirror, source, tmp_path):
+    """The steps of migrate-in-stages.md."""
+    confluent.commit(source, mirror.name, mirror.name, [30])
+    assert mirror.move("--stop", "--drain", "--quiet-period", "1s").returncode == 0
+    assert "have moved to the destination" in mirror.notes()
+    with mirror.member(70) as moved:
+        assert commit(moved) == 0
+
+    refusal = mirror.move("--start")
+    assert refusal.returncode == 1 and "70 offsets further" in refusal.stderr, refusal
+    exported = mirror.tool("--reset-offsets", "--all-topics", "--to-current", "--export",
+                           "--dry-run")
+    (tmp_path / "offsets.csv").write_text(exported.stdout)
+    reset = servers.run("kafka-consumer-groups", "--bootstrap-server", source.bootstrap,
+                        "--group", mirror.name, "--reset-offsets", "--from-file",
+                        str(tmp_path / "offsets.csv"), "--execute")
+    assert reset.returncode == 0, reset
+    assert mirror.move("--start").returncode == 0
+    assert mirror.offsets() == {0: 100}
+    mirror.advance(40)
 
 
 @pytest.mark.long
@@ -429,10 +490,9 @@ def test_share_group_gets_no_records_and_no_reset_until_the_stop(primary, copy, 
 
     worker = harness.java_command("ShareWorker", copy.bootstrap, here.name, here.topic, 100)
     with running(worker) as trial:
-        trial.wait_output("TopicAuthorizationException", may_end=True)
-    with here.member():
-        assert at_source.alter(20) == 0
-        here.wait_start(20)
+        trial.wait_output("GroupAuthorizationException", may_end=True)
+    assert at_source.alter(20) == 0
+    here.wait_start(20)
 
     primary.kill()
     with running(worker) as moved:
@@ -453,12 +513,13 @@ def test_local_consumers_of_a_development_mirror_commit_under_their_real_id(sour
     arguments = "--mirror-from", source.bootstrap, "--topics", name
     with harness.Heliograph(nodes=1, arguments=arguments) as local:
         harness.eventually(lambda: stored_offsets(local, name, name) == {0: 10})
-        confluent.commit(local, name, name, [60])
+        confluent.commit(local, name, name, [5])
+        confluent.commit(source, name, name, [60])
         for offset in 1, 2:
             confluent.commit(source, f"{name}-witness", name, [offset])
             harness.eventually(lambda offset=offset: stored_offsets(
                 local, f"{name}-witness", name) == {0: offset})
-        assert stored_offsets(local, name, name) == {0: 60}
+        assert stored_offsets(local, name, name) == {0: 5}
 
 
 def programs(directory):
@@ -500,9 +561,6 @@ def test_no_client_hangs_when_refused_or_dies_during_an_outage(primary, single, 
     with contextlib.ExitStack() as started:
         moved = {group: started.enter_context(running(command))
                  for group, command in commands.items()}
-        for consumer in moved.values():
-            # A trial that has crashed stays a member until its session expires.
-            consumer.wait_output("read", 120)
         # Longer than the retries of any library, and than the interval of its commits.
         time.sleep(30)
         assert [group for group, consumer in moved.items() if not consumer.alive()] == []

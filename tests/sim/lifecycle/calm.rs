@@ -161,6 +161,10 @@ fn decide(runner: &Runner<'_>, report: &Report) -> Decision {
         return if can_restore { Decision::Restore } else { Decision::Impossible };
     }
 
+    if has(&["groups-clash"]) {
+        return Decision::Steps(vec![command(B, "kafka-mirrors --stop --groups billing,audit")]);
+    }
+
     let mut steps = Vec::new();
     let lost = ["topic-deleted", "topic-recreated", "keys-lost-at-source", "topic-names-taken"];
     if has(&lost) {

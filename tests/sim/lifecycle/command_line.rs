@@ -9,7 +9,7 @@ use standby::backfill::BackfillCluster;
 use standby::backfill::differences::ChangeSubject;
 use standby::failback::choices::Choices;
 
-use super::names::Topic;
+use super::names::{Group, Topic};
 use crate::harness::mirroring::kafka_tools::unwrapped;
 
 /// The words after `heliograph`, without the options that name the mirror and connect to its
@@ -53,7 +53,8 @@ impl CommandLine {
 
     /// Whether it is a drain or a switchover.
     pub fn drains(&self) -> bool {
-        self.does(&["switchover"]) || (self.does(&["--stop"]) && self.has("--drain"))
+        let stops_topics = self.does(&["--stop"]) && !self.has("--groups");
+        self.does(&["switchover"]) || (stops_topics && self.has("--drain"))
     }
 
     /// Whether it gives up records that only its cluster has.
@@ -70,7 +71,13 @@ impl CommandLine {
     pub fn selects(&self, topic: Topic) -> bool {
         let lists = |option| self.value(option).map(|patterns| matches(patterns, topic.name()));
         let is_left_out = [lists("--exclude"), lists("--leave-behind")].contains(&Some(true));
-        lists("--topics").unwrap_or(true) && !is_left_out
+        lists("--topics").unwrap_or(!self.has("--groups")) && !is_left_out
+    }
+
+    /// Whether it moves the group, with `--stop` to its own cluster or with `--start` back.
+    pub fn moves(&self, action: &str, group: Group) -> bool {
+        self.does(&[action])
+            && self.value("--groups").is_some_and(|ids| matches(ids, group.name()))
     }
 }
 

@@ -367,9 +367,13 @@ impl Ledger {
             && event.after.on(cluster).all(|(_, view)| view.is_copy());
 
         for &group in Group::ALL {
-            let is_taken_along = is_full_failback
-                && !event.before.excludes_group(cluster, group)
-                && event.before.on(cluster).any(|(_, view)| view.offsets.contains_key(&group));
+            let has_progress = event.before.on(cluster).any(|(partition, view)| {
+                let original = event.before.get(cluster.source(), partition);
+                self.last_commit.get(&(group, partition)) == Some(&Some(cluster))
+                    && view.position(group) > original.and_then(|other| other.position(group))
+            });
+            let is_taken_along =
+                is_full_failback && has_progress && !event.before.excludes_group(cluster, group);
             if command.moves("--stop", group) {
                 self.moved_groups.insert((cluster, group));
             } else if result.has_succeeded() && (command.moves("--start", group) || is_taken_along)

@@ -103,6 +103,13 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "it/mirroring/compacted.rs",
         "outdated_copy_with_records_that_the_source_lost_is_not_emptied",
     ),
+    ("commits-refused", "sim/lifecycle/regressions.txt", "a group moves by its command, and back"),
+    (
+        "groups-clash",
+        "sim/lifecycle/regressions.txt",
+        "a move in either direction settles a clash",
+    ),
+    ("has-group-progress", "sim/lifecycle/regressions.txt", "a start asks before it rewinds"),
     (
         "key-repair-needs-upgrade",
         "interop/server/test_upgrade_from_release.py",

@@ -108,6 +108,10 @@ pub struct Arguments {
     /// Also print times, advice, progress, and whether applications could fail over
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) verbose: bool,
+    /// Group ids, comma-separated, instead of --topics. --stop moves these groups to the
+    /// destination, where they can then run before their topics move. --start moves them back
+    #[arg(long, hide_short_help = true, help_heading = ADDITIONS, value_name = "LIST")]
+    pub(super) groups: Option<String>,
     /// Retry FAILED partitions now. This does not allow the mirror to discard records
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) recover: bool,
@@ -129,8 +133,8 @@ pub struct Arguments {
     /// --verbose
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) dry_run: bool,
-    /// With --start: allow deleting records that only the destination has, and replacing a
-    /// compacted log that must be copied again. Use --dry-run first
+    /// With --start: allow deleting records that only the destination has, and replacing the
+    /// offsets of its groups, or a compacted log that must be copied again. Use --dry-run first
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) discard_local_records: bool,
     /// With --start: first save the records that only the destination has to this new file, as
@@ -150,7 +154,7 @@ pub struct Arguments {
     #[arg(long, hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
-    /// twice the longest gap between its latest batches, from 1s to 1m]
+    /// twice the longest gap between its latest batches, from 1s to 1m; with --groups, 6s]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     #[arg(hide_short_help = true, help_heading = ADDITIONS)]
     pub(super) quiet_period: Option<Duration>,

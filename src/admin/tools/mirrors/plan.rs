@@ -35,6 +35,8 @@ pub enum MirrorsAction {
     Create { mirror: String, config: PathBuf },
     Start { mirror: String, topics: TopicSelector, exclude: Vec<String>, mode: StartMode },
     Stop { mirror: String, topics: TopicSelector, mode: StopMode },
+    StartGroups { mirror: String, groups: Vec<String>, policy: LocalRecordsPolicy },
+    StopGroups { mirror: String, groups: Vec<String>, mode: StopMode },
     Pause { mirror: String, topics: TopicSelector },
     Resume { mirror: String, topics: TopicSelector },
     Recover { mirror: String, topics: Option<TopicSelector> },
@@ -118,7 +120,7 @@ pub fn plan(arguments: &Arguments) -> Result<MirrorsPlan, UsageError> {
 }
 
 /// The options that only some actions use, each with those actions.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 14] = {
     use ActionName::{Create, Describe, Pause, Recover, Resume, Start, Stop, Verify};
     [
         (
@@ -126,6 +128,7 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
             |arguments| arguments.topics.is_some(),
             &[Start, Stop, Pause, Resume, Recover, Describe, Verify],
         ),
+        ("groups", |arguments| arguments.groups.is_some(), &[Start, Stop]),
         ("mirror-config", |arguments| arguments.mirror_config.is_some(), &[Create, Verify]),
         ("dry-run", |arguments| arguments.dry_run, &[Start, Stop]),
         ("discard-local-records", |arguments| arguments.discard_local_records, &[Start]),
@@ -247,6 +250,16 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<MirrorsAction, Usag
             mirror: mirror()?,
             config: mirror_config(arguments, "creating")?,
         },
+        ActionName::Start if arguments.groups.is_some() => MirrorsAction::StartGroups {
+            mirror: mirror()?,
+            groups: groups(arguments)?,
+            policy: policy(arguments),
+        },
+        ActionName::Stop if arguments.groups.is_some() => MirrorsAction::StopGroups {
+            mirror: mirror()?,
+            groups: groups(arguments)?,
+            mode: stop_mode(arguments),
+        },
         ActionName::Start => MirrorsAction::Start {
             mirror: mirror()?,
             topics: topics(arguments, "starting")?,
@@ -298,9 +311,41 @@ fn stop_mode(arguments: &Arguments) -> StopMode {
     }
 }
 
+/// The groups to move. Options that only concern topics are refused.
+fn groups(arguments: &Arguments) -> Result<Vec<String>, UsageError> {
+    let of_topics = [
+        ("topics", arguments.topics.is_some()),
+        ("exclude", arguments.exclude.is_some()),
+        ("from", arguments.from.is_some()),
+        ("export", arguments.export.is_some()),
+        ("deletions", arguments.deletions.is_some()),
+        ("dry-run", arguments.dry_run),
+        ("wait", arguments.wait),
+        ("json", arguments.json),
+        ("redirect-clients", arguments.redirect_clients),
+    ];
+    if let Some((option, _)) = of_topics.iter().find(|(_, is_given)| *is_given) {
+        return refuse(format!("--{option} cannot be combined with --groups"));
+    }
+
+    let groups = arguments.groups.as_deref().map(split_list).unwrap_or_default();
+    if groups.is_empty() || groups.iter().any(|group| group.contains('*')) {
+        return refuse("--groups takes the ids of groups, and no patterns");
+    }
+    Ok(groups)
+}
+
+fn policy(arguments: &Arguments) -> LocalRecordsPolicy {
+    if arguments.discard_local_records {
+        LocalRecordsPolicy::Discard
+    } else {
+        LocalRecordsPolicy::Keep
+    }
+}
+
 fn start_mode(arguments: &Arguments) -> StartMode {
     let discard = arguments.discard_local_records;
-    let policy = if discard { LocalRecordsPolicy::Discard } else { LocalRecordsPolicy::Keep };
+    let policy = policy(arguments);
     match arguments.export.clone() {
         _ if arguments.dry_run => StartMode::DryRun { policy },
         Some(file) => StartMode::Export(file),
@@ -417,6 +462,18 @@ mod tests {
         assert!(refusal(&start(" --dry-run --wait")).contains("nothing to --wait for"));
         let stop = "--bootstrap-server a:1 --stop --mirror m --topics t --dry-run --wait";
         assert!(refusal(stop).contains("nothing to --wait for"));
+    }
+
+    #[test]
+    fn groups_are_named_and_move_without_topics() {
+        let stop =
+            |rest: &str| format!("--bootstrap-server a:1 --stop --mirror m --groups {rest}");
+        let groups = vec!["a.b".to_owned(), "c".to_owned()];
+        let action =
+            MirrorsAction::StopGroups { mirror: "m".to_owned(), groups, mode: StopMode::Briefly };
+        assert_eq!(plan(&parse(&stop("a.b,c"))).unwrap().action, action);
+        assert_eq!(refusal(&stop("g --topics t")), "--topics cannot be combined with --groups");
+        assert!(refusal(&stop(".*")).ends_with("no patterns"));
     }
 
     #[test]

@@ -107,7 +107,7 @@ async fn add_warnings(
     notes.add(further.map(|finding| Notice::CheckWarning { finding: finding.clone().into() }));
 }
 
-fn show_drain(progress: DrainProgress, verbosity: Verbosity) {
+pub(super) fn show_drain(progress: DrainProgress, verbosity: Verbosity) {
     if verbosity == Verbosity::Normal && !std::io::stderr().is_terminal() {
         return;
     }

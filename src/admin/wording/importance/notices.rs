@@ -60,6 +60,7 @@ pub fn of_notice(notice: &Notice) -> Importance {
         | Notice::HasLocalRecords { .. }
         | Notice::HasDeletedRecords { .. }
         | Notice::HasOutdatedRecords { .. }
+        | Notice::HasGroupProgress { .. }
         | Notice::StartRefused { .. }
         | Notice::StartNeedsConsent
         | Notice::TopicExists { .. }

@@ -232,6 +232,9 @@ pub fn of_problem(problem: &Problem) -> Importance {
         | Problem::CommitsStalled { .. }
         | Problem::GroupsInUse { .. }
         | Problem::CommitsRefused { .. }
+        | Problem::ConsumersStayRefused { .. }
+        | Problem::GroupsMoved { .. }
+        | Problem::GroupsClash { .. }
         | Problem::GroupsAhead { .. }
         | Problem::GroupsVanished { .. }
         | Problem::GroupsAtLogStart { .. }

@@ -1,7 +1,7 @@
 //! The subscriptions and assignments that classic consumers embed in their requests.
 
 use bytes::Bytes;
-use protocol::messages::ConsumerProtocolSubscription;
+use protocol::messages::{ConsumerProtocolSubscription, JoinGroupRequest};
 use protocol::{Message, Reader};
 
 use crate::record_form;
@@ -22,4 +22,12 @@ pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
 
 pub(super) fn parse_subscription(bytes: &Bytes) -> Option<ConsumerProtocolSubscription> {
     parse(bytes)
+}
+
+/// The topics that a classic member subscribes to; none unless it is a consumer.
+#[must_use]
+pub fn topics_of_join(request: &JoinGroupRequest) -> Vec<String> {
+    let protocol = request.protocols.first().filter(|_| request.protocol_type == PROTOCOL_TYPE);
+    let subscription = protocol.and_then(|protocol| parse_subscription(&protocol.metadata));
+    subscription.map(|subscription| subscription.topics).unwrap_or_default()
 }

@@ -95,6 +95,11 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         0
     }
 
+    /// Whether the topic's mirror guards the offsets of its groups, but does not select this one.
+    fn is_left_out(&self, _group_id: &str, _topic_id: TopicId) -> bool {
+        false
+    }
+
     /// Whether a commit in a mirror's topic gives way if the source turns out to have the group.
     fn is_provisional(&self, _group_id: &str, _topic_id: TopicId) -> bool {
         false
@@ -149,11 +154,18 @@ pub trait MirroredPartitions: StandbyMetadata + Debug + Send {
         partition: TopicIdPartition,
         previous: OffsetOrigin,
     ) -> OffsetOrigin {
+        let topic_id = partition.topic_id;
         if !self.is_mirrored(partition) {
-            return previous.after_commit_while_writable();
+            let mut origin = previous.after_commit_while_writable();
+            // The next start will not see this group, so its move has to be recorded now.
+            if self.is_left_out(group_id, topic_id) {
+                origin.has_local_progress = true;
+                origin.is_provisional = false;
+                origin.move_number = self.move_number(group_id, topic_id);
+            }
+            return origin;
         }
 
-        let topic_id = partition.topic_id;
         OffsetOrigin {
             move_number: self.move_number(group_id, topic_id),
             is_provisional: self.is_provisional(group_id, topic_id)

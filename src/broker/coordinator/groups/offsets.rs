@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use protocol::commit_metadata::may_count_offsets;
 use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, ProducerId, TimestampMs, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -166,20 +166,51 @@ pub(super) fn check(
     }
 }
 
-/// Like [`take`], but refuses outdated copies. The mirror's own check is not enough, because a
-/// stop and a client's commit can overtake its request.
+/// Like [`take`], but refuses outdated copies, and those for a group that belongs to this cluster.
+/// The mirror's own check is not enough, because a stop, a move and a client's commit can overtake
+/// its request.
 fn take_copies(cx: &Context<'_>, request: OffsetCommitRequest) -> PendingCommit {
+    let group_id = &request.group_id;
+    let local = local_origins(cx, group_id);
     let mut outdated = BTreeSet::new();
     for topic in &request.topics {
+        let is_owned = cx.mirrored.owns_group(group_id, TopicId(topic.topic_id), &local);
         for copy in &topic.partitions {
             let id = partition_id(topic.topic_id, copy.partition_index);
-            outdated.extend(cx.mirrored.refuses_copy(id, copy.truncation).then_some(id));
+            if is_owned || cx.mirrored.refuses_copy(group_id, id, copy.truncation) {
+                outdated.insert(id);
+            }
         }
     }
 
     let mut commit = take(cx, request, CommitSender::Mirror);
     commit.refuse(|id| outdated.contains(&id).then_some(ErrorCode::UnstableOffsetCommit));
     commit
+}
+
+/// The origins of what a group has committed here during mirroring, or is just appending.
+fn local_origins(cx: &Context<'_>, group: &str) -> Vec<(TopicIdPartition, OffsetOrigin)> {
+    let mut origins = Vec::new();
+    let mut add = |partition: i32, committed: &CommittedOffset| {
+        if committed.origin.has_local_progress {
+            let current = committed.after_truncations(group, partition, cx.mirrored);
+            origins.push((partition_id(committed.topic_id, partition), current.origin));
+        }
+    };
+
+    for (place, committed) in cx.offsets.of(group) {
+        add(place.1, committed);
+    }
+    for pending in cx.pending.values() {
+        if let Pending::Offsets { group_id, commit, .. } = pending
+            && group_id == group
+        {
+            for (place, committed) in &commit.offsets {
+                add(place.1, committed);
+            }
+        }
+    }
+    origins
 }
 
 /// Appends a commit's offsets, or responds at once if it has none.

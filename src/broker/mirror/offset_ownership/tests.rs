@@ -44,6 +44,21 @@ fn only_the_error_of_a_failover_is_retriable() {
 }
 
 #[test]
+fn only_a_consumer_that_can_commit_nowhere_is_kept_out() {
+    use Ruling::{Accept, Refuse, Retry};
+    let subscriptions: [&[Ruling]; 5] =
+        [&[], &[Refuse, Accept], &[Refuse], &[Refuse, Retry], &[Retry]];
+
+    for (applicant, rulings) in [
+        (Applicant::New, [Accept, Accept, Refuse, Retry, Retry]),
+        (Applicant::Patient, [Accept, Accept, Retry, Retry, Retry]),
+        (Applicant::Refused, [Accept, Accept, Refuse, Refuse, Refuse]),
+    ] {
+        assert_eq!(subscriptions.map(|commits| rule_on_join(applicant, commits)), rulings);
+    }
+}
+
+#[test]
 fn offset_that_was_left_behind_at_the_source_is_no_clash() {
     let never = GroupMove::default();
     let claim = OffsetOrigin::of_copy(10, STOP).after_commit_while_mirrored(STOP);
@@ -209,7 +224,20 @@ impl Clusters {
         self.commits += 1;
         let previous = self.here.map(|(_, origin)| origin).unwrap_or_default();
         if self.phase == OffsetPhase::Stopped {
-            self.here = Some((self.commits, previous.after_commit_while_writable()));
+            let mut origin = previous.after_commit_while_writable();
+            if self.is_excluded {
+                let move_number = self.last_move.number;
+                origin = OffsetOrigin {
+                    has_local_progress: true,
+                    is_provisional: false,
+                    move_number,
+                    ..origin
+                };
+                if self.expected != Expected::Moved {
+                    self.expected = Expected::Claimed;
+                }
+            }
+            self.here = Some((self.commits, origin));
             return Ok(());
         }
 

@@ -123,6 +123,7 @@ pub(super) fn row(problem: &Problem) -> Option<(Subject, Severity, Option<Remedy
         P::GroupsHidden => (Groups, Blocker, Some(Remedy::AllowAllGroups)),
         P::CommitsDenied { .. } => (Groups, Blocker, Some(Remedy::AllowCommitting)),
         P::CommitsConflict { .. } | P::CommitsStalled { .. } => (Groups, Blocker, None),
+        P::GroupsClash { .. } => (Groups, Blocker, None),
         P::GroupsDenied => (Groups, Blocker, Some(Remedy::AllowGroups)),
         P::OffsetsOld { cause, .. } | P::OffsetsNeverCopied { cause }
             if awaits_only_transactions(cause) =>

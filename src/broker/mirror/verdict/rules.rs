@@ -46,6 +46,7 @@ pub(super) fn findings(
     let is_running = matches!(copy.phase, CopyPhase::Copying | CopyPhase::Interrupted);
     if is_running && super::loss::disaster(facts).is_none() {
         findings.extend(waiting_offsets(facts).map(Finding::from));
+        findings.extend(clashing_groups(facts).cloned().map(Finding::from));
         findings.extend(silent_controllers(facts).cloned().map(Finding::from));
         findings.extend(obstacles_to_failover(facts));
     }
@@ -122,6 +123,10 @@ fn unchecked_certificates<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
 
 fn open_listeners<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
     facts.mirror_problems.iter().find(|problem| matches!(problem, Problem::OpenListeners { .. }))
+}
+
+fn clashing_groups<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {
+    facts.mirror_problems.iter().find(|problem| matches!(problem, Problem::GroupsClash { .. }))
 }
 
 fn silent_controllers<'a>(facts: &'a Facts<'_>) -> Option<&'a Problem> {

@@ -56,7 +56,7 @@ impl Promise for Positions {
         let mut violations = Vec::new();
         if let Some((cluster, consumption)) = event.consumption() {
             self.note(event, cluster, consumption);
-            violations.extend(check_member(cluster, consumption));
+            violations.extend(check_member(event.before, cluster, consumption));
         }
 
         self.note_answers(event, ledger);
@@ -264,11 +264,19 @@ impl Positions {
     }
 }
 
-fn check_member(cluster: Cluster, consumption: &Consumption) -> Option<Violation> {
+fn check_member(
+    view: &Observation,
+    cluster: Cluster,
+    consumption: &Consumption,
+) -> Option<Violation> {
     let Consumption { group, partition, answer, was_assigned, .. } = *consumption;
+    // A forwarded commit waits for the source, and a stop or a failback takes a moment.
+    let mut partitions = partition.topic().partitions();
+    let is_copy = partitions.all(|one| view.get(cluster, one).is_some_and(|one| one.is_copy()));
+    let may_wait = view.forwards(cluster) || !is_copy;
     let kind = match answer {
         ErrorCode::GroupAuthorizationFailed => "positions/member-cannot-commit",
-        ErrorCode::CoordinatorLoadInProgress => "positions/member-stalls-in-commit",
+        ErrorCode::CoordinatorLoadInProgress if !may_wait => "positions/member-stalls-in-commit",
         _ => return None,
     };
     let details = format!("{group} has got {partition} on {cluster}, and its commit {answer:?}");

@@ -1,0 +1,136 @@
+//! Keeps a consumer out of its group if a mirror's source owns all that it subscribes to. It would
+//! otherwise process records and then fail to commit them, which stalls or kills most clients.
+
+use std::collections::BTreeSet;
+
+use mirror::offset_ownership::{Applicant, Ruling, rule_on_join};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicIdPartition};
+use raft::MetadataImage;
+
+use super::{Requester, partitions_of, register_consumer, remove_member};
+use crate::api::groups::GroupError;
+use crate::host::copied_groups::{ConsumerId, JoinObjection};
+use crate::request::context::RequestContext;
+
+/// For how long a consumer goes on waiting after the source has returned, or a drain has ended. A
+/// source that is failing often comes back for a moment.
+const PATIENCE_MS: i64 = 60_000;
+
+const REFUSAL_MESSAGE: &str = "This group belongs to the source of a mirror. Use another \
+    group.id for a trial, or move the group with kafka-mirrors --stop --groups. If its topics \
+    have been stopped meanwhile, restart this consumer.";
+
+const RETRY_MESSAGE: &str = "This group belongs to the source of a mirror. The consumer gets its \
+    partitions once the group or its topics have moved.";
+
+/// A consumer's request to join a group, or to read other topics in it.
+pub(in crate::api::groups) struct Join<'a> {
+    pub group: &'a str,
+    /// Empty in a classic consumer's first request.
+    pub member_id: &'a str,
+    pub kind: JoinKind,
+    pub topics: &'a [String],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::api::groups) enum JoinKind {
+    /// A classic consumer or a streams client, or a consumer that begins at epoch 0.
+    New,
+    NewShare,
+    /// A classic member that has an id. It has given up its partitions, or soon does.
+    Rejoin,
+    /// A member's heartbeat that names its topics. It keeps its partitions until it is removed.
+    Heartbeat,
+}
+
+/// Checks a join. Most name no topic that has ever been mirrored, and cost no more than that.
+pub(in crate::api::groups) async fn check(
+    context: &RequestContext,
+    join: Join<'_>,
+) -> Result<(), GroupError> {
+    let image = context.broker.host.image();
+    let is_mirrored = |name: &String| {
+        let topic = image.topics.by_name(name);
+        topic.is_some_and(|topic| topic.was_mirrored())
+    };
+    if !join.topics.iter().any(is_mirrored) {
+        return Ok(());
+    }
+
+    match Box::pin(rule(context, &join)).await? {
+        Ruling::Accept => Ok(()),
+        Ruling::Retry | Ruling::Refuse if join.kind == JoinKind::Heartbeat => {
+            Box::pin(remove_member(context, join.group, join.member_id)).await?;
+            Err(ErrorCode::UnknownMemberId.into())
+        }
+        Ruling::Retry => Err(GroupError::new(Ruling::Retry.code(), RETRY_MESSAGE)),
+        Ruling::Refuse => Err(GroupError::new(Ruling::Refuse.code(), REFUSAL_MESSAGE)),
+    }
+}
+
+async fn rule(context: &RequestContext, join: &Join<'_>) -> Result<Ruling, ErrorCode> {
+    let host = &context.broker.host;
+    let image = host.image();
+    let copied_groups = &host.copied_groups;
+    let consumer = if join.member_id.is_empty() {
+        register_consumer(context)
+    } else {
+        Some(ConsumerId::Member(join.member_id.to_owned()))
+    };
+    let Some(consumer) = consumer else { return Ok(Ruling::Accept) };
+
+    let partitions = partitions_of(&image, join.topics.iter().map(String::as_str));
+    let topics: BTreeSet<TopicId> = partitions.iter().map(|id| id.topic_id).collect();
+    let earlier = copied_groups.join_objection(&image, join.group, &consumer);
+    let earlier = earlier.filter(|(_, objection)| !objection.topics.is_disjoint(&topics));
+    let applicant = match &earlier {
+        Some((_, objection)) if objection.ruling == Ruling::Refuse => Applicant::Refused,
+        Some((time, _)) if host.clock.now().0 - time.0 < PATIENCE_MS => Applicant::Patient,
+        _ if matches!(join.kind, JoinKind::Rejoin | JoinKind::Heartbeat) => Applicant::Patient,
+        _ => Applicant::New,
+    };
+
+    if !are_all_copies(&image, &partitions) {
+        let is_refused = applicant == Applicant::Refused;
+        return Ok(if is_refused { Ruling::Refuse } else { Ruling::Accept });
+    }
+
+    let requester = if join.kind == JoinKind::NewShare {
+        Requester::ShareMember
+    } else {
+        Requester::Consumer(&consumer)
+    };
+    let objections =
+        Box::pin(super::check(context, join.group, requester, partitions.clone())).await?;
+    let commits: Vec<Ruling> = partitions
+        .iter()
+        .map(|id| objections.get(id).copied().unwrap_or(Ruling::Accept))
+        .collect();
+    let ruling = rule_on_join(applicant, &commits);
+
+    // Patience counts from the last real reason to wait.
+    let is_indulged = ruling == Ruling::Retry && !commits.contains(&Ruling::Retry);
+    if !is_indulged || earlier.is_none() {
+        let objection = objection(&image, join.group, ruling, topics);
+        copied_groups.record_join(join.group, &consumer, objection, host.clock.now());
+    }
+    Ok(ruling)
+}
+
+fn are_all_copies(image: &MetadataImage, partitions: &[TopicIdPartition]) -> bool {
+    partitions.iter().all(|id| {
+        image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+    })
+}
+
+fn objection(
+    image: &MetadataImage,
+    group: &str,
+    ruling: Ruling,
+    topics: BTreeSet<TopicId>,
+) -> Option<JoinObjection> {
+    let mirror = image.topics.by_id(*topics.first()?)?.mirror.as_ref()?.mirror.clone();
+    let move_number = image.group_move(&mirror, group).number;
+    (ruling != Ruling::Accept).then_some(JoinObjection { ruling, topics, mirror, move_number })
+}
