@@ -5,6 +5,7 @@ mod copies;
 mod denials;
 mod filter;
 mod image;
+mod moved;
 mod requests;
 mod rules;
 
@@ -21,6 +22,7 @@ use crate::metadata::numbered::numbered;
 pub(crate) use denials::DenialsImage;
 pub use denials::{KeptDenials, MirrorDenial};
 pub use image::{AclCaller, AclsImage};
+pub use moved::MovedResources;
 pub use rules::{ACL_INCLUDE, AclRules};
 
 /// The name of the only resource of type [`ResourceType::Cluster`].

@@ -110,7 +110,10 @@ async fn copy(context: &MirrorContext, before: &MetadataImage) -> StepResult {
 
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
-    let selected_denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
+    let moved = after.moved_resources(mirror);
+    let selected_denials = theirs
+        .iter()
+        .filter(|acl| acl.permission == Permission::Deny && !moved.have_group_of(acl));
     let late = selected_denials.filter(|acl| !after.acls.contains(acl)).count();
     let notes = [
         (missing > 0).then_some(Problem::DenialsOmitted { count: missing }),

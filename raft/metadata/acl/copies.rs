@@ -2,7 +2,8 @@
 //!
 //! A mirror deletes only ACLs that it copied, and only if no other mirror has copied them too. An
 //! ACL that a client creates here, before or after a copy, belongs to this cluster. So do the ACLs
-//! of stopped topics, and all of them once every topic is stopped or the mirror is deleted.
+//! of stopped topics and moved groups, and all of them once every topic is stopped or the mirror
+//! is deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -171,6 +172,7 @@ impl MetadataImage {
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let acls = &self.acls;
         let (stopped, mirrored) = self.topics_by_stop(&mirror);
+        let moved = self.moved_resources(&mirror);
         let is_of_stopped =
             |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
         // A new permission for a prefix also reaches stopped topics, so the denials that limit it
@@ -188,12 +190,12 @@ impl MetadataImage {
                 let is_exception = new.are_limited_by(acl)
                     && !existing.are_limited_by(acl)
                     && acl.principal != EVERYONE;
-                let is_wanted = !is_of_stopped(acl) || is_exception;
+                let is_wanted = (!is_of_stopped(acl) || is_exception) && !moved.have_group_of(acl);
                 !is_local && is_wanted && !copiers.contains(&&mirror)
             })
             .collect();
         let removed = acls.copied_by(&mirror).filter(|acl| !source_acls.contains(*acl));
-        let removed: Vec<_> = removed.filter(|acl| !applies_to_any(acl, &stopped)).collect();
+        let removed: Vec<_> = removed.filter(|acl| !moved.depend_on(acl)).collect();
         let bytes = added.iter().chain(&removed).map(|acl| acl.encoded_bytes_max() + mirror.len());
         if bytes.sum::<usize>() > CHANGES_BYTES_MAX {
             return invalid(format!("Too many ACLs differ: select fewer with '{ACL_INCLUDE}'."));

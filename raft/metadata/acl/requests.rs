@@ -14,7 +14,7 @@ use protocol::messages::{
 };
 
 use super::filter::known;
-use super::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, applies_to_any};
+use super::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, Owned};
@@ -129,14 +129,14 @@ fn ownership_check(image: &MetadataImage) -> impl Fn(&[&Acl]) -> Result<(), Erro
         .iter()
         .filter_map(|(mirror, copies)| {
             let refusal = image.check_owned_here(Owned::Acl(mirror)).err()?;
-            Some((refusal, copies, image.topics_by_stop(mirror).0))
+            Some((refusal, copies, image.moved_resources(mirror)))
         })
         .collect();
 
     move |acls: &[&Acl]| {
-        for (refusal, copies, stopped) in &mirrors {
-            // No sync deletes an ACL of a stopped topic, so a client must be able to.
-            if acls.iter().any(|acl| copies.contains(*acl) && !applies_to_any(acl, stopped)) {
+        for (refusal, copies, moved) in &mirrors {
+            // No sync deletes an ACL of what has moved, so a client must be able to.
+            if acls.iter().any(|acl| copies.contains(*acl) && !moved.depend_on(acl)) {
                 return Err(refusal.clone());
             }
         }

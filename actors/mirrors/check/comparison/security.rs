@@ -170,9 +170,10 @@ impl Comparer<'_> {
         let Some(authorizer) = authorizer else {
             return Ok(Differences::NoDestinationAuthorizer);
         };
-        // The ACLs of a stopped topic are this cluster's. But once all have failed over, the
+        // The ACLs of what has moved are this cluster's. But once all topics have failed over, the
         // operator still needs to know what applications lack.
         let mirror = self.context.mirror();
+        let moved = self.image.moved_resources(mirror);
         let (stopped, running) = self.image.topics_by_stop(mirror);
         let has_failed_over = running.is_empty() && !stopped.is_empty();
         let topics = if has_failed_over { stopped } else { running };
@@ -186,6 +187,7 @@ impl Comparer<'_> {
                 && self.is_checked(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
                 && !authorizer.super_users.contains(&acl.principal)
                 && acl.operation != Operation::ClusterAction
+                && !moved.have_group_of(acl)
                 && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &topics))
         });
         let is_applied = |acl: &Acl| self.image.applies_denial(mirror, acl);
@@ -218,9 +220,9 @@ impl Comparer<'_> {
         let at_source: BTreeSet<_> =
             selected.iter().filter_map(|binding| Acl::try_from(binding).ok()).collect();
         let copies = self.image.acls.copied_by(self.context.mirror());
-        let (stopped, _) = self.image.topics_by_stop(self.context.mirror());
-        let permissions = copies
-            .filter(|acl| acl.permission == Permission::Allow && !applies_to_any(acl, &stopped));
+        let moved = self.image.moved_resources(self.context.mirror());
+        let permissions =
+            copies.filter(|acl| acl.permission == Permission::Allow && !moved.depend_on(acl));
         Ok(permissions.filter(|acl| !at_source.contains(*acl)).map(acl_item).collect())
     }
 
